@@ -40,7 +40,8 @@ fn say(line: &str) {
 }
 
 async fn run(matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
-    let loaded = cli::load::<NodeConfig>(matches)?;
+    let mut loaded = cli::load::<NodeConfig>(matches)?;
+    NodeConfig::grow_caches(&mut loaded);
     if cli::prints(matches) {
         say(loaded.to_string().trim_end());
         return Ok(());

@@ -23,9 +23,6 @@ const ADDRESS_SPACE_MIB_MIN: usize = 512;
 
 fn main() -> ExitCode {
     let mut runtime = Builder::new_multi_thread();
-    // Idle threads take turns, so after the usual 10 s none would end, and each keeps a heap.
-    runtime.thread_keep_alive(Duration::from_millis(100));
-
     let serves = env::args_os().any(|word| SERVERS.iter().any(|command| word == *command));
     if let Some(memory) = serves.then(SystemMemory::read).flatten() {
         if let Some(mib @ ..ADDRESS_SPACE_MIB_MIN) = memory.address_space_mib {
@@ -43,6 +40,9 @@ fn main() -> ExitCode {
         if memory.counts_reserved {
             // Each new thread maps memory of its own, and little of that is ever unmapped.
             runtime.thread_keep_alive(Duration::from_secs(86_400));
+        } else if memory.limit_mib <= 512 {
+            // Idle threads take turns, so after the usual 10 s none would end, and each keeps a heap.
+            runtime.thread_keep_alive(Duration::from_millis(100));
         }
     }
 

@@ -2,6 +2,7 @@
 //! operators.
 
 use std::future::{Future, ready};
+use std::pin::Pin;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
@@ -12,6 +13,7 @@ use dynamokv_coordinator::{
 use dynamokv_gossip::Message;
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
+use dynamokv_storage::ObjectKey;
 
 use crate::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, WrongNode, pb};
 
@@ -51,6 +53,15 @@ pub trait PeerService: Send + Sync + 'static {
     /// As [`internal_get`](Self::internal_get), if that need not wait; otherwise returns `None`.
     /// The reads of a message are then answered in one loop, without a future for each.
     fn internal_get_now(&self, _read: &ReplicaRead) -> Option<Result<ReplicaAnswer, ReplicaError>> {
+        None
+    }
+
+    /// Begins to load the keys that one message reads. The reads wait for the returned future, so
+    /// that they can still be answered together. By default they do not wait.
+    fn prefetch(
+        &self,
+        _keys: &mut dyn Iterator<Item = &ObjectKey>,
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
         None
     }
 

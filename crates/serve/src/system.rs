@@ -120,6 +120,11 @@ impl System {
         }
     }
 
+    /// Bytes of physical memory.
+    pub fn machine_bytes() -> Option<u64> {
+        Some(number(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")? << 10)
+    }
+
     /// Resident bytes of the process, without mapped files.
     pub fn resident_bytes(&self) -> Option<u64> {
         let status = fs::read_to_string(self.process.join("status")).ok()?;

@@ -47,9 +47,9 @@ pub use raw::{RawOptions, RawPage, RawStore};
 pub use store::LostRecord;
 pub use store::{
     Applied, Change, Counters, Cursor, DamagedRecord, Expired, ItemRange, Joined, LockedUpdate,
-    ObjectStore, Observer, Opened, Page, Purged, RangeStatistics, RegisterSpan, ScannedRecord,
-    Scrubbed, StoreOptions, StoreSnapshot, Tombstone, TombstoneConfirmation, UpdateOutcome,
-    VerifyReport,
+    ObjectStore, Observer, Opened, Page, Purged, RangeStatistics, RecordKind, RegisterSpan,
+    ScannedRecord, Scrubbed, StoreOptions, StoreSnapshot, Tombstone, TombstoneConfirmation,
+    UpdateOutcome, VerifyReport,
 };
 pub use sync::{Durability, SyncMode, SyncWait, WriteSeq};
 pub use usage::Usage;

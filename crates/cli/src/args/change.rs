@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use dynamokv::NodeConfig;
 use dynamokv_rpc::pb::SettingChange;
-use dynamokv_settings::{Settings, cli};
+use dynamokv_settings::{Loaded, Settings, cli};
 
 use crate::error::{Error, Result};
 use crate::node::Connect;
@@ -104,9 +104,12 @@ pub(crate) struct Flags<T>(ArgMatches, PhantomData<T>);
 
 impl<T: Settings> Flags<T> {
     /// Returns the merged settings; `None` if they were only printed (`--print-config`).
-    pub(crate) fn settings(&self, screen: &Screen) -> Result<Option<T>> {
+    /// `adapt` changes the defaults that depend on the machine.
+    pub(crate) fn settings(&self, screen: &Screen, adapt: fn(&mut Loaded<T>)) -> Result<Option<T>> {
         let invalid = |error: dynamokv_settings::Error| Error::Usage(error.to_string());
-        let loaded = cli::load::<T>(&self.0).map_err(invalid)?;
+        let mut loaded = cli::load::<T>(&self.0).map_err(invalid)?;
+        adapt(&mut loaded);
+
         if cli::prints(&self.0) {
             let printed = screen.write(loaded.to_string().as_bytes());
             printed.map_err(Error::io("standard output"))?;

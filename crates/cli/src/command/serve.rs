@@ -15,7 +15,7 @@ use crate::node::{Connect, find_dead};
 use crate::output::Screen;
 
 pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<()> {
-    match flags.settings(screen)? {
+    match flags.settings(screen, NodeConfig::grow_caches)? {
         Some(config) => run(config).await,
         None => Ok(()),
     }
@@ -23,7 +23,7 @@ pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<
 
 /// Runs a gateway.
 pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Result<()> {
-    let Some(config) = flags.settings(screen)? else {
+    let Some(config) = flags.settings(screen, |_| ())? else {
         return Ok(());
     };
     let filter = with_audit(&config.log, config.tls_cert.is_some());
@@ -51,7 +51,7 @@ pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Re
 
 /// Shows how much data would move to the new node, then runs it.
 pub(super) async fn join(args: &JoinArgs, screen: &Screen) -> Result<()> {
-    match args.settings.settings(screen)? {
+    match args.settings.settings(screen, NodeConfig::grow_caches)? {
         Some(config) => confirm_and_run("join", config, None, &args.confirm(), screen).await,
         None => Ok(()),
     }
@@ -59,7 +59,11 @@ pub(super) async fn join(args: &JoinArgs, screen: &Screen) -> Result<()> {
 
 /// Shows how much data would move to the replacement of a dead node, then runs it.
 pub(super) async fn replace(args: &ReplaceArgs, screen: &Screen) -> Result<()> {
-    match args.join.settings.settings(screen)? {
+    match args
+        .join
+        .settings
+        .settings(screen, NodeConfig::grow_caches)?
+    {
         Some(config) => {
             let dead = Some(args.target.as_str());
             confirm_and_run("replacement", config, dead, &args.join.confirm(), screen).await

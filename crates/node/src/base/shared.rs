@@ -7,7 +7,8 @@ use dynamokv_coordinator::{Coordinator, Membership, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, ObjectStore, WriteSeq};
+use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind, WriteSeq};
+use futures_util::future::OptionFuture;
 
 use crate::NodeConfig;
 use crate::base::hints::Hints;
@@ -16,6 +17,7 @@ use crate::base::transport::DynTransport;
 use crate::base::view::ViewPublisher;
 use crate::local::blocking::Blocking;
 use crate::local::clock::Clock;
+use crate::local::prefetch::{Prefetch, Prefetcher};
 use crate::local::problems::Problems;
 
 pub(crate) struct Base {
@@ -29,6 +31,7 @@ pub(crate) struct Base {
     /// Also knows the operations in progress, for which a membership change waits.
     pub(crate) coordinator: Coordinator<ViewPublisher, DynTransport, Hints>,
     pub(crate) blocking: Blocking,
+    pub(crate) prefetcher: Prefetcher,
     /// What does not work now.
     pub(crate) problems: Arc<Problems>,
 }
@@ -51,9 +54,28 @@ pub(crate) use deref_to_base;
 const JOINED_AT_ONCE: usize = 32;
 
 impl Base {
-    /// See [`Blocking::prefetch`].
+    /// Returns whether this node is an owner of a key, or is becoming one.
+    pub(crate) fn stores(&self, key: &ObjectKey) -> bool {
+        self.cluster.view().stores(self.me, key.token())
+    }
+
+    /// See [`Prefetcher::begin`].
+    pub(crate) fn begin_prefetch<'a>(
+        &self,
+        kind: RecordKind,
+        keys: impl IntoIterator<Item = &'a ObjectKey>,
+    ) -> Option<Prefetch> {
+        self.prefetcher.begin(kind, keys, |key| self.stores(key))
+    }
+
+    /// Waits until the objects of these keys are in the cache.
     pub(crate) async fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) {
-        self.blocking.prefetch(&self.store, keys).await;
+        OptionFuture::from(self.begin_prefetch(RecordKind::Object, keys)).await;
+    }
+
+    /// Waits until the record of a register is in the cache.
+    pub(crate) async fn prefetch_register(&self, key: &ObjectKey) {
+        OptionFuture::from(self.begin_prefetch(RecordKind::Register, [key])).await;
     }
 
     /// R for requests that do not name one, under this view.

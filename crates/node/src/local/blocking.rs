@@ -4,32 +4,19 @@
 //! ([`block_in_place`]). Unlike a job in a queue, the work begins at once, so a check of the view
 //! or of pauses just before it is still valid; and it ends with the task that awaits it.
 //!
-//! Requests for single keys stay on the worker threads, since caches answer most of them. When one
-//! misses, the store calls [`leave_runtime`]. That frees the thread but not the task, which may
-//! serve a whole stream of requests. So while misses are frequent, requests first
-//! [`prefetch`](Blocking::prefetch) their records.
+//! Requests for single keys stay on the worker threads, and [prefetch](super::prefetch) their
+//! records. If one must wait for the disk all the same, the store calls [`leave_runtime`]. That
+//! frees the thread but not the task, which may serve a whole stream of requests.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering::Relaxed;
 
-use dynamokv_storage::{ObjectKey, ObjectStore, SyncMode, waiting};
-use futures_util::future::join_all;
+use dynamokv_storage::{SyncMode, waiting};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{Semaphore, watch};
-use tokio::task::{block_in_place, spawn_blocking};
-
-/// Number of further records that are prefetched. Each wait for the disk adds some, so that the
-/// switches of threads cost less than the waits that they hide. Updates may overwrite each other.
-static PREFETCHES: AtomicU32 = AtomicU32::new(0);
-const PREFETCHES_PER_WAIT: u32 = 8;
-const PREFETCHES_MAX: u32 = 1_024;
-/// Far fewer than the 512 threads of tokio's blocking pool, which [`block_in_place`] needs too.
-static PREFETCH_THREADS: Semaphore = Semaphore::const_new(64);
+use tokio::sync::watch;
+use tokio::task::block_in_place;
 
 /// Makes all engines of the process leave the runtime's worker threads before they wait for a disk.
 pub(crate) fn hook_storage() {
@@ -45,8 +32,6 @@ fn leave_runtime(work: &mut dyn FnMut()) {
         return;
     }
 
-    let prefetches = PREFETCHES.load(Relaxed) + PREFETCHES_PER_WAIT;
-    PREFETCHES.store(prefetches.min(PREFETCHES_MAX), Relaxed);
     let mut has_begun = false;
     let left = catch_unwind(AssertUnwindSafe(|| {
         block_in_place(|| {
@@ -83,62 +68,22 @@ impl Blocking {
     /// Completes `work`, which may block wherever it likes. Each time that it is woken costs a
     /// switch of threads, and other futures of the same task wait while it blocks.
     pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
-        let job = self.jobs.as_ref().map(watch::Sender::subscribe);
+        let _job = self.begin_job();
         let mut work = pin!(work);
-        if job.is_none() || !has_worker_threads() {
+        if !self.leaves_runtime() {
             return work.await;
         }
         poll_fn(|context| block_in_place(|| work.as_mut().poll(context))).await
     }
 
-    /// Reads records into the caches on other threads, if reads have lately waited for the disk.
-    /// Otherwise completes at once. Call it before any check that must still hold at the real read.
-    pub(crate) async fn prefetch<'a>(
-        &self,
-        store: &Arc<ObjectStore>,
-        keys: impl IntoIterator<Item = &'a ObjectKey>,
-    ) {
-        let prefetches = self.prefetches();
-        if prefetches == 0 {
-            return;
-        }
-        let mut reads = Vec::new();
-        for key in keys {
-            if store.warm_hash(key).is_none() {
-                reads.push(Box::pin(self.fetch(Arc::clone(store), key.clone())));
-            }
-        }
-        PREFETCHES.store(prefetches.saturating_sub(reads.len() as u32), Relaxed);
-        Box::pin(join_all(reads)).await;
+    /// Returns whether work runs on other threads than those of the runtime.
+    pub(crate) fn leaves_runtime(&self) -> bool {
+        self.jobs.is_some() && has_worker_threads()
     }
 
-    /// Returns whether [`prefetch`](Self::prefetch) would read the record of a key.
-    pub(crate) fn would_prefetch(&self, store: &ObjectStore, key: &ObjectKey) -> bool {
-        self.prefetches() > 0 && store.warm_hash(key).is_none()
-    }
-
-    /// Returns how many further records are prefetched.
-    pub(crate) fn prefetches(&self) -> u32 {
-        match PREFETCHES.load(Relaxed) {
-            count @ 1.. if self.jobs.is_some() && has_worker_threads() => count,
-            _ => 0,
-        }
-    }
-
-    /// Reads a record into the caches. A failure is ignored, since the real read reports it.
-    async fn fetch(&self, store: Arc<ObjectStore>, key: ObjectKey) {
-        // Without a free thread the prefetch is skipped. The request does not count as in progress
-        // yet, so nothing would limit a queue here.
-        let Ok(thread) = PREFETCH_THREADS.try_acquire() else {
-            return;
-        };
-        let job = self.jobs.as_ref().map(watch::Sender::subscribe);
-        let read = spawn_blocking(move || {
-            let _ = store.get(&key);
-            // The store is dropped before the job, whose end promises that the store is released.
-            drop((store, job, thread));
-        });
-        let _ = read.await;
+    /// Returns a guard for which [`ended`](Self::ended) waits.
+    pub(crate) fn begin_job(&self) -> Option<watch::Receiver<()>> {
+        self.jobs.as_ref().map(watch::Sender::subscribe)
     }
 
     /// Completes when no job is left. A cancelled one ends at its next wait.

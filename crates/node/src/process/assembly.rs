@@ -17,6 +17,7 @@ use crate::base::view::ViewPublisher;
 use crate::cluster::settings::Metadata;
 use crate::local::blocking::Blocking;
 use crate::local::clock::Clock;
+use crate::local::prefetch::Prefetcher;
 use crate::local::problems::Problems;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::rebalance::stream_in::StreamInStatus;
@@ -94,10 +95,12 @@ pub(super) fn assemble(
 
     // What the higher parts share.
     let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
+    let blocking = Blocking::new(store.options().sync_mode);
     let base = Arc::new(Base {
         me: NodeId(store.options().node),
         config: config.clone(),
-        blocking: Blocking::new(store.options().sync_mode),
+        prefetcher: Prefetcher::new(Arc::clone(&store), blocking.clone(), config.read_threads()),
+        blocking,
         store,
         cluster,
         keyspaces: Arc::default(),

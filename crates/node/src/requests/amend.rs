@@ -45,6 +45,7 @@ pub(super) async fn object(
     r: Option<usize>,
 ) -> Result<Amended, Error> {
     if kind == WriteKind::Replace && terms.last_writer {
+        core.prefetch_for(&mut request).await?;
         return core.coordinator.write(request, terms).await.map(in_full);
     }
 

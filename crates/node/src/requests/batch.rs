@@ -1,23 +1,19 @@
 //! Serves the requests that arrive together: the gets as one batch of the coordinator, the puts as
 //! another, and each request that needs further steps in a future of its own.
 
-use std::iter::{self, Enumerate};
 use std::sync::Arc;
-use std::vec;
 
 use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request, Response};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms, View};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::{Call, Reply, Responder, parse};
 use dynamokv_redis::inquiry::Inquiry;
-use futures_util::future::Either;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::Instant;
 
-use super::gate::{Admitted, Way, visible_after_read, visible_after_write};
+use super::gate::{Admitted, Way};
+use super::group::Group;
 use super::{Arrival, Gate};
-use crate::base::lost;
 
 pub(super) fn serve<'a>(
     gate: &'a Gate,
@@ -32,53 +28,40 @@ pub(super) fn serve<'a>(
         // Before the view, since the end of the quarantine may bring the first one with this node.
         is_starting: core.cluster.is_quarantined(),
         view: core.cluster.view(),
-        requests: requests.into_iter().enumerate(),
-        open_gets: Vec::new(),
-        open_puts: Vec::new(),
-        puts: Vec::new(),
+        gets: Group::new(),
+        puts: Group::new(),
         others: Vec::new(),
     };
-    // Each get is read before the next request is sorted. So after a read that has waited for the
-    // disk, those that miss the cache go alone, and are prefetched.
-    let gets = sorter.next().map(|first| {
-        let gets = iter::once(first).chain(&mut sorter);
-        core.coordinator.read_all(gets, Degrade::IfInformed)
-    });
-    let gets = outcomes(gate, gets, sorter.open_gets, |keyspace, reply| {
-        let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error))?;
-        visible_after_read(core, keyspace, reply).map(Reply::Get)
-    });
-    let puts = Some(sorter.puts).filter(|puts| !puts.is_empty());
-    let puts = puts.map(|puts| core.coordinator.write_all(puts.into_iter()));
-    let puts = outcomes(gate, puts, sorter.open_puts, |keyspace, reply| {
-        Ok(Reply::Put(visible_after_write(core, keyspace, reply?)))
-    });
-    complete(
-        sorter.others,
-        stream::select(puts, gets).map(Progress::Done),
-    )
-    .boxed()
+    let count = requests.len();
+    for (index, request) in requests.into_iter().enumerate() {
+        sorter.sort(index, request, count - index - 1);
+    }
+
+    let batched = match (sorter.gets.start(gate), sorter.puts.start(gate)) {
+        (Some(gets), Some(puts)) => stream::select(puts, gets).boxed(),
+        (gets, puts) => gets.or(puts).unwrap_or_else(|| stream::empty().boxed()),
+    };
+    if sorter.others.is_empty() {
+        return batched;
+    }
+    complete(sorter.others, batched.map(Progress::Done)).boxed()
 }
 
-/// Admits requests. It yields the gets of the batch, and keeps all other requests.
+/// Admits requests, and sorts them by the way in which they are served.
 struct Sorter<'a> {
     gate: &'a Gate,
     caller: &'a dyn Caller,
     now: Instant,
     is_starting: bool,
     view: Arc<View>,
-    requests: Enumerate<vec::IntoIter<Request>>,
-    open_gets: Batched,
-    open_puts: Batched,
-    puts: Vec<(PutRequest, Terms)>,
+    gets: Group<GetRequest>,
+    puts: Group<(PutRequest, Terms)>,
     others: Vec<Progress<'a, (usize, Outcome)>>,
 }
 
-/// The requests of a batch of the coordinator, each until its reply.
-type Batched = Vec<Option<(Open, KeyspaceSettings)>>;
-
 impl Sorter<'_> {
-    fn sort(&mut self, index: usize, request: Request) -> Option<GetRequest> {
+    /// Sorts a request that so many `further` ones follow.
+    fn sort(&mut self, index: usize, request: Request, further: usize) {
         let gate = self.gate;
         let authorized = self.caller.authorize(&request);
         if authorized.is_ok()
@@ -86,7 +69,7 @@ impl Sorter<'_> {
         {
             let answered = gate.answer_probe(request, probe);
             self.others.push(Progress::alone(index, answered));
-            return None;
+            return;
         }
         if authorized.is_ok()
             && let Some(inquiry) = request.keyless_program().and_then(Inquiry::from_program)
@@ -94,7 +77,7 @@ impl Sorter<'_> {
             let answered = gate.inquire(self.caller, request, inquiry);
             let answered = answered.map(move |outcome| (index, outcome));
             self.others.push(Progress::Alone(answered.boxed()));
-            return None;
+            return;
         }
 
         let label = gate.requests.arrived(&request, authorized.is_ok());
@@ -105,7 +88,7 @@ impl Sorter<'_> {
             Err(failure) => {
                 let outcome = gate.conclude(arrival, Err(failure));
                 self.others.push(Progress::Done((index, outcome)));
-                return None;
+                return;
             }
         };
         let mut open = Open {
@@ -117,20 +100,13 @@ impl Sorter<'_> {
         if self.is_starting {
             let served = open.after_start(gate, call);
             self.others.push(Progress::Alone(served.boxed()));
-            return None;
+            return;
         }
-        let room = 1 + self.requests.len();
+
         match open.admit(gate, &self.view, call).map(Admitted::way) {
-            Ok(Way::Get(request, keyspace)) => {
-                self.open_gets.reserve_exact(room);
-                self.open_gets.push(Some((open, keyspace)));
-                return Some(request);
-            }
+            Ok(Way::Get(request, keyspace)) => self.gets.push(request, (open, keyspace), further),
             Ok(Way::Put(request, terms, keyspace)) => {
-                self.open_puts.reserve_exact(room);
-                self.open_puts.push(Some((open, keyspace)));
-                self.puts.reserve_exact(room);
-                self.puts.push((request, terms));
+                self.puts.push((request, terms), (open, keyspace), further);
             }
             Ok(Way::Alone(admitted)) => {
                 let reply = admitted.run(Degrade::IfInformed);
@@ -140,29 +116,11 @@ impl Sorter<'_> {
                 .others
                 .push(Progress::Done(open.close(gate, Err(error)))),
         }
-        None
-    }
-}
-
-impl Iterator for Sorter<'_> {
-    type Item = GetRequest;
-
-    fn next(&mut self) -> Option<GetRequest> {
-        loop {
-            let (index, request) = self.requests.next()?;
-            if let Some(get) = self.sort(index, request) {
-                return Some(get);
-            }
-        }
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (0, Some(self.requests.len()))
     }
 }
 
 /// A request that waits for its reply.
-struct Open {
+pub(super) struct Open {
     index: usize,
     arrival: Arrival,
     responder: Responder,
@@ -193,7 +151,7 @@ impl Open {
         self.close(gate, reply)
     }
 
-    fn close(self, gate: &Gate, reply: Result<Reply, Error>) -> (usize, Outcome) {
+    pub(super) fn close(self, gate: &Gate, reply: Result<Reply, Error>) -> (usize, Outcome) {
         let mut outcome = reply.map(|reply| self.responder.respond(reply));
         if self.last_writer
             && let Ok(Response::Values(values)) = &mut outcome
@@ -215,20 +173,4 @@ impl Open {
     ) -> Progress<'a, (usize, Outcome)> {
         Progress::Alone(reply.map(|reply| self.close(gate, reply)).boxed())
     }
-}
-
-/// Returns the outcomes of a batch of the coordinator. `finish` makes the reply of each result.
-fn outcomes<R>(
-    gate: &Gate,
-    results: Option<impl Stream<Item = (usize, R)>>,
-    mut open: Batched,
-    finish: impl Fn(&KeyspaceSettings, R) -> Result<Reply, Error>,
-) -> impl Stream<Item = (usize, Outcome)> {
-    let Some(results) = results else {
-        return Either::Left(stream::empty());
-    };
-    Either::Right(results.map(move |(at, result)| match open[at].take() {
-        Some((open, keyspace)) => open.close(gate, finish(&keyspace, result)),
-        None => unreachable!("a batch has one result for each request"),
-    }))
 }

@@ -264,11 +264,9 @@ impl<'a> Admitted<'a> {
         let keyspace = self.keyspace;
         match self.call {
             _ if keyspace.linearizable => Way::Alone(self),
-            Call::Get(request) if !core.blocking.would_prefetch(&core.store, &request.key) => {
-                Way::Get(request, keyspace)
-            }
+            Call::Get(request) => Way::Get(request, keyspace),
             Call::Write(write)
-                if matches!(write.kind, WriteKind::Plain) && !room::is_limited(&keyspace) =>
+                if is_blind(core, &keyspace, &write.kind) && !room::is_limited(&keyspace) =>
             {
                 let terms = terms(core, &keyspace, write.repeated, write.deadline_ms);
                 Way::Put(write.request, terms, keyspace)
@@ -335,6 +333,15 @@ impl<'a> Admitted<'a> {
                 Reply::List(Box::pin(listing.page(scan)).await?)
             }
         })
+    }
+}
+
+/// Returns whether a write needs no read before it.
+fn is_blind(core: &DataPath, keyspace: &KeyspaceSettings, kind: &WriteKind) -> bool {
+    match kind {
+        WriteKind::Plain => true,
+        WriteKind::Replace => terms(core, keyspace, false, None).last_writer,
+        _ => false,
     }
 }
 

@@ -28,6 +28,7 @@ mod crdt;
 pub(crate) mod data_path;
 mod delete_range;
 mod gate;
+mod group;
 mod inquiry;
 pub(crate) mod items;
 pub(crate) mod keys;

@@ -13,6 +13,8 @@ pub(super) struct TimeLeft<'a> {
     period: RunPeriod,
     began: Instant,
     timeout: Duration,
+    /// How long the request may have waited unread while the process was paused.
+    lag: Duration,
 }
 
 impl<'a> TimeLeft<'a> {
@@ -21,12 +23,18 @@ impl<'a> TimeLeft<'a> {
             pauses: &core.pauses,
             period: core.pauses.period(),
             began: Instant::now(),
-            timeout: core.timeout(options).saturating_sub(core.pauses.lag()),
+            timeout: core.timeout(options),
+            lag: core.pauses.lag(),
         }
     }
 
+    /// Returns the time of another request that has arrived with this one.
+    pub(super) fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..*self }
+    }
+
     pub(super) fn is_half_over(&self) -> bool {
-        self.began.elapsed() >= self.timeout / 2
+        self.began.elapsed() >= self.timeout.saturating_sub(self.lag) / 2
     }
 
     /// Returns the options with the timeout of the next step.
@@ -34,7 +42,7 @@ impl<'a> TimeLeft<'a> {
     /// # Errors
     /// [`Error::TooLate`] if none is left: no write may begin after its client has given up.
     pub(super) fn limit(&self, options: Options) -> Result<Options, Error> {
-        let left = self.timeout.saturating_sub(self.began.elapsed());
+        let left = self.timeout.saturating_sub(self.lag + self.began.elapsed());
         if left.is_zero() || !self.pauses.is_current(self.period) {
             return Err(Error::TooLate);
         }

@@ -2,18 +2,37 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use dynamokv::storage::bytes::Bytes;
 use dynamokv::storage::{Batch, Engine, Family, Result, Snapshot, waiting};
+use dynamokv_api::{ErrorKind, Get, Request, Store, Trusted, Write};
+use futures_util::StreamExt;
 
 use crate::support::{await_count, bodies, cluster, cluster_with, memory};
 
-/// A disk whose reads of keys that end with `slow` wait until it is released.
+/// A disk whose reads of keys that end with `slow` wait until it is released. It foresees
+/// that for those that end with `known-slow`.
 struct Slow {
     content: Arc<dyn Engine>,
     waiting: AtomicUsize,
     is_released: AtomicBool,
+}
+
+impl Slow {
+    fn new() -> Arc<Self> {
+        Arc::new(Self {
+            content: memory(),
+            waiting: 0.into(),
+            is_released: false.into(),
+        })
+    }
+
+    /// Returns this disk for the first node, and fast ones for the others.
+    fn of_first(self: &Arc<Self>, is_first: bool) -> Arc<dyn Engine> {
+        if is_first { self.clone() } else { memory() }
+    }
 }
 
 impl Engine for Slow {
@@ -39,6 +58,13 @@ impl Engine for Slow {
         self.content.get(family, key)
     }
 
+    fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
+        if key.ends_with(b"known-slow") {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.get(family, key))
+    }
+
     fn write(&self, batch: Batch) -> Result<()> {
         self.content.write(batch)
     }
@@ -54,16 +80,8 @@ impl Engine for Slow {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn reads_that_wait_for_the_disk_leave_the_only_thread_to_others() {
-    let disk = Arc::new(Slow {
-        content: memory(),
-        waiting: 0.into(),
-        is_released: false.into(),
-    });
-    let nodes = cluster_with(3, |number, _| match number {
-        1 => Arc::clone(&disk) as Arc<dyn Engine>,
-        _ => memory(),
-    })
-    .await;
+    let disk = Slow::new();
+    let nodes = cluster_with(3, |number, _| disk.of_first(number == 1)).await;
     let client = nodes[0].client();
     client.put("fast", "v", b"").await.unwrap();
     let slow = ["1-slow", "2-slow"].map(|key| {
@@ -84,4 +102,23 @@ async fn a_wait_within_a_local_set_runs_in_place() {
     let _nodes = cluster(1).await;
     let waits = async { [waiting::run(|| 1), waiting::run(|| 2)] };
     assert_eq!(tokio::task::LocalSet::new().run_until(waits).await, [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_batch_goes_on_without_its_slow_keys_and_no_write_begins_late() {
+    let disk = Slow::new();
+    let nodes = cluster_with(3, |number, _| disk.of_first(number == 1)).await;
+    let service = nodes[0].running().parts().service();
+    let get = |key: &'static str| Request::new("default", key, Get::default());
+    let mut hurried = Request::new("default", "2-known-slow", Write::put("v"));
+    hurried.timeout = Some(Duration::from_millis(1));
+
+    let mut outcomes = service.call(&Trusted, vec![get("fast"), get("1-known-slow"), hurried]);
+    assert!(matches!(outcomes.next().await, Some((0, Ok(_)))));
+
+    disk.is_released.store(true, SeqCst);
+    let mut rest: Vec<_> = outcomes.collect().await;
+    rest.sort_by_key(|(index, _)| *index);
+    assert!(rest[0].1.is_ok(), "{rest:?}");
+    assert_eq!(rest[1].1.as_ref().unwrap_err().kind, ErrorKind::NotApplied);
 }

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaWrite};
+use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite};
 use dynamokv_serve::Limit;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
@@ -24,12 +24,23 @@ pub(super) struct Replication<S, I> {
     requests: Option<I>,
     admission: Limit,
     writes: FuturesUnordered<BoxFuture<'static, Vec<pb::ReplicaResult>>>,
+    /// The reads of messages whose records are being loaded.
+    prefetches: FuturesUnordered<BoxFuture<'static, (Vec<Read>, Permit)>>,
     /// Reads that must wait. Each starts when its result fits into the next message, so that large
     /// values do not fill the memory.
     reads: FuturesUnordered<BoxFuture<'static, pb::ReplicaResult>>,
     /// Results for the next message, and the size of the copies among them.
     ready: Vec<pb::ReplicaResult>,
     ready_bytes: usize,
+}
+
+/// Counts the requests of a message as in progress.
+type Permit = Arc<OwnedSemaphorePermit>;
+
+struct Read {
+    id: u64,
+    read: ReplicaRead,
+    part: WantedPart,
 }
 
 impl<S: PeerService, I> Replication<S, I> {
@@ -39,6 +50,7 @@ impl<S: PeerService, I> Replication<S, I> {
             requests: Some(requests),
             admission,
             writes: FuturesUnordered::new(),
+            prefetches: FuturesUnordered::new(),
             reads: FuturesUnordered::new(),
             ready: Vec::new(),
             ready_bytes: 0,
@@ -60,6 +72,7 @@ impl<S: PeerService, I> Replication<S, I> {
         let count = message.requests.len();
         let mut ids = Vec::new();
         let mut writes = Vec::new();
+        let mut reads = Vec::new();
         for request in message.requests {
             let id = request.id;
             // A span costs as much as a small read, so it is only made when a log line needs it.
@@ -82,15 +95,10 @@ impl<S: PeerService, I> Replication<S, I> {
                     writes.push(write);
                 }
                 Ok(Replicated::Read(read, part)) => {
-                    if self.ready_bytes < MESSAGE_BYTES
-                        && let Some(answer) = self.service.internal_get_now(&read)
-                    {
-                        self.add_read(copy(id, &part, answer));
-                        continue;
+                    if reads.is_empty() {
+                        reads.reserve(count);
                     }
-                    let service = Arc::clone(&self.service);
-                    let answered = async move { copy(id, &part, service.internal_get(read).await) };
-                    self.reads.push(holding(Arc::clone(&permit), answered));
+                    reads.push(Read { id, read, part });
                 }
                 Err(error) => {
                     let error = ReplicaError::Failed(error.to_string());
@@ -98,11 +106,39 @@ impl<S: PeerService, I> Replication<S, I> {
                 }
             }
         }
+
+        match self
+            .service
+            .prefetch(&mut reads.iter().map(|it| &it.read.key))
+        {
+            None => self.read_all(reads, &permit),
+            Some(prefetch) => {
+                let permit = Arc::clone(&permit);
+                self.prefetches
+                    .push(prefetch.map(|()| (reads, permit)).boxed());
+            }
+        }
         if !writes.is_empty() {
             let written = write_all(Arc::clone(&self.service), ids, writes);
             self.writes.push(holding(permit, written));
         }
         Ok(())
+    }
+
+    fn read_all(&mut self, reads: Vec<Read>, permit: &Permit) {
+        self.ready.reserve(reads.len());
+        for Read { id, read, part } in reads {
+            if self.ready_bytes < MESSAGE_BYTES
+                && let Some(answer) = self.service.internal_get_now(&read)
+            {
+                self.add_read(copy(id, &part, answer));
+                continue;
+            }
+
+            let service = Arc::clone(&self.service);
+            let answered = async move { copy(id, &part, service.internal_get(read).await) };
+            self.reads.push(holding(Arc::clone(permit), answered));
+        }
     }
 
     fn add_read(&mut self, result: pb::ReplicaResult) {
@@ -125,6 +161,11 @@ impl<S: PeerService, I> Replication<S, I> {
             && let Poll::Ready(Some(written)) = self.writes.poll_next_unpin(context)
         {
             self.ready.extend(written);
+        }
+        while !self.prefetches.is_empty()
+            && let Poll::Ready(Some((reads, permit))) = self.prefetches.poll_next_unpin(context)
+        {
+            self.read_all(reads, &permit);
         }
         self.continue_reads(context);
         self.ready_bytes = 0;
@@ -159,7 +200,8 @@ where
         if !results.is_empty() {
             return Poll::Ready(Some(Ok(pb::ReplicateResponse { results })));
         }
-        if self.requests.is_none() && self.writes.is_empty() && self.reads.is_empty() {
+        let is_idle = self.writes.is_empty() && self.prefetches.is_empty() && self.reads.is_empty();
+        if self.requests.is_none() && is_idle {
             return Poll::Ready(None);
         }
         if has_read {
@@ -173,7 +215,7 @@ where
 impl<S, I> Unpin for Replication<S, I> {}
 
 fn holding<R>(
-    permit: Arc<OwnedSemaphorePermit>,
+    permit: Permit,
     work: impl Future<Output = R> + Send + 'static,
 ) -> BoxFuture<'static, R> {
     Box::pin(work.inspect(move |_| drop(permit)))

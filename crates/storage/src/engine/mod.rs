@@ -26,6 +26,7 @@ mod tests;
 
 use std::ops::Bound;
 use std::path::Path;
+use std::task::Poll;
 
 use bytes::Bytes;
 
@@ -82,6 +83,21 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// An unknown family, or a failure to read the disk.
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>>;
+
+    /// As [`get`](Engine::get), but returns [`Poll::Pending`] instead of waiting for the disk; the
+    /// caller can then [`fetch`](Engine::fetch) the value on another thread. The default never does.
+    fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
+        Poll::Ready(self.get(family, key))
+    }
+
+    /// As [`get`](Engine::get), on a thread that may wait for the disk. So the engine need not find
+    /// out first whether it must announce [a wait](crate::waiting).
+    ///
+    /// # Errors
+    /// As those of [`get`](Engine::get).
+    fn fetch(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
+        self.get(family, key)
+    }
 
     /// Applies `batch` atomically. It is visible at once. It survives the end of the process after
     /// the next [`flush`](Engine::flush), and a power loss after the next [`sync`](Engine::sync).

@@ -16,9 +16,20 @@ pub(super) struct Cached {
     pub(super) hash: StateHash,
 }
 
+impl Cached {
+    /// Registers need no hash, since they are compared by their ballots.
+    pub(super) fn of_register(record: Bytes) -> Self {
+        let hash = StateHash(0);
+        Self { record, hash }
+    }
+}
+
+/// `None` if the key is known to have no record.
+pub(super) type Entry = Option<Cached>;
+
 /// A cache with a limit in bytes. Insert a record only while holding the key's lock; otherwise a
 /// reader could insert one that a writer has just replaced. Reading needs no lock.
-pub(super) struct RecordCache(Option<Cache<EngineKey, Cached, Bulk>>);
+pub(super) struct RecordCache(Option<Cache<EngineKey, Entry, Bulk>>);
 
 /// Keys of up to 40 bytes in the default keyspace need no heap allocation, which saves a cache miss
 /// for each comparison.
@@ -35,11 +46,17 @@ impl RecordCache {
         self.0.is_some()
     }
 
-    pub(super) fn get(&self, engine_key: &[u8]) -> Option<Cached> {
+    /// Unlike [`get`](Self::get), this does not count as a use.
+    pub(super) fn contains(&self, engine_key: &[u8]) -> bool {
+        let records = self.0.as_ref();
+        records.is_some_and(|records| records.contains_key(engine_key))
+    }
+
+    pub(super) fn get(&self, engine_key: &[u8]) -> Option<Entry> {
         self.0.as_ref()?.get(engine_key)
     }
 
-    pub(super) fn put(&self, engine_key: &[u8], record: Cached) {
+    pub(super) fn put(&self, engine_key: &[u8], record: Entry) {
         if let Some(records) = &self.0 {
             records.insert(SmallVec::from_slice(engine_key), record);
         }
@@ -62,10 +79,11 @@ impl RecordCache {
 #[derive(Clone)]
 struct Bulk;
 
-impl Weighter<EngineKey, Cached> for Bulk {
-    fn weight(&self, engine_key: &EngineKey, cached: &Cached) -> u64 {
-        let rounded_up = cached.record.len() / 8;
-        (engine_key.len() + cached.record.len() + rounded_up + ENTRY_BYTES) as u64
+impl Weighter<EngineKey, Entry> for Bulk {
+    fn weight(&self, engine_key: &EngineKey, entry: &Entry) -> u64 {
+        let bytes = entry.as_ref().map_or(0, |cached| cached.record.len());
+        let rounded_up = bytes / 8;
+        (engine_key.len() + bytes + rounded_up + ENTRY_BYTES) as u64
     }
 }
 

@@ -28,7 +28,7 @@ impl ObjectStore {
             return Some(record);
         }
         let _lock = self.stripes.lock(record.key.token());
-        if let Some(cached) = self.cache.get(engine_key) {
+        if let Some(cached) = self.cache.get(engine_key).flatten() {
             self.meters.count_damaged();
             let mut batch = Batch::new();
             batch.put(&Family::OBJECTS, engine_key.clone(), cached.record);

@@ -18,6 +18,7 @@ mod lost;
 mod meta;
 mod observer;
 mod options;
+mod preload;
 mod range;
 mod read;
 mod registers;
@@ -46,6 +47,7 @@ pub use join::Joined;
 pub use lost::LostRecord;
 pub use observer::{Change, Observer};
 pub use options::StoreOptions;
+pub use preload::RecordKind;
 pub use range::{Cursor, Purged, RangeStatistics};
 pub use registers::RegisterSpan;
 pub use scan::Page;
@@ -398,6 +400,12 @@ impl ObjectStore {
     pub fn write(&self, batch: Batch) -> Result<WriteSeq> {
         self.refuse_if_closed()?;
         self.sync.write(batch)
+    }
+
+    /// Returns whether an fsync has covered a write. Asks for none.
+    #[must_use]
+    pub fn is_synced(&self, seq: WriteSeq) -> bool {
+        self.sync.is_synced(seq)
     }
 
     /// Waits until every change of a key that is in progress has ended, so that it is visible or

@@ -36,7 +36,7 @@ impl ObjectStore {
     #[must_use]
     pub fn warm_hash(&self, key: &ObjectKey) -> Option<StateHash> {
         let warm = key.with_encoded(|engine_key| self.cache.get(engine_key));
-        warm.map(|cached| cached.hash)
+        warm?.map(|cached| cached.hash)
     }
 
     /// Reads the record of a key that is not locked.
@@ -60,7 +60,7 @@ impl ObjectStore {
             }
             if let Some(record) = stored.to_cached(key) {
                 stored.found = Found::Hashed(record.hash);
-                self.cache.put(engine_key, record);
+                self.cache.put(engine_key, Some(record));
             }
             Ok(stored)
         })
@@ -84,7 +84,9 @@ impl ObjectStore {
     }
 
     fn load_warm(&self, engine_key: &[u8]) -> Option<Stored> {
-        let cached = self.cache.get(engine_key)?;
+        let Some(cached) = self.cache.get(engine_key)? else {
+            return Some(Stored::default());
+        };
         let record::Record { position, state } = record::decode_trusted(&cached.record)?;
         Some(Stored {
             state,

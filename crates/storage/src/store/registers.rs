@@ -1,18 +1,19 @@
 //! Records of registers: the keys of linearizable keyspaces.
 //!
 //! They are in the family `objects`, behind all objects, so that no hash tree, hint or transfer
-//! meets them. Their content and their locks are those of the caller.
+//! meets them. Their content and their order are those of the caller. A write takes the lock of
+//! its key only against a [preload](super::preload).
 
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
-use super::cache::Cached;
+use super::cache::{Cached, EngineKey};
 use super::range::{BEYOND_ALL, Bounds};
 use super::{ObjectStore, identity, meta};
 use crate::engine::{Batch, Claim, Family};
-use crate::{Damage, Error, ObjectKey, Result, StateHash, WriteSeq};
+use crate::{Damage, Error, ObjectKey, Result, WriteSeq};
 
 /// Registers that are to be deleted together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,9 +39,9 @@ impl ObjectStore {
     /// [`Error::Damaged`], [`Error::KeyspaceDropped`], or the engine's failure.
     pub fn register(&self, key: &ObjectKey) -> Result<Option<Bytes>> {
         self.dropped.check(key)?;
-        let engine_key = key.with_encoded(engine_key);
-        if let Some(cached) = self.cache.get(&engine_key) {
-            return Ok(Some(cached.record));
+        let engine_key = key.with_encoded(short_engine_key);
+        if let Some(entry) = self.cache.get(&engine_key) {
+            return Ok(entry.map(|cached| cached.record));
         }
         let record = match self.engine().get(&Family::OBJECTS, &engine_key) {
             Ok(None) => return Ok(None),
@@ -89,6 +90,8 @@ impl ObjectStore {
         let mut batch = Batch::new();
         batch.put(&Family::OBJECTS, engine_key.clone(), stored.clone());
         batch.set_claim(claim);
+
+        let _lock = self.stripes.lock(key.token());
         let seq = self.write(batch)?;
         self.cache_register(&engine_key, stored.slice(meta::SUM_BYTES..));
         Ok(seq)
@@ -110,6 +113,7 @@ impl ObjectStore {
     /// As those of [`write`](Self::write).
     pub fn delete_register(&self, key: &ObjectKey, mut batch: Batch) -> Result<WriteSeq> {
         let engine_key = key.with_encoded(engine_key);
+        let _lock = self.stripes.lock(key.token());
         self.cache.remove(&engine_key);
         batch.delete(&Family::OBJECTS, engine_key);
         self.write(batch)
@@ -121,6 +125,7 @@ impl ObjectStore {
     /// As those of [`write`](Self::write).
     pub fn purge_registers(&self, span: RegisterSpan, mut batch: Batch) -> Result<WriteSeq> {
         batch.delete_range(&Family::OBJECTS, span.first, span.end);
+        let _all = self.stripes.lock_all();
         self.cache.clear();
         self.write(batch)
     }
@@ -221,9 +226,8 @@ impl ObjectStore {
     }
 
     fn cache_register(&self, engine_key: &[u8], record: Bytes) {
-        // Registers need no hash, since they are compared by their ballots.
-        let hash = StateHash(0);
-        self.cache.put(engine_key, Cached { record, hash });
+        self.cache
+            .put(engine_key, Some(Cached::of_register(record)));
     }
 }
 
@@ -235,7 +239,14 @@ pub(super) fn read(engine_key: &Bytes, stored: &Bytes) -> Result<(ObjectKey, Byt
 }
 
 fn engine_key(encoded: &[u8]) -> Bytes {
-    [BEYOND_ALL.as_slice(), encoded].concat().into()
+    Bytes::copy_from_slice(&short_engine_key(encoded))
+}
+
+/// Needs no allocation for a key of a usual length.
+pub(super) fn short_engine_key(encoded: &[u8]) -> EngineKey {
+    let mut key = EngineKey::from_slice(&BEYOND_ALL);
+    key.extend_from_slice(encoded);
+    key
 }
 
 fn successor(engine_key: &[u8]) -> Bytes {

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use dynamokv_vclock::{CausalContext, Dot, Position, issue_dot};
-use parking_lot::MutexGuard;
 
 use super::cache::{Cached, EngineKey};
 use super::index::{Indexed, is_deleted};
 use super::removal::Removal;
+use super::stripes::KeyLock;
 use super::{Change, ObjectStore, identity};
 use crate::delta::{Delta, Incoming, is_all_of};
 use crate::engine::{Batch, Claim, Family};
@@ -343,7 +343,7 @@ impl ObjectStore {
     }
 
     /// Locks the key at a moment when its position can be trusted.
-    fn lock_for_dot(&self, key: &ObjectKey) -> Result<MutexGuard<'_, ()>> {
+    fn lock_for_dot(&self, key: &ObjectKey) -> Result<KeyLock<'_>> {
         loop {
             let lock = self.stripes.lock(key.token());
             self.refuse_if_closed()?;
@@ -437,7 +437,7 @@ impl ObjectStore {
                 _ if !self.cache.is_on() => {}
                 Ok(_) => {
                     let record = encoded.bytes;
-                    self.cache.put(&engine_key, Cached { record, hash });
+                    self.cache.put(&engine_key, Some(Cached { record, hash }));
                 }
                 Err(_) => self.cache.remove(&engine_key),
             }

@@ -167,6 +167,10 @@ impl GroupCommit {
         }
     }
 
+    pub(crate) fn is_synced(&self, seq: WriteSeq) -> bool {
+        self.shared.is_synced(seq)
+    }
+
     /// Waits for an fsync, whatever the durability is.
     pub(crate) fn wait_fsync(&self, seq: WriteSeq) -> SyncWait {
         self.shared.wait_for(seq)
@@ -429,14 +433,18 @@ impl Shared {
         true
     }
 
+    fn is_synced(&self, seq: WriteSeq) -> bool {
+        !self.needs_sync || seq.0 <= self.synced.load(Ordering::Acquire)
+    }
+
     fn wait_for(&self, seq: WriteSeq) -> SyncWait {
-        if !self.needs_sync || seq.0 <= self.synced.load(Ordering::Acquire) {
+        if self.is_synced(seq) {
             return SyncWait(Wait::Over(Ok(())));
         }
         let mut queue = self.queue.lock();
         // Checked again under the lock that a sync takes before it answers, so that no waiter is
         // missed.
-        if seq.0 <= self.synced.load(Ordering::Acquire) {
+        if self.is_synced(seq) {
             return SyncWait(Wait::Over(Ok(())));
         }
         if let Some(poison) = &queue.poison {

@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 
 use dynamokv_serve::system::System;
+use dynamokv_settings::{Loaded, Origin};
 
 use crate::NodeConfig;
 use crate::local::config::MIB;
@@ -31,7 +32,6 @@ impl SystemMemory {
             .iter()
             .find(|reading| reading.is_of_address_space());
 
-        let mib = |bytes: u64| usize::try_from(bytes >> 20).unwrap_or(usize::MAX);
         Some(Self {
             limit_mib: mib(limit),
             address_space_mib: address_space.map(|reading| mib(reading.limit)),
@@ -41,16 +41,31 @@ impl SystemMemory {
 }
 
 impl NodeConfig {
+    /// Raises `cache-mib` and `memory-mib` to their shares of the memory, unless they were set: a
+    /// tenth of the memory limit each, and without a limit a twentieth of the machine. For a program
+    /// whose only work is one node.
+    pub fn grow_caches(loaded: &mut Loaded<Self>) {
+        let machine_mib = System::machine_bytes().map(mib);
+        if let Some(share_mib) = cache_share(loaded.settings.limit_mib(), machine_mib) {
+            grow_caches_to(loaded, share_mib);
+        }
+    }
+
     /// Lowers `memory-limit-mib` to the limits of the system, and caches of the default size to
     /// their shares of it.
     pub(crate) fn fit_memory(&mut self) {
-        if self.memory_limit_mib == Some(0) {
-            return;
-        }
-        let of_system = SystemMemory::read().map(|memory| memory.limit_mib);
-        if let Some(limit_mib) = of_system.into_iter().chain(self.memory_limit_mib).min() {
+        if let Some(limit_mib) = self.limit_mib() {
             self.fit_into(limit_mib.max(1));
         }
+    }
+
+    /// The lowest limit of the system and the settings.
+    fn limit_mib(&self) -> Option<usize> {
+        if self.memory_limit_mib == Some(0) {
+            return None;
+        }
+        let of_system = SystemMemory::read().map(|memory| memory.limit_mib);
+        of_system.into_iter().chain(self.memory_limit_mib).min()
     }
 
     pub(super) fn fit_into(&mut self, limit_mib: usize) {
@@ -67,6 +82,12 @@ impl NodeConfig {
         tracing::info!(limit_mib, cache_mib, memory_mib, "memory limit");
     }
 
+    /// Most threads that read records for requests. Each has a stack and a heap of its own.
+    pub(crate) fn read_threads(&self) -> usize {
+        let limit_mib = self.memory_limit_mib.filter(|mib| *mib > 0);
+        (limit_mib.unwrap_or(usize::MAX) / 128).clamp(2, 16)
+    }
+
     /// Most bytes for each of the idempotency cache and the agenda of tombstones.
     pub(crate) fn table_bytes_max(&self) -> usize {
         let limit_mib = self.memory_limit_mib.filter(|mib| *mib > 0);
@@ -79,6 +100,27 @@ impl NodeConfig {
         let fitting = NonZeroUsize::new(self.table_bytes_max() / IDEMPOTENCY_RECORD_BYTES);
         fitting.map_or(NonZeroUsize::MIN, |fitting| fitting.min(usual))
     }
+}
+
+/// Returns the size of each cache. Without a limit, other programs may need the machine too.
+pub(super) fn cache_share(limit_mib: Option<usize>, machine_mib: Option<usize>) -> Option<usize> {
+    match limit_mib.filter(|limit| machine_mib.is_none_or(|machine| *limit <= machine)) {
+        Some(limit_mib) => Some(limit_mib / 10),
+        None => Some(machine_mib? / 20),
+    }
+}
+
+pub(super) fn grow_caches_to(loaded: &mut Loaded<NodeConfig>, share_mib: usize) {
+    if *loaded.origin("cache-mib") == Origin::Default {
+        loaded.settings.cache_mib = loaded.settings.cache_mib.max(share_mib);
+    }
+    if *loaded.origin("memory-mib") == Origin::Default {
+        loaded.settings.memory_mib = loaded.settings.memory_mib.max(share_mib);
+    }
+}
+
+fn mib(bytes: u64) -> usize {
+    usize::try_from(bytes >> 20).unwrap_or(usize::MAX)
 }
 
 /// Memory of one write in the idempotency cache, with its share of the index.

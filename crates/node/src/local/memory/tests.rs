@@ -115,3 +115,25 @@ fn only_caches_of_the_default_size_are_fitted_into_the_limit() {
     assert_eq!(fitted(100, 256), (100, 64, 119_837));
     assert_eq!(fitted(160, 4_096), (160, 128, 393_216));
 }
+
+#[test]
+fn caches_that_are_not_set_grow_to_their_share_of_limit_or_machine() {
+    let grown = |file, limit_mib| {
+        let layers = dynamokv_settings::Layers::of::<NodeConfig>();
+        let mut loaded = layers
+            .file("file".as_ref(), file)
+            .unwrap()
+            .resolve()
+            .unwrap();
+        shares::grow_caches_to(
+            &mut loaded,
+            shares::cache_share(limit_mib, Some(20_000)).unwrap(),
+        );
+        (loaded.settings.cache_mib, loaded.settings.memory_mib)
+    };
+    assert_eq!(grown("", None), (1_000, 1_000));
+    assert_eq!(grown("", Some(900_000)), (1_000, 1_000));
+    assert_eq!(grown("", Some(4_000)), (400, 400));
+    assert_eq!(grown("", Some(256)), (160, 128));
+    assert_eq!(grown("cache-mib = 160", None), (160, 1_000));
+}

@@ -14,14 +14,17 @@ use dynamokv_gossip::{Feature, Message};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, PageLimits, RangeRequest};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
 use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
-use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, RecordKind};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use prost::Message as _;
+use tokio::time::timeout;
 
 use super::{Services, keyspace_count};
 use crate::base::{keyspaces, relayed};
 use crate::cluster::catalog::Question;
+use crate::local::prefetch::{BATCH_WAIT_MAX, Prefetch};
 use crate::membership::rebalance::stream_out::{self, Wanted};
 use crate::recovery::restart_ticket;
 use crate::registers;
@@ -94,8 +97,13 @@ impl PeerService for Services {
     }
 
     fn internal_get_now(&self, read: &ReplicaRead) -> Option<Result<ReplicaAnswer, ReplicaError>> {
-        let waits = self.core.blocking.prefetches() > 0 || self.core.cluster.is_quarantined();
+        let waits = self.core.cluster.is_quarantined() || self.core.prefetcher.misses(&read.key);
         (!waits).then(|| self.read(read))
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = &ObjectKey>) -> Option<Prefetch> {
+        let prefetch = self.core.begin_prefetch(RecordKind::Object, keys)?;
+        Some(timeout(BATCH_WAIT_MAX, prefetch).map(drop).boxed())
     }
 
     async fn ask_acceptor(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
@@ -153,6 +161,7 @@ impl PeerService for Services {
         terms: Terms,
     ) -> Result<PutReply, Error> {
         self.gate.await_start().await?;
+        self.core.prefetch_for(&mut forwarded.put).await?;
         self.check_ordinary(&forwarded.put.key)
             .map_err(|error| Error::Reported {
                 node: self.core.me,

@@ -4,10 +4,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::task::Poll;
 
 use super::files::{Files, LogFile};
 use crate::engine::free_space;
-use crate::waiting::Forecast;
+use crate::waiting::{self, Forecast};
 
 pub(super) use crate::engine::folder::{create_folder, sync_folder};
 
@@ -103,10 +104,10 @@ struct Reads {
 struct DiskFile(fs::File, Arc<Reads>);
 
 impl DiskFile {
-    /// Reads from the page cache, or else through the hook for waits. Returns `None` if the system
-    /// cannot tell which is needed.
+    /// Reads from the page cache, unless that lacks the bytes. Returns `None` if the system cannot
+    /// tell.
     #[cfg(target_os = "linux")]
-    fn read_cache_first(&self, bytes: &mut [u8], offset: u64) -> Option<io::Result<usize>> {
+    fn read_cached(&self, bytes: &mut [u8], offset: u64) -> Option<Poll<usize>> {
         use std::sync::atomic::Ordering::Relaxed;
 
         use rustix::io::{Errno, ReadWriteFlags, preadv2};
@@ -116,14 +117,19 @@ impl DiskFile {
         }
         let buffers = &mut [io::IoSliceMut::new(bytes)];
         match preadv2(&self.0, buffers, offset, ReadWriteFlags::NOWAIT) {
-            Ok(read @ 1..) => Some(Ok(read)),
+            Ok(read @ 1..) => Some(Poll::Ready(read)),
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
                 self.1.lacks_nowait.store(true, Relaxed);
                 None
             }
             // Linux 5.9 and 5.10 return 0 also before the end of the file.
-            Ok(0) | Err(_) => Some(crate::waiting::run(|| self.read(bytes, offset))),
+            Ok(0) | Err(_) => Some(Poll::Pending),
         }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn read_cached(&self, _: &mut [u8], _: u64) -> Option<Poll<usize>> {
+        None
     }
 
     #[cfg(unix)]
@@ -139,11 +145,18 @@ impl DiskFile {
 
 impl LogFile for DiskFile {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        #[cfg(target_os = "linux")]
-        if let Some(read) = self.read_cache_first(bytes, offset) {
-            return read;
+        match self.read_cached(bytes, offset) {
+            Some(Poll::Ready(read)) => Ok(read),
+            Some(Poll::Pending) => waiting::run(|| self.read(bytes, offset)),
+            None => self.1.forecast.run(|| self.read(bytes, offset)),
         }
-        self.1.forecast.run(|| self.read(bytes, offset))
+    }
+
+    fn try_read_at(&self, bytes: &mut [u8], offset: u64) -> Option<usize> {
+        match self.read_cached(bytes, offset)? {
+            Poll::Ready(read) => Some(read),
+            Poll::Pending => None,
+        }
     }
 
     #[cfg(unix)]

@@ -43,6 +43,11 @@ pub trait LogFile: Send + Sync {
     /// The file system's failure, as for every method of this trait.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// As [`read_at`](Self::read_at), but returns `None` if that may wait for the disk, or fails.
+    fn try_read_at(&self, bytes: &mut [u8], offset: u64) -> Option<usize> {
+        self.read_at(bytes, offset).ok()
+    }
+
     /// Writes all of `bytes` at `offset`. After an error, a part may be written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 

@@ -56,6 +56,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Poll;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -200,6 +201,10 @@ impl Engine for LogEngine {
 
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
         self.core.get(family, key)
+    }
+
+    fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
+        self.core.try_get(family, key)
     }
 
     fn write(&self, batch: Batch) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 
@@ -36,15 +37,53 @@ impl Fault {
     }
 }
 
+/// Copying a longer value takes as long as a wait for the disk.
+const QUICK_BYTES_MAX: u32 = 256 << 10;
+
+/// Where a value is stored.
+struct Located {
+    value: Place,
+    segment: Option<Arc<Segment>>,
+}
+
+impl Located {
+    /// Returns the value if it is short, intact, and in the page cache.
+    fn read_cached(self) -> Option<Bytes> {
+        let value = self.value;
+        let segment = self.segment?;
+        if !(1..=QUICK_BYTES_MAX).contains(&value.length) || segment.written() < value.end() {
+            return None;
+        }
+
+        let from = value.at.offset;
+        let mut found = vec![0; value.length as usize];
+        let length = segment
+            .file_if_open()?
+            .try_read_at(&mut found, from.into())?;
+        value.within(from, &found[..length])?;
+        Some(found.into())
+    }
+}
+
 impl Core {
     pub(super) fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
-        let index = self.index.read();
-        let Some(value) = index.view.tables.table(family)?.get(key).copied() else {
-            return Ok(None);
-        };
-        let segment = index.view.segments.get(&value.at.segment).cloned();
-        drop(index);
-        self.read(family, key, segment.as_ref(), value).map(Some)
+        let read = |at: Located| self.read(family, key, at.segment.as_ref(), at.value);
+        self.locate(family, key)?.map(read).transpose()
+    }
+
+    pub(super) fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
+        match self.locate(family, key)?.map(Located::read_cached) {
+            Some(None) => Poll::Pending,
+            found => Poll::Ready(Ok(found.flatten())),
+        }
+    }
+
+    fn locate(&self, family: &Family, key: &[u8]) -> Result<Option<Located>> {
+        let view = &self.index.read().view;
+        Ok(view.tables.table(family)?.get(key).map(|&value| Located {
+            value,
+            segment: view.segments.get(&value.at.segment).cloned(),
+        }))
     }
 
     fn read(

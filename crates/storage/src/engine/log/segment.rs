@@ -43,10 +43,14 @@ impl Segment {
         })
     }
 
+    pub(super) fn file_if_open(&self) -> Option<Arc<dyn LogFile>> {
+        self.file.read().clone()
+    }
+
     /// Returns the file, and opens it if it is closed.
     pub(super) fn file(self: &Arc<Self>) -> io::Result<Arc<dyn LogFile>> {
-        if let Some(file) = &*self.file.read() {
-            return Ok(Arc::clone(file));
+        if let Some(file) = self.file_if_open() {
+            return Ok(file);
         }
         let name = log_name(self.number);
         let file = waiting::run(|| self.descriptors.open(|files| files.open(&name)))?;

@@ -1,6 +1,7 @@
 mod checkpoint;
 mod mark;
 mod range;
+mod read;
 mod rebuild;
 mod reclaim;
 mod resume;
@@ -16,12 +17,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, ErrorKind, FlushOptions,
-    IteratorMode, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties,
+    ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, FlushOptions, IteratorMode, Options,
+    ReadOptions, WriteBatch, WriteOptions, properties,
 };
 
 pub use setup::RocksOptions;
@@ -54,6 +56,9 @@ pub struct RocksEngine {
     free_space: Arc<FreeSpaceGuard>,
     stalls: Stalls,
     resume: Resume,
+    /// The options of all gets, since creating them costs an allocation.
+    memory_only: ReadOptions,
+    with_disk: ReadOptions,
     /// For reads of keys that miss the block cache, and for steps of iterators. RocksDB does not
     /// tell whether the page cache has a block.
     gets: Forecast,
@@ -186,6 +191,8 @@ impl RocksEngine {
             )),
             stalls: Stalls::default(),
             resume: Resume::default(),
+            memory_only: read::memory_only(),
+            with_disk: ReadOptions::default(),
             gets: Forecast::default(),
             steps: Forecast::default(),
             writes: Forecast::of_writes(),
@@ -229,25 +236,6 @@ impl RocksEngine {
             .ok_or_else(|| Error::UnknownFamily {
                 family: family.clone(),
             })
-    }
-
-    /// Reads a value from the memory of RocksDB, or else from its tables.
-    fn read<'a>(
-        &self,
-        get: impl Fn(ReadOptions) -> std::result::Result<Option<DBPinnableSlice<'a>>, rocksdb::Error>,
-    ) -> Result<Option<Bytes>> {
-        let mut in_memory = ReadOptions::default();
-        in_memory.set_read_tier(ReadTier::BlockCache);
-        let found = match get(in_memory) {
-            Ok(None) => None,
-            // Some versions return an empty value for a key that may be in a table.
-            Ok(Some(value)) if !value.is_empty() => Some(value),
-            _ => {
-                let found = self.gets.run(|| get(ReadOptions::default()));
-                found.map_err(|error| self.explain(&error))?
-            }
-        };
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     /// Remembers an error of a read. If it is damage, the engine must be opened again, since a
@@ -326,8 +314,23 @@ impl Engine for RocksEngine {
     }
 
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
+        match self.try_get(family, key) {
+            Poll::Ready(found) => found,
+            Poll::Pending => self.gets.run(|| self.fetch(family, key)),
+        }
+    }
+
+    fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
         let family = self.handle(family)?;
-        self.read(|options| self.db.get_pinned_cf_opt(family, key, &options))
+        read::from_memory(self.db.get_pinned_cf_opt(family, key, &self.memory_only)).map(Ok)
+    }
+
+    fn fetch(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
+        let family = self.handle(family)?;
+        read::from_disk(
+            self,
+            self.db.get_pinned_cf_opt(family, key, &self.with_disk),
+        )
     }
 
     fn write(&self, batch: Batch) -> Result<()> {

@@ -1,10 +1,12 @@
 use std::ops::Bound;
+use std::task::Poll;
 
 use bytes::Bytes;
+use rocksdb::ReadOptions;
 
-use super::RocksEngine;
 use super::range::Entries;
 use super::reversed::Reversed;
+use super::{RocksEngine, read};
 use crate::Result;
 use crate::engine::{self, Family, KeyRange, Snapshot, holds_nothing};
 
@@ -25,8 +27,13 @@ impl<'a> RocksSnapshot<'a> {
 impl Snapshot for RocksSnapshot<'_> {
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
         let family = self.engine.handle(family)?;
-        self.engine
-            .read(|options| self.view.get_pinned_cf_opt(family, key, options))
+        let get = |options| self.view.get_pinned_cf_opt(family, key, options);
+        if let Poll::Ready(found) = read::from_memory(get(read::memory_only())) {
+            return Ok(found);
+        }
+
+        let found = self.engine.gets.run(|| get(ReadOptions::default()));
+        read::from_disk(self.engine, found)
     }
 
     fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<engine::Entries<'_>> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use super::*;
 use crate::StateHash;
 
-fn cached(disk: &FaultEngine, cache_bytes: usize) -> Arc<ObjectStore> {
+pub(super) fn cached(disk: &FaultEngine, cache_bytes: usize) -> Arc<ObjectStore> {
     let options = StoreOptions {
         cache_bytes,
         ..options()

@@ -10,6 +10,7 @@ mod items;
 mod live_items;
 mod model;
 mod observer;
+mod preload;
 mod ranges;
 mod rules;
 mod scan;

@@ -1,0 +1,170 @@
+//! The gets or the puts that go to the coordinator as one batch.
+//!
+//! A batch waits briefly for the records that the cache lacks. If the disk is slower than that, the
+//! requests with cached records go ahead, and the others follow as a second batch.
+
+use dynamokv_api::{Outcome, Outcomes};
+use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_objects::Reply;
+use dynamokv_storage::{ObjectKey, RecordKind};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+
+use super::Gate;
+use super::batch::Open;
+use super::gate::{visible_after_read, visible_after_write};
+use super::time_left::TimeLeft;
+use crate::base::lost;
+use crate::local::prefetch::BATCH_WAIT_MAX;
+use crate::requests::data_path::DataPath;
+
+/// A kind of request that the coordinator takes in batches.
+pub(super) trait Batched: Send + Sized + 'static {
+    fn key(&self) -> &ObjectKey;
+
+    /// Takes a wait for the disk off the time of the request.
+    fn charge(&mut self, core: &DataPath, waited: &TimeLeft<'_>) -> Result<(), Error>;
+
+    fn run(gate: &Gate, group: Group<Self>) -> Outcomes<'_>;
+}
+
+pub(super) struct Group<R> {
+    requests: Vec<R>,
+    open: Unanswered,
+}
+
+/// An entry for each request, until its reply.
+type Unanswered = Vec<Option<(Open, KeyspaceSettings)>>;
+
+impl<R: Batched> Group<R> {
+    pub(super) fn new() -> Self {
+        Self {
+            requests: Vec::new(),
+            open: Vec::new(),
+        }
+    }
+
+    /// Adds a request, which so many `further` ones may follow.
+    pub(super) fn push(&mut self, request: R, open: (Open, KeyspaceSettings), further: usize) {
+        self.requests.reserve(1 + further);
+        self.requests.push(request);
+        self.open.reserve(1 + further);
+        self.open.push(Some(open));
+    }
+
+    /// Starts the requests. Returns `None` if there are none.
+    pub(super) fn start(self, gate: &Gate) -> Option<Outcomes<'_>> {
+        if self.requests.is_empty() {
+            return None;
+        }
+        let core = gate.core.as_ref();
+        let keys = self.requests.iter().map(R::key);
+        let Some(mut prefetch) = core.begin_prefetch(RecordKind::Object, keys) else {
+            return Some(R::run(gate, self));
+        };
+
+        let time = TimeLeft::of(core, &Default::default());
+        let started = async move {
+            let waited = tokio::time::timeout(BATCH_WAIT_MAX, &mut prefetch).await;
+            if waited.is_ok() {
+                return self.run_after(gate, &time);
+            }
+
+            let (ready, missing) = self.split(core);
+            let ready = ready.run_after(gate, &time);
+            let missing = prefetch.map(move |()| missing.run_after(gate, &time));
+            stream::select(ready, missing.flatten_stream()).boxed()
+        };
+        Some(started.flatten_stream().boxed())
+    }
+
+    /// Returns the requests that need no disk of this node, and the others.
+    fn split(self, core: &DataPath) -> (Self, Self) {
+        let mut ready = Self::new();
+        let mut missing = Self::new();
+        for (request, open) in self.into_requests() {
+            let key = request.key();
+            if !core.prefetcher.misses(key) || !core.stores(key) {
+                ready.push(request, open, 0);
+            } else {
+                missing.push(request, open, 0);
+            }
+        }
+        (ready, missing)
+    }
+
+    /// Runs the requests that are still in time after a wait.
+    fn run_after<'a>(self, gate: &'a Gate, waited: &TimeLeft<'_>) -> Outcomes<'a> {
+        let mut further = self.requests.len();
+        let mut in_time = Self::new();
+        let mut late = Vec::new();
+        for (mut request, (open, keyspace)) in self.into_requests() {
+            further -= 1;
+            match request.charge(&gate.core, waited) {
+                Ok(()) => in_time.push(request, (open, keyspace), further),
+                Err(error) => late.push(open.close(gate, Err(error))),
+            }
+        }
+        stream::iter(late).chain(R::run(gate, in_time)).boxed()
+    }
+
+    fn into_requests(self) -> impl Iterator<Item = (R, (Open, KeyspaceSettings))> {
+        std::iter::zip(self.requests, self.open.into_iter().flatten())
+    }
+}
+
+impl Batched for GetRequest {
+    fn key(&self) -> &ObjectKey {
+        &self.key
+    }
+
+    /// A late read does no harm.
+    fn charge(&mut self, _: &DataPath, _: &TimeLeft<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn run(gate: &Gate, group: Group<Self>) -> Outcomes<'_> {
+        let core = gate.core.as_ref();
+        let gets = group.requests.into_iter();
+        let results = core.coordinator.read_all(gets, Degrade::IfInformed);
+        let outcomes = outcomes(gate, results, group.open, |keyspace, reply| {
+            let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error))?;
+            visible_after_read(core, keyspace, reply).map(Reply::Get)
+        });
+        outcomes.boxed()
+    }
+}
+
+impl Batched for (PutRequest, Terms) {
+    fn key(&self) -> &ObjectKey {
+        &self.0.key
+    }
+
+    fn charge(&mut self, core: &DataPath, waited: &TimeLeft<'_>) -> Result<(), Error> {
+        let options = &mut self.0.options;
+        *options = waited.with_timeout(core.timeout(options)).limit(*options)?;
+        Ok(())
+    }
+
+    fn run(gate: &Gate, group: Group<Self>) -> Outcomes<'_> {
+        let core = gate.core.as_ref();
+        let results = core.coordinator.write_all(group.requests.into_iter());
+        let outcomes = outcomes(gate, results, group.open, |keyspace, reply| {
+            Ok(Reply::Put(visible_after_write(core, keyspace, reply?)))
+        });
+        outcomes.boxed()
+    }
+}
+
+/// Returns the outcomes of a batch of the coordinator. `finish` makes the reply of each result.
+fn outcomes<R>(
+    gate: &Gate,
+    results: impl Stream<Item = (usize, R)>,
+    mut open: Unanswered,
+    finish: impl Fn(&KeyspaceSettings, R) -> Result<Reply, Error>,
+) -> impl Stream<Item = (usize, Outcome)> {
+    results.map(move |(at, result)| match open[at].take() {
+        Some((open, keyspace)) => open.close(gate, finish(&keyspace, result)),
+        None => unreachable!("a batch has one result for each request"),
+    })
+}

@@ -1,0 +1,76 @@
+//! A preload never caches what a writer has replaced.
+
+use std::task::Poll;
+
+use dynamokv_ring::TokenRange;
+
+use super::cache::cached;
+use super::*;
+use crate::{Batch, RecordKind};
+
+type Change = fn(&ObjectStore, &ObjectKey);
+
+/// Every way to change a record. The first two create one.
+const CHANGES: [Change; 6] = [
+    |store, key| drop(put(store, key, "v", &CausalContext::new()).unwrap()),
+    |store, key| {
+        let length = store.register(key).unwrap().map_or(0, |old| old.len()) + 1;
+        let append = |record: &mut Vec<u8>| record.extend(vec![7; length]);
+        store.write_register(key, length, append).unwrap();
+    },
+    |store, key| _ = store.update_locked(key, |_, it| it.drop_record()).unwrap(),
+    |store, key| _ = store.delete_register(key, Batch::new()).unwrap(),
+    |store, _| _ = store.purge(TokenRange::ALL, |_| {}).unwrap(),
+    |store, _| {
+        let all = TokenRange::ALL.into();
+        store.purge_registers(all, Batch::new()).unwrap();
+    },
+];
+
+const KINDS: [RecordKind; 2] = [RecordKind::Object, RecordKind::Register];
+
+#[test]
+fn a_change_during_or_after_a_preload_is_what_readers_get() {
+    let key = key("a");
+    for (kind, change) in KINDS.into_iter().flat_map(|it| CHANGES.map(|by| (it, by))) {
+        for (exists, is_during) in [(false, false), (false, true), (true, false), (true, true)] {
+            let store = cached(&disk(), 1 << 20);
+            if exists {
+                CHANGES[..2].iter().for_each(|create| create(&store, &key));
+                store.cache.clear();
+            }
+
+            store.preload_by(kind, &key, |engine_key| {
+                let found = store.engine().get(&Family::OBJECTS, engine_key);
+                if is_during {
+                    change(&store, &key);
+                }
+                Poll::Ready(found)
+            });
+            if !is_during {
+                assert!(store.is_cached(kind, &key));
+                change(&store, &key);
+            }
+
+            let read = || {
+                (
+                    store.get_hashed(&key).unwrap(),
+                    store.register(&key).unwrap(),
+                )
+            };
+            let through_cache = read();
+            store.cache.clear();
+            assert_eq!(through_cache, read(), "{kind:?} {exists} {is_during}");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_record_is_not_cached() {
+    let store = cached(&disk(), 1 << 20);
+    for kind in KINDS {
+        let damaged = Poll::Ready(Ok(Some("no record".into())));
+        assert!(store.preload_by(kind, &key("a"), |_| damaged));
+        assert!(!store.is_cached(kind, &key("a")));
+    }
+}
