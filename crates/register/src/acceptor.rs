@@ -32,7 +32,7 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
 use crate::summary::Summary;
-use crate::{Listed, Outline, Response, Slot, Standing, Survey};
+use crate::{Listed, Outline, ReadVote, Response, Slot, Standing, Survey};
 
 /// The meta entry with the *era*, a random number. A promotion is valid only in the era in which it
 /// was saved, so deleting this one entry demotes the node in all partitions.
@@ -230,6 +230,25 @@ impl Acceptor {
     /// Reads a slot, which may not be synced yet.
     pub fn read(&self, id: PartitionId, key: &ObjectKey) -> Result<Slot> {
         self.locked(id, |partition| Ok(self.slot(partition, key)?.0))
+    }
+
+    /// Returns this node's vote in a read, if `admit` allows it under the lock of the partition.
+    /// Returns `None` if the vote would not count, or would have to wait for a sync.
+    pub fn read_vote<E: From<Error>>(
+        &self,
+        id: PartitionId,
+        key: &ObjectKey,
+        admit: impl FnOnce() -> Result<(), E>,
+    ) -> Result<Option<ReadVote>, E> {
+        self.locked(id, |partition| {
+            let (slot, _) = self.slot(partition, key)?;
+            admit()?;
+
+            let is_synced = partition
+                .written
+                .is_none_or(|seq| self.store.is_synced(seq));
+            Ok(ReadVote::new(slot, &partition.saved.standing).filter(|_| is_synced))
+        })
     }
 
     /// Reads a slot, and stores what `step` changes. `step` runs under the lock of the partition,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
-use dynamokv_register::{Action, Register, Request, Response, Slot};
+use dynamokv_register::{Action, Proposal, Register, Request, Response, Slot};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
@@ -18,7 +18,7 @@ use prost::{DecodeError, Message};
 
 use super::electorate::epoch;
 use super::message::{Digests, Question, Subject};
-use super::{Registers, forward, lost_votes};
+use super::{Registers, confirm, forward, lost_votes};
 use crate::base::keyspaces::OTHER_INCARNATION;
 
 /// Answers the encoded request of another node.
@@ -63,6 +63,10 @@ async fn answer_question(
                 .encode_to_vec()
                 .into()
         }
+        Subject::Confirm(list) => {
+            let votes = confirm::serve(registers, fence, question.epoch, list).await?;
+            votes.encode_to_vec().into()
+        }
         Subject::Lost(mut asked) => {
             for id in &asked.partitions {
                 admit(PartitionId(*id))?;
@@ -97,7 +101,7 @@ pub(super) async fn answer(
     fence: Fence,
     request: &Request,
 ) -> Result<Response, ReplicaError> {
-    let (response, written) = carry_out(registers, fence, request)?;
+    let (response, written) = carry_out(registers, fence, request).await?;
     if let Some(written) = written.filter(|_| !planted::is(Bug::VoteNotSynced)) {
         registers.store.wait_fsync(written).await?;
     }
@@ -105,59 +109,21 @@ pub(super) async fn answer(
 }
 
 /// Returns the response, and the write that must be synced before it is sent.
-fn carry_out(
+async fn carry_out(
     registers: &Registers,
     fence: Fence,
     request: &Request,
 ) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
     let acceptor = &registers.acceptor;
-    let view = registers.cluster.view();
-    let ring = view.current.as_ref();
+    let ring = || Arc::clone(&registers.cluster.view().current);
     let admit = |partition| admit(registers, fence, request.epoch, partition);
 
     let action = request.action.as_ref().ok_or_else(unknown)?;
     match action {
         Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
             let key = ObjectKey::decode(&proposal.key)?;
-            let ballot = proposal.ballot;
-            let partition = ring.partition_of(key.token());
-            lost_votes::admit(registers, partition, action)?;
-
-            let usage = |slot: &Slot| Usage::of_values(&key, slot.register.value());
-            let mut before = Usage::default();
-            let (mut response, written) = acceptor.update(partition, &key, |slot| {
-                before = usage(slot);
-
-                // The epoch is checked under the partition's lock. Otherwise a vote of this epoch
-                // could be stored after a survey of the next one, which would miss it.
-                admit(partition)?;
-                // So is the keyspace, or a vote from before a clear could follow one from after it.
-                if registers.keyspaces.find(key.keyspace()).0.is_ne()
-                    || !registers.keyspaces.is_known()
-                {
-                    return Err(ReplicaError::Failed(OTHER_INCARNATION.to_owned()));
-                }
-
-                Ok(match action {
-                    Action::Prepare(_) => slot.prepare(ballot),
-                    Action::Accept(_) => slot.accept(ballot, &proposal.register),
-                    _ => true,
-                })
-            })?;
-
-            registers
-                .metadata
-                .quotas
-                .resized(&key, before, usage(&response.slot));
-            registers.ballots.see(response.slot.promised);
-
-            // The proposer needs no value if it is outbid, or has named the ballot of that value. A
-            // refusal promises nothing, so it needs no sync.
-            if response.is_outbid || response.slot.accepted == ballot {
-                response.slot.register = Register::default();
-            }
-            let written = written.filter(|_| !response.is_outbid);
-            Ok((response, written))
+            registers.prefetch_register(&key).await;
+            vote(registers, fence, request.epoch, &key, action, proposal)
         }
         Action::Survey(survey) => {
             registers.cluster.check_source_of_votes(&fence)?;
@@ -165,16 +131,75 @@ fn carry_out(
                 admit(PartitionId(standing.partition))?;
                 lost_votes::admit(registers, PartitionId(standing.partition), action)?;
             }
-            Ok(acceptor.survey(ring, survey)?)
+            Ok(acceptor.survey(ring().as_ref(), survey)?)
         }
         Action::Forget(forget) => {
+            let ring = ring();
             for listed in &forget.registers {
                 admit(ring.partition_of(ObjectKey::decode(&listed.key)?.token()))?;
-                acceptor.forget(ring, listed)?;
+                acceptor.forget(ring.as_ref(), listed)?;
             }
             Ok((Response::default(), None))
         }
     }
+}
+
+/// Reads, promises or accepts, as `action` says.
+fn vote(
+    registers: &Registers,
+    fence: Fence,
+    senders_epoch: u64,
+    key: &ObjectKey,
+    action: &Action,
+    proposal: &Proposal,
+) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
+    let ballot = proposal.ballot;
+    let partition = registers.cluster.view().current.partition_of(key.token());
+    lost_votes::admit(registers, partition, action)?;
+
+    let usage = |slot: &Slot| Usage::of_values(key, slot.register.value());
+    let mut before = Usage::default();
+    let (mut response, written) = registers.acceptor.update(partition, key, |slot| {
+        before = usage(slot);
+        admit_vote(registers, fence, senders_epoch, partition, key)?;
+
+        Ok::<_, ReplicaError>(match action {
+            Action::Prepare(_) => slot.prepare(ballot),
+            Action::Accept(_) => slot.accept(ballot, &proposal.register),
+            _ => true,
+        })
+    })?;
+
+    registers
+        .metadata
+        .quotas
+        .resized(key, before, usage(&response.slot));
+    registers.ballots.see(response.slot.promised);
+
+    // The proposer needs no value if it is outbid, or has named the ballot of that value. A
+    // refusal promises nothing, so it needs no sync.
+    if response.is_outbid || response.slot.accepted == ballot {
+        response.slot.register = Register::default();
+    }
+    let written = written.filter(|_| !response.is_outbid);
+    Ok((response, written))
+}
+
+/// Checks that this node may vote on a key. Must run under the lock of the partition. Otherwise a
+/// vote of this epoch could be stored after a survey of the next one, which would miss it; or a vote
+/// from before a clear of the keyspace could follow one from after it.
+pub(super) fn admit_vote(
+    registers: &Registers,
+    fence: Fence,
+    senders_epoch: u64,
+    partition: PartitionId,
+    key: &ObjectKey,
+) -> Result<(), ReplicaError> {
+    admit(registers, fence, senders_epoch, partition)?;
+    if registers.keyspaces.find(key.keyspace()).0.is_ne() || !registers.keyspaces.is_known() {
+        return Err(ReplicaError::Failed(OTHER_INCARNATION.to_owned()));
+    }
+    Ok(())
 }
 
 /// Checks that this node may act as an owner of the partition for this sender.

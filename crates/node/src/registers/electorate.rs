@@ -35,6 +35,24 @@ pub(super) fn sorted_owners(ring: &dyn Placement, partition: PartitionId) -> Vec
     owners
 }
 
+/// Returns the live nodes in the order in which to ask them: this node first, then its zone, avoided
+/// ones last. Ties go to the ids that follow this node's, which spreads the load.
+pub(super) fn order_live(
+    registers: &Registers,
+    view: &View,
+    mut nodes: Vec<NodeId>,
+) -> Vec<NodeId> {
+    let me = registers.me;
+    nodes.retain(|node| *node == me || view.live.contains(node));
+
+    let cluster = &registers.cluster;
+    nodes.sort_by_key(|node| {
+        let is_far = !view.shares_zone(*node);
+        (cluster.is_avoided(*node), is_far, node.0.wrapping_sub(me.0))
+    });
+    nodes
+}
+
 /// A request, encoded once for all other owners.
 pub(super) struct Outgoing {
     request: Request,
@@ -78,19 +96,18 @@ impl<'a> Electorate<'a> {
         }
     }
 
-    /// Returns the live owners in the order in which to ask them: this node first, then its zone,
-    /// avoided ones last. Ties go to the ids that follow this node's, which spreads the load.
-    pub(super) fn live(&self) -> Vec<NodeId> {
-        let me = self.registers.me;
-        let mut nodes = self.owners.nodes();
-        nodes.retain(|node| *node == me || self.view.live.contains(node));
+    /// Creates one that only asks [questions](Self::question).
+    pub(super) fn without_owners(registers: &'a Registers, view: Arc<View>) -> Self {
+        Self {
+            registers,
+            view,
+            owners: Owners::default(),
+        }
+    }
 
-        let cluster = &self.registers.cluster;
-        nodes.sort_by_key(|node| {
-            let is_far = !self.view.shares_zone(*node);
-            (cluster.is_avoided(*node), is_far, node.0.wrapping_sub(me.0))
-        });
-        nodes
+    /// See [`order_live`].
+    pub(super) fn live(&self) -> Vec<NodeId> {
+        order_live(self.registers, &self.view, self.owners.nodes())
     }
 
     /// Returns whether the partition moves while an old owner is absent. Owners that have restarted

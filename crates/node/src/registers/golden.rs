@@ -2,7 +2,7 @@
 
 use dynamokv_testkit::golden::check_fields;
 
-use super::message::{Compare, Digests, Question, Submit, Submitted};
+use super::message::{Compare, Confirm, Digests, Question, Submit, Submitted};
 
 #[test]
 fn the_fields_in_message_are_stable() {
@@ -10,7 +10,8 @@ fn the_fields_in_message_are_stable() {
         r#"08 8080808010       = epoch: 4294967296
            3a 070a01ff12020a00 = subject: Some(Submit({ key: b"\xff"
            42 040a02ac02       = subject: Some(Compare({ partitions: [300]
-           62 040a02ac02       = subject: Some(Lost({ partitions: [300]"#,
+           62 040a02ac02       = subject: Some(Lost({ partitions: [300]
+           6a 030a01ff         = subject: Some(Confirm({ keys: [b"\xff"]"#,
     );
 
     check_fields::<Submit>(
@@ -26,6 +27,8 @@ fn the_fields_in_message_are_stable() {
     );
 
     check_fields::<Compare>("0a 02ac02 = partitions: [300]");
+
+    check_fields::<Confirm>(r#"0a 01ff = keys: [b"\xff"]"#);
 
     check_fields::<Digests>("0a 080100000000000000 = digests: [1]");
 }

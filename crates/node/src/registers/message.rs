@@ -11,7 +11,7 @@ use prost::{Message, Oneof};
 pub(super) struct Question {
     #[prost(uint64, tag = "1")]
     pub(super) epoch: u64,
-    #[prost(oneof = "Subject", tags = "7, 8, 12")]
+    #[prost(oneof = "Subject", tags = "7, 8, 12, 13")]
     pub(super) subject: Option<Subject>,
 }
 
@@ -26,6 +26,16 @@ pub(super) enum Subject {
     /// Answered by those of the partitions that the receiver has [lost](super::lost_votes).
     #[prost(message, tag = "12")]
     Lost(Compare),
+    /// Answered by [`Digests`].
+    #[prost(message, tag = "13")]
+    Confirm(Confirm),
+}
+
+/// Asks for the receiver's votes in reads of these keys.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Confirm {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub(super) keys: Vec<Bytes>,
 }
 
 /// A command for the receiver's queue of the key.
@@ -56,7 +66,7 @@ pub(super) struct Compare {
     pub(super) partitions: Vec<u32>,
 }
 
-/// One for each partition; 0 where a record is damaged.
+/// One for each partition or key; 0 where a record is damaged, or there is no vote.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Digests {
     #[prost(fixed64, repeated, tag = "1")]

@@ -6,6 +6,7 @@
 //! rules, and `docs/registers.md` the reasons.
 //!
 //! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
+//! - [`confirm`]: reads that share one question to another owner.
 //! - [`programs`]: commands of Redis as a function of a register.
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
 //! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
@@ -22,6 +23,7 @@ pub(crate) mod answer;
 mod ballots;
 mod batch;
 pub(crate) mod catch_up;
+mod confirm;
 mod electorate;
 mod forward;
 pub(crate) mod founding;
@@ -69,6 +71,7 @@ pub(crate) struct Registers {
     /// By the hash of the key. After an eviction a key may have two queues, which is safe: they
     /// outbid each other as two nodes would.
     queues: Cache<u128, Arc<queue::Queue>>,
+    witnesses: confirm::Witnesses,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
 }
@@ -95,6 +98,7 @@ impl Registers {
             process,
             slots: Slots::new(process),
             queues: Cache::new(QUEUES_MAX),
+            witnesses: confirm::Witnesses::default(),
             catching_up: Mutex::default(),
             base,
             metadata,

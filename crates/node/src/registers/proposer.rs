@@ -68,7 +68,7 @@ struct Prepared {
 
 /// How many owners a phase asks and waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reach {
+pub(super) enum Reach {
     /// Asks a quorum, and the others only if that fails or is slow.
     Fewest,
     /// Asks all, and waits for a quorum.
@@ -162,7 +162,7 @@ impl<'a> Proposer<'a> {
                 && own
                     .as_ref()
                     .is_none_or(|own| dry_run(own.register.clone(), last).is_some())
-                && let Some(found) = Box::pin(self.read_chosen()).await
+                && let Some(found) = Box::pin(self.read_chosen(Reach::Fewest)).await
                 && let Some(outcomes) = dry_run(found, last)
             {
                 return Ok(outcomes);
@@ -272,11 +272,11 @@ impl<'a> Proposer<'a> {
     }
 
     /// Returns the value if a quorum has accepted it at one ballot. It may have expired.
-    pub(super) async fn read_chosen(&mut self) -> Option<Register> {
+    pub(super) async fn read_chosen(&mut self, reach: Reach) -> Option<Register> {
         // Owners that have accepted the same ballot as this node do not send their value.
         let own = self.own_slot().unwrap_or_default();
         let action = Action::Read(self.proposal(own.accepted, Register::default()));
-        let votes = self.gather(action, Reach::Fewest).await?;
+        let votes = self.gather(action, reach).await?;
 
         Some(match self.electorate.owners.chosen(&votes)? {
             slot if slot.accepted == own.accepted => own.register,

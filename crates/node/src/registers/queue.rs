@@ -167,6 +167,7 @@ impl Drop for Place<'_> {
 
 /// Runs rounds until nothing waits.
 async fn serve(registers: Arc<Registers>, key: ObjectKey, queue: Arc<Queue>) {
+    registers.prefetch_register(&key).await;
     while let Some(deadline) = queue.next_deadline() {
         let mut proposer = Proposer::new(&registers, &key, deadline);
         let began = Instant::now();

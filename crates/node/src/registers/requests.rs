@@ -21,7 +21,8 @@ use dynamokv_vclock::HybridTime;
 use prost::Message;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::proposer::Proposer;
+use super::confirm::{self, Unconfirmed};
+use super::proposer::{Proposer, Reach};
 use super::queue::Decided;
 use super::{Registers, forward};
 use crate::base::lost;
@@ -41,8 +42,8 @@ pub(crate) async fn get(
 /// A register, with the answers and the node that have decided it.
 pub(super) struct Found {
     pub(super) register: Register,
-    answers: Vec<Answer>,
-    proposer: NodeId,
+    pub(super) answers: Vec<Answer>,
+    pub(super) proposer: NodeId,
 }
 
 pub(super) async fn read(
@@ -51,20 +52,19 @@ pub(super) async fn read(
     options: &Options,
 ) -> Result<Found, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
-    let mut proposer = Proposer::new(registers, key, deadline);
-    let chosen = proposer.read_chosen().await;
+    registers.prefetch_register(key).await;
+
+    // Rare work is boxed, so that the future of a usual read stays small.
+    let by_proposer = |reach| Box::pin(read_by_proposer(registers, key, reach, deadline));
+    let chosen = match confirm::read(registers, key, deadline).await {
+        Ok(found) => Some(found),
+        Err(Unconfirmed::NoMajority) => by_proposer(Reach::Fewest).await?,
+        Err(Unconfirmed::NoAnswer) => by_proposer(Reach::Quorum).await?,
+    };
 
     // A round must decide an expiry, or a node with a slower clock would return the value again.
-    if let Some(register) = chosen.filter(|found| !found.may_have_expired(|| registers.now())) {
-        return Ok(Found {
-            register,
-            answers: proposer.answers,
-            proposer: registers.me,
-        });
-    }
-    if tokio::time::Instant::now() >= deadline {
-        let answers = proposer.answers;
-        return Err(Error::NoMajority { answers });
+    if let Some(found) = chosen.filter(|it| !it.register.may_have_expired(|| registers.now())) {
+        return Ok(found);
     }
 
     // The owners usually differ because of a write, which should not be interrupted.
@@ -76,6 +76,27 @@ pub(super) async fn read(
         answers: decided.answers,
         proposer: decided.proposer,
     })
+}
+
+/// Asks the owners for their slots. Returns `None` if only a round can find the value.
+async fn read_by_proposer(
+    registers: &Registers,
+    key: &ObjectKey,
+    reach: Reach,
+    deadline: tokio::time::Instant,
+) -> Result<Option<Found>, Error> {
+    let mut proposer = Proposer::new(registers, key, deadline);
+    let chosen = proposer.read_chosen(reach).await;
+    let answers = proposer.answers;
+    if chosen.is_none() && tokio::time::Instant::now() >= deadline {
+        return Err(Error::NoMajority { answers });
+    }
+
+    Ok(chosen.map(|register| Found {
+        register,
+        answers,
+        proposer: registers.me,
+    }))
 }
 
 /// The context of the request has no effect: there are no siblings to tell apart.

@@ -7,7 +7,7 @@ use dynamokv::Parts;
 use dynamokv::ring::TokenRange;
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
-use dynamokv_api::{Increment, Outcome, Request, Store, Trusted, Write};
+use dynamokv_api::{Get, Increment, Outcome, Request, Store, Trusted, Write};
 use dynamokv_register::Action;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -115,6 +115,52 @@ async fn the_writes_of_all_nodes_share_the_rounds_of_one_owner() {
     );
     let accepts = count(&network, |action| matches!(action, Action::Accept(_)));
     assert!(accepts <= 2 * 10, "{accepts}");
+}
+
+/// Reads 100 keys at once, and checks their values.
+async fn read_all(through: &Parts<Network>, expected: &str) {
+    let read = async |key: u32| {
+        let request = Request::new("locks", key.to_string(), Get::default());
+        let read: dynamokv_api::Values = through.service().send(&Trusted, request).await.unwrap();
+        assert_eq!(read.values[0].bytes, format!("{expected} {key}"));
+    };
+    join_all((0..100).map(read)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_ask_for_single_keys_only_where_the_copy_is_old_or_the_witness_silent() {
+    let network = Network::default();
+    let nodes = cluster(&network).await;
+    sleep(Duration::from_secs(30)).await;
+    let write_all = async |value| {
+        for key in 0..100 {
+            let put = Write::put(format!("{value} {key}"));
+            write(&nodes[1], &key.to_string(), put).await.unwrap();
+        }
+    };
+    let single_reads = || count(&network, |action| matches!(action, Action::Read(_)));
+
+    write_all("old").await;
+    sleep(Duration::from_secs(60)).await;
+    read_all(&nodes[0], "old").await;
+    assert_eq!(single_reads(), 0);
+
+    network
+        .mute_links
+        .lock()
+        .insert((nodes[0].id(), nodes[1].id()));
+    let began = Instant::now();
+    read_all(&nodes[0], "old").await;
+    let slow = Duration::from_millis(dynamokv::NodeConfig::default().slow_ms);
+    assert!(began.elapsed() < 2 * slow, "{:?}", began.elapsed());
+    assert!(single_reads() > 0);
+
+    network.mute_links.lock().clear();
+    sleep(Duration::from_secs(60)).await;
+    network.apart.lock().insert(nodes[0].id());
+    write_all("new").await;
+    network.apart.lock().clear();
+    read_all(&nodes[0], "new").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,8 @@ use dynamokv_register::{Acceptor, Register, Slot, Survey};
 use dynamokv_ring::{PartitionId, PartitionRing, Placement};
 use dynamokv_storage::engine::EVERYTHING;
 use dynamokv_storage::{
-    Batch, Engine, Error, Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions,
+    Batch, Engine, Error, Family, FaultEngine, MemoryEngine, ObjectKey, ObjectStore, StoreOptions,
+    SyncMode,
 };
 
 const ALL: PartitionId = PartitionId(0);
@@ -193,4 +194,26 @@ fn a_learner_whose_later_generation_is_known_is_not_enlisted() {
     let emptied = open(&disk, 200);
     emptied.survey(&ring, &survey).unwrap();
     assert!(!emptied.enlist(ALL, 0).unwrap());
+}
+
+#[test]
+fn a_read_vote_tells_only_what_is_synced() {
+    let mut options = StoreOptions::new(1, 100);
+    options.sync_mode = SyncMode::Manual;
+    let store = ObjectStore::open(Arc::new(FaultEngine::new(Family::CLUSTER)), options).unwrap();
+    let acceptor = Acceptor::open(Arc::clone(&store)).unwrap();
+    let key = ObjectKey::new("locks", "a").unwrap();
+    let vote = || {
+        acceptor
+            .read_vote(ALL, &key, || Ok::<_, Error>(()))
+            .unwrap()
+    };
+
+    acceptor.promote(ALL, 0, 0).unwrap();
+    accept(&acceptor, 10);
+    assert!(vote().is_none());
+
+    let _waiting = store.wait_fsync(acceptor.last_write(ALL).unwrap().unwrap());
+    store.run_pending_syncs();
+    assert!(vote().is_some());
 }
