@@ -74,6 +74,7 @@ pub trait Actor: Copy + Ord + Hash + fmt::Debug {
 }
 
 impl Actor for ActorId {
+    #[inline]
     fn encode_after(&self, previous: Option<&Self>, out: &mut Vec<u8>) {
         self.node.encode_after(previous.map(|p| &p.node), out);
         let same_node = previous.filter(|p| p.node == self.node);
@@ -82,6 +83,7 @@ impl Actor for ActorId {
             .encode_after(same_node.map(|p| &p.epoch.0), out);
     }
 
+    #[inline(always)]
     fn decode_after(previous: Option<&Self>, input: &mut &[u8]) -> Result<Self, Error> {
         let node = u64::decode_after(previous.map(|p| &p.node), input)?;
         let same_node = previous.filter(|p| p.node == node);
@@ -94,6 +96,7 @@ impl Actor for ActorId {
 }
 
 impl Actor for u64 {
+    #[inline]
     fn encode_after(&self, previous: Option<&Self>, out: &mut Vec<u8>) {
         debug_assert!(
             previous.is_none_or(|p| p <= self),
@@ -102,6 +105,7 @@ impl Actor for u64 {
         varint::put(out, self.wrapping_sub(previous.copied().unwrap_or(0)));
     }
 
+    #[inline(always)]
     fn decode_after(previous: Option<&Self>, input: &mut &[u8]) -> Result<Self, Error> {
         let step = varint::take(input, "actor")?;
         previous

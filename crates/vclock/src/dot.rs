@@ -42,6 +42,8 @@ impl<A: Actor> Dot<A> {
     }
 
     /// Reads a dot, which must be greater than `previous`.
+    // The small decoders are always inlined, since a call returns its result through memory.
+    #[inline(always)]
     pub(crate) fn decode_after(previous: Option<&Self>, input: &mut &[u8]) -> Result<Self, Error> {
         let actor = A::decode_after(previous.map(|p| &p.actor), input)?;
         if previous.is_some_and(|p| actor < p.actor) {

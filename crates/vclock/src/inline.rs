@@ -33,6 +33,7 @@ impl<T: Clone, const N: usize> InlineVec<T, N> {
         })
     }
 
+    #[inline(always)]
     pub(crate) fn push(&mut self, item: T) {
         match self {
             Self::Inline { items, len } if *len < N => {
@@ -40,6 +41,10 @@ impl<T: Clone, const N: usize> InlineVec<T, N> {
                 *len += 1;
             }
             Self::Heap(items) if items.capacity() > 0 => items.push(item),
+            Self::Heap(_) if Self::IS_INLINE && N > 0 => {
+                let items = core::array::from_fn(|_| item.clone());
+                *self = Self::Inline { items, len: 1 };
+            }
             _ => self.grow(1, item),
         }
     }

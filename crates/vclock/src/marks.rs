@@ -66,13 +66,14 @@ impl Attempt {
         self.is_repeat |= other.is_repeat;
     }
 
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.id.to_le_bytes());
-        out.extend(self.time.0.to_le_bytes());
+        out.extend_from_slice([self.id.to_le_bytes(), self.time.0.to_le_bytes()].as_flattened());
         let window_s = self.window_s.min(u64::MAX >> 1);
         varint::put(out, window_s << 1 | u64::from(self.is_repeat));
     }
 
+    #[inline(always)]
     fn decode(input: &mut &[u8]) -> Result<Self, Error> {
         let id = take_u64(input)?;
         let time = HybridTime(take_u64(input)?);
@@ -182,17 +183,36 @@ impl<A: Ord + Clone> Marks<A> {
 
     /// Notes that the value of an attempt was replaced. [`Self::forget_oldest`] must follow.
     pub(crate) fn replace(&mut self, attempt: &Attempt) {
-        match self.replaced.binary_search_by_key(&attempt.id, |at| at.id) {
-            Ok(at) => self.replaced[at].merge(attempt),
-            Err(at) => self.replaced.insert(at, *attempt),
+        // The list is too short for a binary search to pay.
+        let replaced = &mut self.replaced;
+        match replaced.iter().position(|known| known.id >= attempt.id) {
+            Some(at) if replaced[at].id == attempt.id => replaced[at].merge(attempt),
+            Some(at) => replaced.insert(at, *attempt),
+            None => replaced.push(*attempt),
         }
     }
 
     pub(crate) fn forget_oldest(&mut self) {
-        if self.replaced.len() <= Attempt::LATEST_MAX {
+        let replaced = &mut self.replaced;
+        if replaced.len() <= Attempt::LATEST_MAX {
             return;
         }
-        let replaced = &mut self.replaced;
+
+        // An overwrite leaves one request too many, which is found without sorting. Among equal
+        // times, the first has the lowest id.
+        if replaced.len() == Attempt::LATEST_MAX + 1 {
+            let oldest = replaced.iter().min_by_key(|attempt| attempt.time);
+            if let Some(&Attempt {
+                id,
+                is_repeat: false,
+                ..
+            }) = oldest
+            {
+                replaced.retain(|attempt| attempt.id != id);
+            }
+            return;
+        }
+
         replaced.sort_unstable_by_key(|attempt| Reverse((attempt.time, attempt.id)));
         let mut all = 0;
         let mut repeats = 0;
@@ -288,6 +308,7 @@ fn later(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     Some(one?.max(other?))
 }
 
+#[inline]
 fn take_u64(input: &mut &[u8]) -> Result<u64, Error> {
     let split = input.split_first_chunk();
     let (bytes, rest) = split.ok_or(Error::Truncated { field: FIELD })?;
@@ -301,7 +322,40 @@ const EXPIRES: u8 = 2;
 
 #[cfg(test)]
 mod tests {
+    use alloc::collections::BTreeMap;
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn the_latest_requests_and_the_latest_repeats_are_remembered(
+            rounds in prop::collection::vec(
+                prop::collection::vec((0..40_u64, 0..6_u64, prop::bool::weighted(0.3)), 1..4),
+                0..50,
+            ),
+        ) {
+            let mut marks = Marks::<u64>::new();
+            let mut oracle = BTreeMap::new();
+            for round in rounds {
+                for (id, time, is_repeat) in round {
+                    let attempt = Attempt { is_repeat, ..Attempt::new(id, HybridTime(time), 1) };
+                    marks.replace(&attempt);
+                    oracle.entry(id).or_insert(attempt).merge(&attempt);
+                }
+                marks.forget_oldest();
+
+                let all = oracle.clone();
+                oracle.retain(|_, own| {
+                    let later = all.values().filter(|at| (at.time, at.id) > (own.time, own.id));
+                    let later_repeats = later.clone().filter(|at| at.is_repeat).count();
+                    later.count() < Attempt::LATEST_MAX
+                        || own.is_repeat && later_repeats < Attempt::REPEATS_MAX
+                });
+                prop_assert!(marks.replaced.iter().eq(oracle.values()));
+            }
+        }
+    }
 
     #[test]
     fn the_format_is_stable() {

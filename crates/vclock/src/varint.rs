@@ -8,12 +8,14 @@ use alloc::vec::Vec;
 pub fn put(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
         out.push(value as u8);
+    } else if value < 0x4000 {
+        out.extend_from_slice(&[value as u8 | 0x80, (value >> 7) as u8]);
     } else {
         put_long(out, value);
     }
 }
 
-/// [`put`] for two bytes and more.
+/// [`put`] for three bytes and more.
 fn put_long(out: &mut Vec<u8>, value: u64) {
     let bits = u64::BITS - value.leading_zeros();
     if bits > WORD_BITS {
@@ -34,16 +36,21 @@ fn put_long(out: &mut Vec<u8>, value: u64) {
 /// # Errors
 /// [`Error::Truncated`] if the input ends within the integer, [`Error::NotCanonical`] if it is
 /// longer than needed or does not fit into 64 bits. The position of `input` is unspecified then.
-#[inline]
+#[inline(always)]
 pub fn take(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
     if let [byte @ ..0x80, rest @ ..] = *input {
         *input = rest;
         return Ok(u64::from(*byte));
     }
+    if let [low, high @ 1..0x80, rest @ ..] = *input {
+        *input = rest;
+        return Ok(u64::from(low & 0x7f) | u64::from(*high) << 7);
+    }
     take_long(input, field)
 }
 
-/// [`take`] for two bytes and more, usually eight at once.
+/// [`take`] for three bytes and more, usually eight at once, and for all errors.
+#[inline(always)]
 fn take_long(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
     let Some((word, rest)) = input.split_first_chunk::<WORD_BYTES>() else {
         return take_bytes(input, field);
@@ -97,6 +104,7 @@ fn spread(value: u64) -> u64 {
 }
 
 /// The inverse of [`spread`]. The eighth bit of each byte is ignored.
+#[inline]
 fn gather(word: u64) -> u64 {
     let pairs = (word & 0x007f_007f_007f_007f) | (word & 0x7f00_7f00_7f00_7f00) >> 1;
     let halves = (pairs & 0x0000_3fff_0000_3fff) | (pairs & 0x3fff_0000_3fff_0000) >> 2;

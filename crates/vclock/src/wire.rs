@@ -79,6 +79,7 @@ pub(crate) fn put_dots<A: Actor>(dots: &[Dot<A>], out: &mut Vec<u8>) {
 
 /// Reads the number of elements that follow. Each takes at least one byte, so a number greater than
 /// the rest of the input is refused before anything is read.
+#[inline(always)]
 pub(crate) fn take_count(input: &mut &[u8]) -> Result<usize, Error> {
     let count = varint::take(input, COUNT)?;
     usize::try_from(count)

@@ -81,7 +81,7 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
             let cut = cut.as_ref().map(|(time, dot)| (*time, dot));
             values.retain(|(dot, value)| {
                 let is_cut = Some((time_of(value), dot)) < cut;
-                if let Some(attempt) = attempt_of(dot).filter(|_| is_cut) {
+                if is_cut && let Some(attempt) = attempt_of(dot) {
                     marks.replace(attempt);
                 }
                 !is_cut
@@ -93,7 +93,7 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
             };
             // The values of replaced requests go only if another value stays. Otherwise two such
             // values could remove each other, and leave the key with none.
-            if values.iter().any(stays) {
+            if values.len() > 1 && values.iter().any(stays) {
                 values.retain(stays);
             }
 
