@@ -39,21 +39,21 @@ pub(crate) struct FirstAttempt {
 }
 
 impl FirstAttempt {
-    pub(crate) fn new(delta: &Delta) -> Option<Self> {
+    /// Returns `None` if the delta has no value.
+    fn new(delta: &Delta, hash_content: impl FnOnce(&Value) -> u64) -> Option<Self> {
         let (dot, value) = delta.values().next()?;
         Some(Self {
             dot: *dot,
             time: value.time,
             expires_ms: value.expires_ms,
-            content: content_hash(value.body.as_ref(), value.content_type.as_deref()),
+            content: hash_content(value),
             rest: rest_hash(delta, value),
         })
     }
 
     /// Returns the value of the first attempt; `None` if this request writes another one.
     pub(crate) fn value(&self, request: &PutRequest) -> Option<Value> {
-        let content = content_hash(request.value.as_ref(), request.content_type.as_deref());
-        (content == self.content).then(|| Value {
+        (content_of(request) == self.content).then(|| Value {
             time: self.time,
             body: request.value.clone(),
             content_type: request.content_type.clone(),
@@ -66,6 +66,15 @@ impl FirstAttempt {
         let mut values = delta.values();
         values.all(|(_, value)| rest_hash(delta, value) == self.rest)
     }
+}
+
+/// Hashes the body of a request and its content type.
+pub(crate) fn content_of(request: &PutRequest) -> u64 {
+    content_hash(request.value.as_ref(), request.content_type.as_deref())
+}
+
+fn content_of_value(value: &Value) -> u64 {
+    content_hash(value.body.as_ref(), value.content_type.as_deref())
 }
 
 fn content_hash(body: Option<&Bytes>, content_type: Option<&str>) -> u64 {
@@ -117,14 +126,45 @@ impl IdempotencyCache {
         deltas: impl Iterator<Item = &'a Delta>,
         clock: fn() -> Instant,
     ) {
-        let mut locked = None;
-        for delta in deltas {
-            if let Some(id) = delta.write()
-                && let Some(first) = FirstAttempt::new(delta)
-            {
-                let (writes, now) = locked.get_or_insert_with(|| (self.writes.lock(), clock()));
-                writes.record_first(WriteId(id), first, *now);
+        // All writes of the node share the lock, so the values are hashed before it is taken.
+        let attempts = deltas.filter_map(|delta| {
+            let id = WriteId(delta.write()?);
+            Some((id, FirstAttempt::new(delta, content_of_value)?))
+        });
+        let attempts: Vec<_> = attempts.collect();
+        if attempts.is_empty() {
+            return;
+        }
+
+        let now = clock();
+        let mut writes = self.writes.lock();
+        for (id, first) in attempts {
+            writes.record_first(id, first, now);
+        }
+    }
+
+    /// Remembers the delta that this node has made of a request whose [`content_of`] is `content`.
+    pub(crate) fn remember_own(
+        &self,
+        id: WriteId,
+        delta: &Delta,
+        request: &PutRequest,
+        content: u64,
+        now: Instant,
+    ) {
+        // The store keeps the buffer of the request, unless it rewrites an element of a CRDT.
+        let buffer = |body: &Option<Bytes>| body.as_deref().map(<[u8]>::as_ptr_range);
+        let first = FirstAttempt::new(delta, |value| {
+            let is_as_requested = buffer(&value.body) == buffer(&request.value)
+                && value.content_type == request.content_type;
+            match is_as_requested {
+                true => content,
+                false => content_of_value(value),
             }
+        });
+
+        if let Some(first) = first {
+            self.writes.lock().record_first(id, first, now);
         }
     }
 }
@@ -142,8 +182,8 @@ struct RecentWrites {
     records: VecDeque<CachedWrite>,
     /// Number of records ever written.
     count: u64,
-    /// Rows by a hash of the id. Usually four of sixteen entries of a row are in use. In a full
-    /// row, the oldest entry is overwritten early.
+    /// Rows by a hash of the id, each with its newest entry first. Usually four of sixteen entries
+    /// of a row are in use. In a full row, the oldest entry is dropped early.
     index: Vec<[IndexEntry; ROW]>,
 }
 
@@ -174,8 +214,15 @@ impl RecentWrites {
 
     /// O(1).
     fn find(&self, id: WriteId, now: Instant) -> Option<FirstAttempt> {
-        let entries = self.index[self.row(id)].iter();
-        let alike = entries.filter(|entry| **entry & !NUMBER_MASK == id.tag());
+        let row = &self.index[self.row(id)];
+        let has_tag = |entry: &IndexEntry| entry & !NUMBER_MASK == id.tag();
+
+        // Most writes are new. A pass without an early exit compiles to a few vector instructions.
+        if !row.iter().fold(false, |any, entry| any | has_tag(entry)) {
+            return None;
+        }
+
+        let alike = row.iter().filter(|entry| has_tag(entry));
         let mut records = alike.filter_map(|entry| self.record_at(*entry));
         let found = records.find(|record| record.id == id && self.is_recent(record, now));
         found.map(|record| record.first)
@@ -205,11 +252,12 @@ impl RecentWrites {
             since: now,
         });
 
-        // Replace the oldest entry of its index row.
-        let row = self.row(id);
-        let oldest = (0..ROW).max_by_key(|at| self.age(self.index[row][*at]));
+        // Shift the oldest entry out of its index row.
         self.count += 1;
-        self.index[row][oldest.unwrap_or(0)] = id.tag() | self.count as u32 & NUMBER_MASK;
+        let row = self.row(id);
+        let entries = &mut self.index[row];
+        entries.copy_within(..ROW - 1, 1);
+        entries[0] = id.tag() | self.count as u32 & NUMBER_MASK;
     }
 
     fn row(&self, id: WriteId) -> usize {
@@ -235,8 +283,8 @@ impl RecentWrites {
 impl WriteId {
     /// Returns the id by which marks recognize the attempts of a request. It covers the value: if
     /// an idempotency key is reused for another value, merging the two would lose one.
-    pub(crate) fn of_attempts(self, request: &PutRequest) -> u64 {
-        self.0 as u64 ^ content_hash(request.value.as_ref(), request.content_type.as_deref())
+    pub(crate) fn of_attempts(self, content: u64) -> u64 {
+        self.0 as u64 ^ content
     }
 
     fn tag(self) -> u32 {

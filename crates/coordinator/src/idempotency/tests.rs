@@ -1,3 +1,5 @@
+use dynamokv_storage::{ObjectKey, State};
+use dynamokv_vclock::CausalContext;
 use proptest::prelude::*;
 
 use super::*;
@@ -69,6 +71,53 @@ fn writes_are_found_while_their_record_is_in_the_ring_buffer() {
     for counter in 0..3_000 {
         let known = (counter >= 2_000).then(|| first(counter));
         assert_eq!(writes.find(id(counter), now), known, "{counter}");
+    }
+}
+
+#[test]
+fn a_full_index_row_drops_its_oldest_entries() {
+    let mut writes = RecentWrites::new(&Config::default());
+    let now = Instant::now();
+    // Small ids share the first row.
+    let counters = 0..ROW as u64 + 3;
+    for counter in counters.clone() {
+        writes.record_first(WriteId(counter.into()), first(counter), now);
+    }
+
+    for counter in counters {
+        let known = (counter >= 3).then(|| first(counter));
+        assert_eq!(writes.find(WriteId(counter.into()), now), known);
+    }
+}
+
+#[test]
+fn a_coordinator_remembers_the_same_as_a_replica() {
+    let key = ObjectKey::new("default", "drink").unwrap();
+    let body = Bytes::from("tea");
+    let request = PutRequest::new(key, Some(body.clone()), CausalContext::new());
+    let time = HybridTime(1);
+    let id = WriteId(1);
+    let now = Instant::now();
+
+    for stored in [
+        Value::new(time, body.clone()),
+        Value::new(time, body.slice(..2)),
+        Value::new(time, "ale"),
+        Value::tombstone(time),
+        Value {
+            content_type: Some("text/plain".into()),
+            ..Value::new(time, body)
+        },
+    ] {
+        let state = State::delta(first(1).dot, stored, &request.context);
+        let delta = Delta::from(state).of_write(id.0);
+
+        let own = IdempotencyCache::new(&Config::default());
+        own.remember_own(id, &delta, &request, content_of(&request), now);
+        let replica = IdempotencyCache::new(&Config::default());
+        replica.remember([&delta].into_iter(), Instant::now);
+
+        assert_eq!(own.find(id, now).unwrap(), replica.find(id, now).unwrap());
     }
 }
 

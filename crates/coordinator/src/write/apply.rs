@@ -46,8 +46,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             return self.apply(request, terms, &order, role, time);
         };
 
+        let content = idempotency::content_of(request);
         let window_s = self.shared.idempotency_window.as_secs();
-        let mut attempt = Attempt::new(id.of_attempts(request), HybridTime(0), window_s);
+        let mut attempt = Attempt::new(id.of_attempts(content), HybridTime(0), window_s);
         attempt.is_repeat = terms.repeated;
 
         // Repeat the first attempt if this node knows it.
@@ -64,7 +65,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         order.attempt = Some(attempt);
         let mut applied = self.apply(request, terms, &order, role, time)?;
         applied.delta = applied.delta.of_write(id.0);
-        recent.remember([&applied.delta].into_iter(), Instant::now);
+        recent.remember_own(id, &applied.delta, request, content, Instant::now());
         Ok(applied)
     }
 
