@@ -32,6 +32,9 @@ pub struct GatewayConfig {
     pub redis_databases: Vec<String>,
     /// Whether Redis clients may send Lua scripts.
     pub redis_scripts: bool,
+    /// Whether the writes in a Redis pipeline may overlap with its commands on other keys. That is
+    /// faster, but they then take effect in any order.
+    pub redis_overlap_writes: bool,
     /// Address of the admin port, `host:port`, with `/livez`, `/readyz` and `/metrics`. By default
     /// there is none.
     pub admin_listen: Option<String>,
@@ -93,6 +96,7 @@ impl Default for GatewayConfig {
             redis_listen: None,
             redis_databases: Vec::new(),
             redis_scripts: true,
+            redis_overlap_writes: false,
             admin_listen: None,
             tls_cert: None,
             tls_key: None,
@@ -215,6 +219,8 @@ impl GatewayConfig {
         let mut config =
             config.map_err(|error| Invalid::new("redis-databases", error.to_string()))?;
         config.runs_scripts = self.redis_scripts;
+        config.overlaps_writes = self.redis_overlap_writes;
+        config.in_flight_max = self.in_flight_max;
         config.value_bytes_max = self.value_bytes_max;
         config.timeout = Duration::from_millis(self.timeout_ms);
         Ok(config)

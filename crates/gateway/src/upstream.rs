@@ -121,6 +121,7 @@ impl Store for Upstream {
             let method = request.method();
             let began = Instant::now();
             let is_probe = Probe::of(&request).is_some();
+            let is_validation = dynamokv_redis::inquiry::is_validation(&request);
             let outcome = match self.client() {
                 Ok(connected) => connected.client.send(caller, request).await,
                 Err(failure) => Err(request.unsent(failure)),
@@ -128,7 +129,8 @@ impl Store for Upstream {
 
             // Each client learns the clock by such a refusal. The attempt that follows is counted.
             let tells_clock = matches!(&outcome, Err(failure) if failure.clock_ms.is_some());
-            if !is_probe && !tells_clock {
+            let is_counted = is_validation && outcome.is_ok();
+            if !is_probe && !tells_clock && !is_counted {
                 self.requests.note(method, &outcome, began.elapsed());
             }
             outcome

@@ -8,6 +8,8 @@ use crate::{Allowance, Exceeded};
 /// The numbers of two fields of a program.
 const COMMAND: u32 = 2;
 const IS_PIPELINE: u32 = 4;
+/// The length of a program that has only its two flags.
+const FLAGS_BYTES: usize = 4;
 /// The work of decoding a command or a word.
 const FIELD_WORK: u64 = 100;
 
@@ -31,6 +33,11 @@ impl<'a> Outline<'a> {
     /// See [`Program::is_pipeline`](crate::Program::is_pipeline).
     pub fn is_pipeline(self) -> bool {
         fields(self.0).any(|(number, _)| number == IS_PIPELINE)
+    }
+
+    /// Returns whether it is a [validation](crate::Program::validation).
+    pub fn is_validation(self) -> bool {
+        self.0.len() == FLAGS_BYTES && self.is_pipeline() && self.commands() == 0
     }
 
     /// Checks that decoding takes no more than an allowance.
@@ -72,6 +79,7 @@ mod tests {
 
     #[test]
     fn an_outline_agrees_with_its_program_and_weighs_words_not_bytes() {
+        assert!(Outline::of(&Program::validation().encode()).is_validation());
         for (commands, words, bytes, is_light) in [
             (0, 3, 1, true),
             (1, 3, 1 << 20, true),
@@ -88,6 +96,7 @@ mod tests {
 
             let encoded = program.encode();
             let outline = Outline::of(&encoded);
+            assert!(!outline.is_validation());
             assert_eq!(outline.commands(), commands);
             assert_eq!(outline.is_pipeline(), program.is_pipeline);
             assert_eq!(outline.check(Allowance::LIGHT).is_ok(), is_light);

@@ -19,6 +19,7 @@ pub struct Program {
     /// They run only if the key has not changed since this stamp.
     pub watched: Option<Stamp>,
     /// Whether the commands only travel together: after a refusal, their sender tries each alone.
+    /// If they only read, the answer has the stamp of their key.
     pub is_pipeline: bool,
 }
 
@@ -53,7 +54,7 @@ pub struct Answer {
     /// Whether the watched key has changed, so that no command has run.
     #[prost(bool, tag = "2")]
     pub is_aborted: bool,
-    /// For a program without commands, if the store has versions.
+    /// For a program without commands and for the reads of a pipeline, if the store has versions.
     #[prost(message, optional, tag = "3")]
     pub stamp: Option<Stamp>,
     /// For a program without commands: whether its keyspace accepts that a transaction over several
@@ -84,7 +85,7 @@ struct Words {
 impl Stamp {
     /// Returns whether the key is certainly as it was `then`. One that has no version may have come
     /// and gone before the memory of the store begins.
-    fn continues(&self, then: &Self) -> bool {
+    pub fn continues(&self, then: &Self) -> bool {
         let state = |of: &Self| (of.incarnation, of.version, of.exists);
         let is_remembered = self.at_ms.saturating_sub(then.at_ms) < self.memory_ms;
         state(self) == state(then) && (self.version > 0 || is_remembered)
@@ -105,6 +106,14 @@ impl Program {
             protocol,
             watched: None,
             is_pipeline: false,
+        }
+    }
+
+    /// Creates the program by which a pipeline fetches the stamp of a key that it has read.
+    pub fn validation() -> Self {
+        Self {
+            is_pipeline: true,
+            ..Self::default()
         }
     }
 
@@ -179,7 +188,8 @@ impl Program {
         let is_kept = |then: &Stamp| stamp.is_some_and(|now| now.continues(then));
         let mut answer = Answer {
             is_aborted: !self.watched.as_ref().is_none_or(is_kept),
-            stamp: stamp.filter(|_| self.commands.is_empty()),
+            stamp: stamp
+                .filter(|_| self.commands.is_empty() || self.is_pipeline && !self.is_write()),
             ..Answer::default()
         };
 

@@ -84,6 +84,12 @@ impl<'a> Client<'a> {
         Ok(self.identify(self.bearer.as_deref()).await?)
     }
 
+    /// As [`access`](Self::access), but a refusal is not reported.
+    pub(crate) fn granted_access(&self) -> Option<Access> {
+        let header = |name| self.bearer.as_deref().filter(|_| name == TOKEN_HEADER);
+        self.session.authorize(Need::Identity, header).ok()
+    }
+
     async fn identify(&self, bearer: Option<&str>) -> Result<Access, Failure> {
         let header = |name| bearer.filter(|_| name == TOKEN_HEADER);
         match self.session.authorize(Need::Identity, header) {

@@ -37,6 +37,11 @@ pub struct Config {
     pub databases: BTreeMap<u32, String>,
     /// Whether clients may send scripts.
     pub runs_scripts: bool,
+    /// Whether a write may overlap with the commands of its connection on other keys.
+    pub overlaps_writes: bool,
+    /// Greatest number of requests that the store has in progress. Pipelines take a quarter of it
+    /// at most, beside one request for each connection.
+    pub in_flight_max: usize,
     /// The timeout of the store. A command is repeated for twice as long.
     pub timeout: Duration,
     /// Greatest value in bytes. It bounds the commands for one key, with room for their other words.
@@ -62,6 +67,8 @@ impl Default for Config {
         Self {
             databases: [(0, DEFAULT_KEYSPACE.to_owned())].into(),
             runs_scripts: true,
+            overlaps_writes: false,
+            in_flight_max: 4_096,
             timeout: Duration::from_secs(2),
             value_bytes_max: 4 << 20,
         }

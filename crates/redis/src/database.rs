@@ -68,6 +68,11 @@ impl Database {
         self.keeps_siblings.load(Relaxed)
     }
 
+    /// Returns whether the keyspace is known to run programs for this database.
+    pub(crate) fn runs_programs(&self) -> bool {
+        self.is_confirmed.load(Relaxed) && !self.may_keep_siblings()
+    }
+
     fn confirm(&self, keeps_siblings: bool) {
         self.keeps_siblings.store(keeps_siblings, Relaxed);
         self.is_confirmed.store(true, Relaxed);

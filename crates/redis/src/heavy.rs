@@ -20,7 +20,7 @@ use crate::keyspace::Keyspace;
 const WORK_PER_UNIT: u64 = Allowance::LIGHT.work / 256;
 const BYTES_PER_UNIT: usize = 8 << 10;
 /// So many words or keys are sorted or encoded in about the time of [`Allowance::LIGHT`].
-const LIGHT_ELEMENTS_MAX: usize = 10_000;
+pub(crate) const LIGHT_ELEMENTS_MAX: usize = 10_000;
 const CPU_TIME_RESOLUTION: Duration = Duration::from_micros(100);
 
 /// Why a program has not run.

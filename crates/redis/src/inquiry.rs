@@ -4,6 +4,8 @@
 //! them by an inquiry, in the same way at a node and at a gateway.
 
 use bytes::Bytes;
+use dynamokv_api::{Operation, Request};
+use dynamokv_redis_core::Outline;
 use prost::Message;
 
 /// Room for the names of a thousand databases.
@@ -48,6 +50,11 @@ impl Inquiry {
             .ok()
             .filter(|it| it.is_inquiry)
     }
+}
+
+/// Returns whether a request only validates a read of a pipeline, which metrics have counted.
+pub fn is_validation(request: &Request) -> bool {
+    matches!(&request.operation, Operation::Get(get) if Outline::of(&get.program).is_validation())
 }
 
 /// The answer to an [`Inquiry`].

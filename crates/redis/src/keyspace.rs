@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{
-    Action, ErrorKind, Failure, Get, Mutation, Operation, Reason, Request, Response, Store, Values,
-    Write,
+    Action, ErrorKind, Failure, Get, Mutation, Operation, Reason, Request, Response, Store, Ticket,
+    Values, Write,
 };
 use dynamokv_outbox::Backoff;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol};
@@ -67,35 +67,22 @@ impl<'a> Keyspace<'a> {
         Write::check_program(&encoded, self.front.config.value_bytes_max)?;
 
         let ticket = program.is_write().then(|| self.front.slots.take());
-        let operation = match &ticket {
-            Some(ticket) => {
-                let mut mutation = Mutation::new(Action::Program(encoded));
-                mutation.attempt.idempotency_key = ticket.key();
-                mutation.into()
-            }
-            None => {
-                let mut get = Get::default();
-                get.program = encoded;
-                get.into()
-            }
-        };
-
+        let operation = operation(encoded, ticket.as_ref());
         let sent = self.send::<Values>(key.clone(), operation).await;
-        // Otherwise the slot stays with this write, which may still arrive.
-        if let Some(ticket) = ticket.filter(|_| !sent.as_ref().is_err_and(Fault::is_unknown)) {
-            self.front.slots.give_back(ticket);
-        }
+        self.release(ticket, sent.as_ref().err());
 
-        let answer: Answer = decode(sent?)?;
-        if !answer.is_aborted && answer.replies.len() != program.commands.len() {
-            return Err(Fault::new(
-                "APPLIED the command took effect, but its reply was lost, and too long to be kept",
-            ));
-        }
+        let answer = answer_in(sent?, program.commands.len())?;
         if program.has_script() && answer.replies.iter().any(|it| is_our_refusal(it)) {
             Box::pin(self.report("eval")).await;
         }
         Ok(answer)
+    }
+
+    /// Frees the slot of a write, unless that may still arrive.
+    pub(crate) fn release(&self, ticket: Option<Ticket>, fault: Option<&Fault>) {
+        if let Some(ticket) = ticket.filter(|_| !fault.is_some_and(Fault::is_unknown)) {
+            self.front.slots.give_back(ticket);
+        }
     }
 
     /// Runs one command on a key, and returns its encoded reply.
@@ -135,15 +122,24 @@ impl<'a> Keyspace<'a> {
     /// After a stall no attempt at a write begins or goes on. One that may have been applied is
     /// settled instead: the store returns its answer, or promises that it never will be applied.
     /// Counters, sets and maps cannot settle a write, and an addition to them is never repeated.
-    pub(crate) async fn retry(&self, mut request: Request) -> Result<Response, Fault> {
-        let mut began = Instant::now();
+    pub(crate) fn retry(&self, request: Request) -> impl Future<Output = Result<Response, Fault>> {
+        self.resume(request, Instant::now(), None)
+    }
+
+    /// As [`retry`](Self::retry). `first` is the failure of an attempt that was made at `began`.
+    pub(crate) async fn resume(
+        &self,
+        mut request: Request,
+        mut began: Instant,
+        mut first: Option<Failure>,
+    ) -> Result<Response, Fault> {
         let mut failures = 0;
         let mut is_in_doubt = false;
         let mut can_write = request.method().is_write() && !request.key.is_empty();
         // The age of the first attempt at `began`.
         let mut age = Duration::ZERO;
         loop {
-            let is_late = can_write && self.arrival.is_late();
+            let is_late = can_write && first.is_none() && self.arrival.is_late();
             if is_late && !is_in_doubt {
                 return Err(Fault::not_applied(STALLED));
             }
@@ -166,9 +162,13 @@ impl<'a> Keyspace<'a> {
                 mutation.attempt.age = is_in_doubt.then(|| age + began.elapsed());
             }
 
-            let failure = match self.attempt(request.clone(), can_write).await {
+            let outcome = match first.take() {
+                Some(failure) => Err(failure),
+                None => self.attempt(request.clone(), can_write).await,
+            };
+            let failure = match outcome {
                 Ok(response) => {
-                    self.is_failing.store(false, Relaxed);
+                    self.record_success();
                     return Ok(response);
                 }
                 Err(failure) if failure.reason == Reason::Settled => {
@@ -202,6 +202,10 @@ impl<'a> Keyspace<'a> {
         }
     }
 
+    pub(crate) fn record_success(&self) {
+        self.is_failing.store(false, Relaxed);
+    }
+
     async fn attempt(&self, request: Request, ends_at_stall: bool) -> Result<Response, Failure> {
         let mut outcomes = self.store.call(self.access, vec![request]);
         let first = match ends_at_stall {
@@ -231,7 +235,34 @@ impl<'a> Keyspace<'a> {
     }
 }
 
-fn interrupted() -> Failure {
+/// Returns the operation for an encoded program. One that writes has a ticket.
+pub(crate) fn operation(program: Bytes, ticket: Option<&Ticket>) -> Operation {
+    match ticket {
+        Some(ticket) => {
+            let mut mutation = Mutation::new(Action::Program(program));
+            mutation.attempt.idempotency_key = ticket.key();
+            mutation.into()
+        }
+        None => {
+            let mut get = Get::default();
+            get.program = program;
+            get.into()
+        }
+    }
+}
+
+/// Returns the answer to a program of so many commands.
+pub(crate) fn answer_in(response: Values, commands: usize) -> Result<Answer, Fault> {
+    let answer: Answer = decode(response)?;
+    if !answer.is_aborted && answer.replies.len() != commands {
+        return Err(Fault::new(
+            "APPLIED the command took effect, but its reply was lost, and too long to be kept",
+        ));
+    }
+    Ok(answer)
+}
+
+pub(crate) fn interrupted() -> Failure {
     let message = "the server stood still while the command was in progress";
     Failure::new(ErrorKind::Unknown, Reason::Unacknowledged, message)
 }

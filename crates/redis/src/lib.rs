@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod about;
+mod batch;
 mod client;
 mod config;
 mod connections;
@@ -28,7 +29,10 @@ mod server;
 mod several;
 mod snapshot;
 mod stall;
+mod step;
 mod transaction;
+mod width;
+mod window;
 
 pub use about::stopwatch;
 pub use config::{Config, DEFAULT_KEYSPACE, Error, database_keyspace, database_number};

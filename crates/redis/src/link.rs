@@ -162,6 +162,10 @@ impl<S: Connection> Link<S> {
         if !self.is_within_request() && self.input.capacity() > KEPT_BYTES_MAX {
             self.input = BytesMut::new();
         }
+        if self.input.is_empty() {
+            // The end of the buffer would cut a pipeline in two.
+            let _ = self.input.try_reclaim(READ_BYTES);
+        }
         if self.input.capacity() - self.input.len() < READ_BYTES / 8 {
             self.input.reserve(READ_BYTES);
         }

@@ -1,11 +1,14 @@
-//! Runs the requests of a connection, each after the one before it has taken effect.
+//! Runs the requests of a connection, and answers them in their order.
+//!
+//! Commands on one key pass through the [window](crate::window). Any other request runs when all
+//! before it are answered.
 
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_redis_core::{Command, Group, Program, Received, Reply};
+use dynamokv_redis_core::{Command, Group, Received, Reply};
 use dynamokv_serve::Connection;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout};
@@ -16,11 +19,12 @@ use crate::link::Link;
 use crate::order::{Order, Verb};
 use crate::several::Named;
 use crate::stall::{Arrival, Backlog};
+use crate::step::{State, Step, length};
 use crate::transaction::Transaction;
+use crate::window::Window;
 
-/// Commands that follow each other on one key share a program, up to these limits.
-const SHARED_MAX: usize = 256;
-const SHARED_BYTES_MAX: usize = 64 << 10;
+/// An idle connection keeps the memory of so many steps.
+const IDLE_STEPS: usize = 4;
 /// Replies wait so long for those of the commands behind them.
 const DELAY_MAX: Duration = Duration::from_millis(20);
 /// A pipeline has ended when its client is silent for so long, or at the latest after the second.
@@ -30,6 +34,7 @@ const PIPELINE_MAX: Duration = Duration::from_secs(1);
 struct Pipeline<'a, S> {
     client: Client<'a>,
     link: Link<S>,
+    window: Window,
     /// A request that was read, and did not belong to the commands before it.
     ahead: Option<Result<Order, Reply>>,
     /// Whether no further request is read.
@@ -48,6 +53,7 @@ pub(crate) async fn serve(client: Client<'_>, link: Link<impl Connection>) -> io
     let mut pipeline = Pipeline {
         client,
         link,
+        window: Window::new(),
         ahead: None,
         has_ended: false,
         is_in_doubt: false,
@@ -111,10 +117,14 @@ impl<S: Connection> Pipeline<'_, S> {
 
     async fn run_arrived(&mut self) -> io::Result<()> {
         let mut sent = Instant::now();
-        while let Some(order) = self.next() {
-            match order {
-                Ok(Order::Keys(first)) if self.can_share(&first) => self.run_shared(first).await,
-                order => self.run(order).await,
+        loop {
+            self.fill_window();
+            if !self.window.steps.is_empty() {
+                self.advance_window().await;
+            } else if let Some(order) = self.ahead.take() {
+                self.run(order).await;
+            } else {
+                break;
             }
             if let Some(arrival) = self.next_arrival.take() {
                 self.client.arrival = arrival;
@@ -130,6 +140,7 @@ impl<S: Connection> Pipeline<'_, S> {
                 sent = Instant::now();
             }
         }
+        self.window.steps.shrink_to(IDLE_STEPS);
         self.make_room().await;
         Ok(())
     }
@@ -173,28 +184,68 @@ impl<S: Connection> Pipeline<'_, S> {
             && matches!(Named::of(command.keys()), Named::One(_))
     }
 
-    /// Runs a command, and with it those that have arrived behind it for the same key and role.
-    async fn run_shared(&mut self, first: Command) {
-        let length = |command: &Command| command.words().iter().map(Bytes::len).sum::<usize>();
-        let key = first.keys().next().cloned().unwrap_or_default();
-        let is_write = first.spec().is_write;
-        let mut bytes = length(&first);
-        let mut program = Program::new(vec![first], self.client.protocol);
-        while program.commands.len() < SHARED_MAX {
-            match self.next() {
-                Some(Ok(Order::Keys(next)))
-                    if self.can_share(&next)
-                        && (next.keys().next(), next.spec().is_write) == (Some(&key), is_write)
-                        && bytes + length(&next) <= SHARED_BYTES_MAX =>
-                {
-                    bytes += length(&next);
-                    program.commands.push(next);
-                }
+    /// Moves the commands that have arrived into the window, up to a request that must wait.
+    fn fill_window(&mut self) {
+        // The steps so far may have been sent, and take no further command.
+        let closed = self.window.steps.len();
+        loop {
+            let command = match self.next() {
+                Some(Ok(Order::Keys(command))) if self.can_share(&command) => command,
                 other => {
                     self.ahead = other;
-                    break;
+                    return;
                 }
+            };
+
+            let steps = &mut self.window.steps;
+            let open = steps.range_mut(closed..).next_back();
+            if let Some(step) = open.filter(|step| step.can_take(&command)) {
+                step.push(command);
+            } else if steps.len() < self.window.width.steps() {
+                steps.push_back(Step::new(command, self.client.protocol));
+            } else {
+                self.ahead = Some(Ok(Order::Keys(command)));
+                return;
             }
+        }
+    }
+
+    /// Runs a round or the first step, and answers the steps that are done.
+    async fn advance_window(&mut self) {
+        let overlaps_writes = self.client.front.config.overlaps_writes;
+        let has_run =
+            self.window.may_run_round(overlaps_writes) && Box::pin(self.run_round()).await;
+        if !has_run && let Some(step) = self.window.steps.pop_front() {
+            self.run_alone(step).await;
+        }
+
+        while self.window.steps.front().is_some_and(Step::is_done)
+            && let Some(step) = self.window.steps.pop_front()
+            && let State::Done(result) = step.state
+        {
+            self.reply_to_all(step.program.commands.len(), result);
+        }
+    }
+
+    /// Returns whether a round has run.
+    async fn run_round(&mut self) -> bool {
+        let client = &self.client;
+        if self.is_in_doubt || client.arrival.is_late() || !client.database.runs_programs() {
+            return false;
+        }
+        let Some(access) = client.granted_access() else {
+            return false;
+        };
+
+        let keyspace = client.keyspace(&access);
+        let round = pin!(self.window.run_round(&keyspace));
+        self.link.send_during(round, true).await
+    }
+
+    async fn run_alone(&mut self, step: Step) {
+        let mut program = step.program;
+        if self.is_in_doubt || self.client.database.may_keep_siblings() {
+            return self.run_each(program.commands).await;
         }
         program.is_pipeline = program.commands.len() > 1;
 
@@ -202,22 +253,31 @@ impl<S: Connection> Pipeline<'_, S> {
             Ok(access) => {
                 let keyspace = self.client.keyspace(&access);
                 self.link
-                    .send_during(pin!(keyspace.run(&key, &program)), true)
+                    .send_during(pin!(keyspace.run(&step.key, &program)), true)
                     .await
             }
             Err(fault) => Err(fault),
         };
-        match answered {
-            Ok(answer) => answer
-                .replies
-                .iter()
-                .for_each(|reply| self.link.push(reply)),
+        match &answered {
+            Ok(answer) => self.window.width.record_success(1, length(&answer.replies)),
             Err(fault) if program.is_pipeline && fault.may_spare_some() => {
-                for command in program.commands {
-                    Box::pin(self.run(Ok(Order::Keys(command)))).await;
-                }
+                return self.run_each(program.commands).await;
             }
-            Err(fault) => (0..program.commands.len()).for_each(|_| self.reply(Err(&fault))),
+            Err(_) => {}
+        }
+        self.reply_to_all(program.commands.len(), answered.map(|it| it.replies));
+    }
+
+    async fn run_each(&mut self, commands: Vec<Command>) {
+        for command in commands {
+            Box::pin(self.run(Ok(Order::Keys(command)))).await;
+        }
+    }
+
+    fn reply_to_all(&mut self, commands: usize, result: Result<Vec<Bytes>, Fault>) {
+        match result {
+            Ok(replies) => replies.iter().for_each(|reply| self.link.push(reply)),
+            Err(fault) => (0..commands).for_each(|_| self.reply(Err(&fault))),
         }
     }
 

@@ -24,6 +24,8 @@ pub struct FrontEnd {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) config: Config,
     pub(crate) slots: Slots,
+    /// The requests of all pipelines in progress, without the first of each.
+    pub(crate) overlapping: Limit,
     pub(crate) scripts: Scripts,
     pub(crate) connections: Connections,
     /// `None` behind a server of the caller.
@@ -41,6 +43,7 @@ impl FrontEnd {
         Self {
             store: adapt_store(store),
             scripts: Scripts::default(),
+            overlapping: Limit::new(config.in_flight_max / 4, "requests overlap"),
             config,
             slots: Slots::new(random),
             connections: Connections::default(),

@@ -237,6 +237,7 @@ fn charge(call: &Call) -> Charge {
     let commands = outline.commands().max(1);
     match outline.is_pipeline() {
         _ if run.write.as_ref().is_some_and(|it| it.repeated) => Charge::Retry(commands),
+        true if run.write.is_none() && outline.is_validation() => Charge::Validation,
         true => Charge::Divisible(commands),
         false => Charge::Whole(commands),
     }

@@ -44,6 +44,7 @@ use std::sync::Arc;
 use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Store};
 use dynamokv_coordinator::{Degrade, Error, Membership};
 use dynamokv_objects::{Call, Reply};
+use dynamokv_redis::inquiry::is_validation;
 use tokio::time::Instant;
 
 use crate::local::metrics::{Label, Requests};
@@ -77,6 +78,9 @@ impl Gate {
                 return outcome;
             }
             self.name_nodes(failure);
+        } else if arrival.is_validation {
+            // Its read was counted.
+            return outcome;
         }
 
         self.requests.note(
@@ -121,6 +125,7 @@ struct Arrival {
     label: Label,
     at: Instant,
     asks_for_outcome: bool,
+    is_validation: bool,
 }
 
 impl Arrival {
@@ -130,6 +135,7 @@ impl Arrival {
             label,
             at,
             asks_for_outcome: request.asks_for_outcome(),
+            is_validation: is_validation(request),
         }
     }
 }

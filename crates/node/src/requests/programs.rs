@@ -1,5 +1,6 @@
 //! Runs commands of Redis in the way of their keyspace.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,10 +8,11 @@ use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, PutRequest};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::{Ran, Run, WriteKind};
-use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program};
+use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program, Stamp};
 use dynamokv_register::functions::Ttl;
-use dynamokv_storage::{Keyspace, visible_values};
+use dynamokv_storage::{Keyspace, State, visible_values};
 use dynamokv_vclock::CausalContext;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::time_left::TimeLeft;
 use super::{amend, gate, room};
@@ -66,7 +68,7 @@ pub(super) async fn run(
             if options.is_none() {
                 let time = TimeLeft::of(core, &run.options);
                 let ordinary = Box::pin(read(core, &keyspace, &run, &time, Degrade::Never)).await?;
-                ordinary.map_or(Ok(()), |_| {
+                entry(&ordinary).map_or(Ok(()), |_| {
                     Err(first_use::has_keys(core.me, run.key.keyspace().as_str()))
                 })?;
             }
@@ -112,13 +114,20 @@ async fn by_last_writer(
         Degrade::IfInformed
     };
 
-    let found = match all(Command::is_blind) {
+    let state = match all(Command::is_blind) {
         true => None,
         false => match read(core, keyspace, &run, &time, degrade).await {
             Err(_) if deletes => None,
-            found => found?,
+            state => Some(state?),
         },
     };
+    let found = state.as_ref().and_then(entry);
+
+    // Only pipelines get a stamp: `WATCH` and snapshots would take it for a sign of agreement.
+    let is_stamped = program.is_pipeline && run.write.is_none();
+    let stamp = state
+        .filter(|_| is_stamped)
+        .map(|state| stamp(core, &run, &state));
 
     // Run the commands on what the read has found.
     let runner = Runner::new(&core.registers, *keyspace);
@@ -131,7 +140,7 @@ async fn by_last_writer(
             &run.key,
             Input {
                 entry: found,
-                stamp: None,
+                stamp,
             },
         )
     };
@@ -213,7 +222,7 @@ async fn read(
     run: &Run,
     time: &TimeLeft<'_>,
     degrade: Degrade,
-) -> Result<Option<Entry>, Error> {
+) -> Result<State, Error> {
     let mut options = time.limit(run.options)?;
     if run.write.is_some() {
         options.quorum = None;
@@ -221,12 +230,33 @@ async fn read(
     }
     let key = run.key.clone();
     let found = gate::read_visible(core, keyspace, GetRequest { key, options }, degrade).await?;
-    Ok(visible_values(&found.state).pop().and_then(|value| {
+    Ok(found.state)
+}
+
+/// Returns a stamp whose version is a hash of the writes in a state, the deletes too.
+fn stamp(core: &DataPath, run: &Run, state: &State) -> Stamp {
+    let mut stamp = Stamp::default();
+    stamp.incarnation = run.key.keyspace().incarnation();
+    stamp.at_ms = core.clock.now_ms();
+    // A tombstone outlasts a request.
+    stamp.memory_ms = core.config.timeout_ms;
+
+    for (dot, value) in state.values() {
+        let mut hasher = Xxh3Default::new();
+        (dot, value.time.0, value.expires_ms).hash(&mut hasher);
+        stamp.version ^= hasher.finish();
+        stamp.exists |= !value.is_tombstone();
+    }
+    stamp
+}
+
+fn entry(state: &State) -> Option<Entry> {
+    visible_values(state).pop().and_then(|value| {
         let media_type = value.content_type.as_deref().map(str::to_owned);
         Some(Entry::new(
             value.body.clone()?,
             media_type,
             value.expires_ms,
         ))
-    }))
+    })
 }

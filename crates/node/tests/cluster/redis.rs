@@ -146,6 +146,64 @@ async fn a_first_write_names_too_many_members_that_are_down_and_reads_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_never_reads_a_new_flag_with_old_data() {
+    let nodes = cluster().await;
+    let gateway = gateway(&nodes).await;
+    for (name, settings) in [("exact", "linearizable"), ("latest", "last-writer strict")] {
+        set_keyspace(&nodes, name, settings).await;
+        let select = &format!("SELECT {name}");
+        let mut writer = at(&nodes[0]).await;
+        writer.check(select, "+OK").await;
+        writer.check("MSET data 10 flag 10", "+OK").await;
+        let write = async {
+            // Replies with two digits have the order of their numbers.
+            for number in 11..=30 {
+                let sent = format!("SET data {number}; SET flag {number}");
+                writer.check(&sent, "+OK; +OK").await;
+            }
+        };
+
+        let read = async |mut redis: Redis| {
+            redis.check(select, "+OK").await;
+            loop {
+                let replies = redis.say("GET flag; GET absent; GET data").await;
+                if replies.iter().any(|reply| reply.starts_with("-NOTAPPLIED")) {
+                    continue;
+                }
+                assert_eq!(replies[1], "$-1");
+                assert!(replies[0] <= replies[2], "{replies:?}");
+                if replies[0] == "$2 30" {
+                    break;
+                }
+            }
+        };
+        let at_node = at(&nodes[1]).await;
+        let at_gateway = Redis::connect(gateway.redis_address()).await;
+        tokio::join!(write, read(at_node), read(at_gateway));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_overlap_keep_the_order_of_each_key() {
+    let nodes = cluster_with(3, |_, config| {
+        config.redis_listen = Some("127.0.0.1:0".to_owned());
+        config.redis_overlap_writes = true;
+        memory()
+    })
+    .await;
+    let mut redis = at(&nodes[0]).await;
+
+    let sent = (0..60).map(|turn| format!("INCR k{0}; GET k{0}", turn % 20));
+    let expected = (0..60).map(|turn| format!(":{0}; $1 {0}", turn / 20 + 1));
+    redis
+        .check(
+            &Vec::from_iter(sent).join(";"),
+            &Vec::from_iter(expected).join("; "),
+        )
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_watch_notices_each_change_of_its_key() {
     let nodes = cluster().await;
     let mut ours = at(&nodes[0]).await;

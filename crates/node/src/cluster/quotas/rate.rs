@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 /// A debt is paid within so many seconds, so that no transaction stops its keyspace for long.
 const DEBT_SECONDS_MAX: f64 = 10.0;
+/// So many validations are free for each token. A read needs a second one behind a changed key.
+const VALIDATIONS_PER_TOKEN: f64 = 2.0;
 
 /// The requests, or commands of Redis, that are accepted or refused together.
 #[derive(Debug, Clone, Copy)]
@@ -17,6 +19,9 @@ pub(crate) enum Charge {
     Divisible(usize),
     /// As `Whole`, for a write whose outcome is unknown. The debt may be that of its first attempt.
     Retry(usize),
+    /// The validation of a read that was charged. It takes from a bucket of its own, and is a
+    /// request like any other when that is empty.
+    Validation,
 }
 
 #[derive(Debug)]
@@ -25,6 +30,7 @@ pub(super) struct Rate {
     /// Tokens a second. The bucket holds those of one second, and one at least.
     allowance: f64,
     tokens: f64,
+    validation_tokens: f64,
     filled_at: Instant,
     /// Requests since the last round, the refused ones too.
     asked: u64,
@@ -38,6 +44,7 @@ impl Rate {
             limit,
             allowance: limit.get() as f64,
             tokens: limit.get() as f64,
+            validation_tokens: limit.get() as f64,
             filled_at: now,
             asked: 0,
             asked_since: now,
@@ -51,12 +58,19 @@ impl Rate {
     /// Returns whether requests are accepted.
     pub(super) fn take(&mut self, charge: Charge, now: Instant) -> bool {
         let elapsed = now.saturating_duration_since(self.filled_at);
-        let tokens = self.tokens + elapsed.as_secs_f64() * self.allowance;
-        self.tokens = tokens.min(self.allowance.max(1.0));
+        let added = elapsed.as_secs_f64() * self.allowance;
+        for tokens in [&mut self.tokens, &mut self.validation_tokens] {
+            *tokens = (*tokens + added).min(self.allowance.max(1.0));
+        }
         self.filled_at = self.filled_at.max(now);
 
         let floor = -self.allowance * DEBT_SECONDS_MAX;
         let (count, needed) = match charge {
+            Charge::Validation if self.validation_tokens > 0.0 => {
+                self.validation_tokens -= 1.0 / VALIDATIONS_PER_TOKEN;
+                return true;
+            }
+            Charge::Validation => (1, 1.0),
             Charge::Retry(count) if self.tokens < 0.0 => (count, floor + 1.0),
             Charge::Whole(count) | Charge::Retry(count) => (count, 1.0),
             Charge::Divisible(count) => (count, count as f64),
@@ -118,6 +132,17 @@ mod tests {
             rounds.push(reports);
         }
         accepted
+    }
+
+    #[test]
+    fn validations_leave_the_quota_to_commands_and_are_limited_too() {
+        let now = Instant::now();
+        let mut rate = Rate::new(NonZeroU64::new(10).unwrap(), now);
+        let mut accepted = |charge, count| (0..count).filter(|_| rate.take(charge, now)).count();
+
+        assert_eq!(accepted(Charge::Validation, 10), 10);
+        assert_eq!(accepted(Charge::Whole(1), 100), 10);
+        assert_eq!(accepted(Charge::Validation, 100), 10);
     }
 
     #[test]

@@ -103,6 +103,9 @@ pub struct NodeConfig {
     /// Whether this node runs the Lua scripts of Redis clients: those that arrive at its port, and
     /// those for its keys.
     pub redis_scripts: bool,
+    /// Whether the writes in a Redis pipeline may overlap with its commands on other keys. That is
+    /// faster, but they then take effect in any order.
+    pub redis_overlap_writes: bool,
     /// Failure zone. The replicas of a key are in different zones if there are enough.
     pub zone: String,
     /// Share of the data relative to other nodes. 100 is an ordinary node.
@@ -297,6 +300,7 @@ impl Default for NodeConfig {
             redis_listen: None,
             redis_databases: Vec::new(),
             redis_scripts: true,
+            redis_overlap_writes: false,
             http_listen: None,
             tls_cert: None,
             tls_key: None,
@@ -444,6 +448,8 @@ impl NodeConfig {
         let mut config =
             config.map_err(|error| ConfigError::new("redis-databases", error.to_string()))?;
         config.runs_scripts = self.redis_scripts;
+        config.overlaps_writes = self.redis_overlap_writes;
+        config.in_flight_max = self.in_flight_max;
         config.value_bytes_max = self.value_bytes_max;
         config.timeout = Duration::from_millis(self.timeout_ms);
         Ok(config)

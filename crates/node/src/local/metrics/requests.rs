@@ -42,7 +42,11 @@ impl Requests {
         let keyspace = request.keyspace();
         let key = &request.key;
         let is_key = !key.is_empty() && !matches!(request.operation, Operation::ListKeys(_));
-        if is_authorized && is_key && key.len() + keyspace.len() <= HOT_BYTES_MAX {
+        if is_authorized
+            && is_key
+            && key.len() + keyspace.len() <= HOT_BYTES_MAX
+            && !dynamokv_redis::inquiry::is_validation(request)
+        {
             self.hottest.note(keyspace, key);
         }
         self.traffic.label(keyspace, is_authorized)

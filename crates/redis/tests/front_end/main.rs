@@ -1,6 +1,8 @@
 //! The front end over a store that fails as it is told to, in paused time.
 #![allow(clippy::unwrap_used)]
 
+mod pipelines;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::sync::Arc;
@@ -35,6 +37,9 @@ struct Memory {
     /// What another client does before each of the next requests: it increments these keys in turn.
     rival: Mutex<VecDeque<Vec<&'static str>>>,
     is_atomic: Mutex<bool>,
+    /// By how much each of the next requests is longer on its way in.
+    lags_ms: Mutex<VecDeque<u64>>,
+    lacks_stamps: Mutex<bool>,
 }
 
 impl Memory {
@@ -48,8 +53,8 @@ impl Memory {
         text.and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
-    async fn travel(&self) {
-        let delay = *self.delay.lock();
+    async fn travel(&self, lag_ms: u64) {
+        let delay = *self.delay.lock() + Duration::from_millis(lag_ms);
         if !delay.is_zero() {
             sleep(delay).await;
         }
@@ -72,7 +77,8 @@ impl Memory {
         }
 
         let mut stamp = Stamp::default();
-        stamp.version = self.number(&request.key) + 1;
+        stamp.version = self.number(&request.key);
+        stamp.memory_ms = 1;
         let (program, idempotency_key) = match request.operation {
             Operation::Get(_) if request.keyspace == "siblings" => {
                 let facts = Facts {
@@ -102,6 +108,7 @@ impl Memory {
             entries.insert(request.key, Entry::new(body, None, None));
         }
 
+        answer.stamp.take_if(|_| *self.lacks_stamps.lock());
         answer.is_non_atomic = !*self.is_atomic.lock();
         let answer = Bytes::from(answer.encode_to_vec());
         let receipt = idempotency_key.map(|key| (key, answer.clone()));
@@ -133,9 +140,10 @@ impl Store for Memory {
                 return respond(Bytes::new());
             }
 
-            self.travel().await;
+            let lag_ms = self.lags_ms.lock().pop_front().unwrap_or(0);
+            self.travel(lag_ms).await;
             let outcome = self.serve(request);
-            self.travel().await;
+            self.travel(0).await;
             outcome
         })
     }
@@ -155,9 +163,13 @@ impl Listener for One {
 }
 
 fn connect() -> (Redis<DuplexStream>, Arc<Memory>) {
+    connect_with(Config::default())
+}
+
+fn connect_with(config: Config) -> (Redis<DuplexStream>, Arc<Memory>) {
     let (near, far) = duplex(1 << 16);
     let store = Arc::<Memory>::default();
-    let front_end = FrontEnd::new(store.clone(), Config::default(), 0);
+    let front_end = FrontEnd::new(store.clone(), config, 0);
     let pauses = Arc::new(PauseDetector::default());
     let server = Server::new(1).close_after_pauses(Some(Arc::clone(&pauses)));
     tokio::spawn(async move { pauses.run().await });

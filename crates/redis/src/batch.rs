@@ -1,0 +1,109 @@
+//! Sends the programs for several keys in one call of the store.
+
+use bytes::Bytes;
+use dynamokv_api::{ErrorKind, Outcome, Request, Response, Ticket};
+use dynamokv_redis_core::Answer;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use crate::fault::Fault;
+use crate::keyspace::{Keyspace, answer_in, interrupted, operation};
+use crate::width::ROUND_BYTES;
+
+/// Answers to reads are dropped beyond this size. They would keep the memory that the other
+/// requests of their batch wait for.
+const KEPT_BYTES_MAX: usize = 2 * ROUND_BYTES;
+
+/// An encoded program for a key.
+pub(crate) struct Call<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) program: Bytes,
+    pub(crate) commands: usize,
+    /// `None` for a read.
+    pub(crate) ticket: Option<Ticket>,
+}
+
+impl Keyspace<'_> {
+    /// Runs programs in any order. A result is `None` if its program had no effect, and may succeed
+    /// alone.
+    pub(crate) async fn run_all(&self, calls: Vec<Call<'_>>) -> Vec<Option<Result<Answer, Fault>>> {
+        let began = Instant::now();
+        let outcomes = self.attempt_all(&calls).await;
+
+        let mut results = Vec::with_capacity(calls.len());
+        let mut retries = Vec::new();
+        for (at, (call, outcome)) in calls.into_iter().zip(outcomes).enumerate() {
+            results.push(match outcome {
+                Some(Ok(response)) => self.conclude(call, Ok(response)),
+                Some(Err(failure)) if failure.kind != ErrorKind::Overloaded => {
+                    retries.push(async move {
+                        let sent = self.resume(self.request(&call), began, Some(failure)).await;
+                        (at, self.conclude(call, sent))
+                    });
+                    None
+                }
+                _ => {
+                    self.release(call.ticket, None);
+                    None
+                }
+            });
+        }
+
+        for (at, result) in join_all(retries).await {
+            results[at] = result;
+        }
+        results
+    }
+
+    /// Makes the first attempts. Each write that was sent has an outcome.
+    async fn attempt_all(&self, calls: &[Call<'_>]) -> Vec<Option<Outcome>> {
+        let mut outcomes: Vec<_> = calls.iter().map(|_| None).collect();
+        let has_writes = calls.iter().any(|call| call.ticket.is_some());
+        let requests = calls.iter().map(|call| self.request(call)).collect();
+        if calls.is_empty() || has_writes && self.arrival.is_late() {
+            return outcomes;
+        }
+
+        let mut running = self.store.call(self.access, requests);
+        let mut bytes = 0;
+        while let Some((at, outcome)) = match has_writes {
+            true => self.arrival.unless_stalled(running.next()).await.flatten(),
+            false => running.next().await,
+        } {
+            if let Ok(Response::Values(found)) = &outcome {
+                self.record_success();
+                bytes += found.values.last().map_or(0, |value| value.bytes.len());
+            }
+            if bytes <= KEPT_BYTES_MAX || calls[at].ticket.is_some() {
+                outcomes[at] = Some(outcome);
+            } else if !has_writes {
+                break;
+            }
+        }
+
+        for (call, outcome) in calls.iter().zip(&mut outcomes) {
+            if call.ticket.is_some() {
+                outcome.get_or_insert_with(|| Err(interrupted()));
+            }
+        }
+        outcomes
+    }
+
+    fn request(&self, call: &Call<'_>) -> Request {
+        let operation = operation(call.program.clone(), call.ticket.as_ref());
+        Request::new(self.name, call.key.clone(), operation)
+    }
+
+    fn conclude(
+        &self,
+        call: Call<'_>,
+        sent: Result<Response, Fault>,
+    ) -> Option<Result<Answer, Fault>> {
+        self.release(call.ticket, sent.as_ref().err());
+        match sent {
+            Err(fault) if fault.may_spare_some() => None,
+            sent => Some(sent.and_then(|it| answer_in(it.try_into()?, call.commands))),
+        }
+    }
+}

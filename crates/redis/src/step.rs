@@ -1,0 +1,100 @@
+//! Commands that follow each other on one key and with one role, and so share a program.
+
+use bytes::Bytes;
+use dynamokv_redis_core::{Answer, Command, Program, Protocol, Stamp};
+
+use crate::fault::Fault;
+use crate::heavy::LIGHT_ELEMENTS_MAX;
+
+const COMMANDS_MAX: usize = 256;
+const BYTES_MAX: usize = 64 << 10;
+
+pub(crate) struct Step {
+    pub(crate) key: Bytes,
+    pub(crate) program: Program,
+    pub(crate) is_write: bool,
+    pub(crate) state: State,
+    words: usize,
+    bytes: usize,
+}
+
+pub(crate) enum State {
+    /// It may run together with others.
+    Waiting,
+    /// It runs by itself, when all before it are answered.
+    Alone,
+    /// It has read these replies, which count only if the key still has the stamp.
+    Read(Vec<Bytes>, Stamp),
+    Done(Result<Vec<Bytes>, Fault>),
+}
+
+impl Step {
+    pub(crate) fn new(first: Command, protocol: Protocol) -> Self {
+        let mut step = Self {
+            key: first.keys().next().cloned().unwrap_or_default(),
+            program: Program::new(Vec::with_capacity(1), protocol),
+            is_write: first.spec().is_write,
+            state: State::Waiting,
+            words: 0,
+            bytes: 0,
+        };
+        step.push(first);
+        step
+    }
+
+    pub(crate) fn can_take(&self, next: &Command) -> bool {
+        next.keys().next() == Some(&self.key)
+            && next.spec().is_write == self.is_write
+            && self.program.commands.len() < COMMANDS_MAX
+            && self.bytes + length(next.words()) <= BYTES_MAX
+    }
+
+    pub(crate) fn push(&mut self, command: Command) {
+        self.words += command.words().len();
+        self.bytes += length(command.words());
+        self.program.commands.push(command);
+        if self.key.is_empty() || self.words > LIGHT_ELEMENTS_MAX || self.bytes > BYTES_MAX {
+            self.state = State::Alone;
+        }
+    }
+
+    /// Takes the result of its program in a batch.
+    pub(crate) fn record_run(&mut self, result: Option<Result<Answer, Fault>>, is_final: bool) {
+        self.state = match result {
+            Some(Ok(answer)) if is_final => State::Done(Ok(answer.replies)),
+            Some(Ok(answer)) => match answer.stamp {
+                Some(stamp) => State::Read(answer.replies, stamp),
+                // A node of an earlier release has answered.
+                None => State::Alone,
+            },
+            Some(Err(fault)) => State::Done(Err(fault)),
+            None => State::Alone,
+        };
+    }
+
+    /// Takes the result of a validation. `is_next` tells whether all reads before it are done.
+    pub(crate) fn record_validation(
+        &mut self,
+        result: Option<Result<Answer, Fault>>,
+        is_next: bool,
+    ) {
+        let State::Read(replies, then) = &mut self.state else {
+            return;
+        };
+        self.state = match result.map(|result| result.map(|answer| answer.stamp)) {
+            Some(Ok(Some(now))) if !now.continues(then) => State::Waiting,
+            Some(Ok(Some(_))) if is_next => State::Done(Ok(std::mem::take(replies))),
+            Some(Ok(Some(_))) => return,
+            Some(Err(fault)) => State::Done(Err(fault)),
+            Some(Ok(None)) | None => State::Alone,
+        };
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        matches!(self.state, State::Done(_))
+    }
+}
+
+pub(crate) fn length(parts: &[Bytes]) -> usize {
+    parts.iter().map(Bytes::len).sum()
+}

@@ -1,0 +1,175 @@
+//! Runs the next steps of a pipeline together, in rounds of two passes.
+//!
+//! The first pass runs the steps, and each read returns the stamp of its key. The second validates
+//! the reads: it fetches the stamps again. A key with the same stamp had its value between the
+//! passes, so the reads up to the first changed key take effect at that moment, in their order. The
+//! first read needs no validation, since it has taken effect before. The next round reads the
+//! changed keys again, and validates all that are left.
+//!
+//! Writes join a round only if they may overlap.
+//!
+//! Invariant: the reads of a connection take effect in their order, and so do its steps on one key.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use dynamokv_redis_core::Program;
+use tokio::time::Instant;
+
+use crate::batch::Call;
+use crate::keyspace::Keyspace;
+use crate::step::{State, Step, length};
+use crate::width::Width;
+
+/// Fewer reads take no more round trips one by one.
+const READS_MIN: usize = 3;
+/// A round is slow if it takes more than the timeout divided by this.
+const ROUNDS_PER_TIMEOUT: u32 = 8;
+
+/// The steps that were read from a connection, and are not answered yet.
+pub(crate) struct Window {
+    pub(crate) steps: VecDeque<Step>,
+    pub(crate) width: Width,
+}
+
+impl Window {
+    pub(crate) fn new() -> Self {
+        Self {
+            steps: VecDeque::new(),
+            width: Width::new(),
+        }
+    }
+
+    /// Returns `false` if a round cannot help. A lone command pays only for this check.
+    pub(crate) fn may_run_round(&self, overlaps_writes: bool) -> bool {
+        self.steps.front().is_some_and(|first| match first.state {
+            State::Waiting => self.steps.len() > 1 && (overlaps_writes || !first.is_write),
+            State::Read(..) => true,
+            State::Alone | State::Done(_) => false,
+        })
+    }
+
+    /// Runs a round. Returns `false` if the first step should run alone instead.
+    pub(crate) async fn run_round(&mut self, keyspace: &Keyspace<'_>) -> bool {
+        let front = keyspace.front;
+        let shared = front.overlapping.usage();
+        let width = self.width.steps().min(1 + shared.max - shared.in_use);
+        let mut round = choose(
+            self.steps.iter_mut().take(width),
+            front.config.overlaps_writes,
+        );
+
+        let is_worthwhile = match &round[..] {
+            [] => false,
+            [first, ..] if matches!(first.state, State::Read(..)) => true,
+            [_] => false,
+            all => all.len() >= READS_MIN || all.iter().any(|step| step.is_write),
+        };
+        if !is_worthwhile {
+            return false;
+        }
+        let Ok(_permit) = front.overlapping.admit(round.len() - 1) else {
+            return false;
+        };
+
+        let began = Instant::now();
+        run(keyspace, &mut round).await;
+        validate(keyspace, &mut round).await;
+
+        let is_quick = began.elapsed() <= front.config.timeout / ROUNDS_PER_TIMEOUT;
+        let lengths = round.iter().map(|step| match &step.state {
+            State::Done(Ok(replies)) => Some(length(replies)),
+            _ => None,
+        });
+        match lengths.sum() {
+            Some(bytes) if is_quick => self.width.record_success(round.len(), bytes),
+            _ => self.width.record_setback(round.len()),
+        }
+        true
+    }
+}
+
+/// Returns the steps that need not wait for an earlier one.
+fn choose<'a>(
+    steps: impl Iterator<Item = &'a mut Step>,
+    overlaps_writes: bool,
+) -> Vec<&'a mut Step> {
+    let mut round = Vec::new();
+    // For each key so far: whether a step writes it.
+    let mut written = BTreeMap::new();
+    let mut has_skipped_read = false;
+    for step in steps {
+        match &step.state {
+            State::Alone => break,
+            State::Done(Err(fault)) if fault.is_unknown() => break,
+            State::Done(_) => continue,
+            _ if step.is_write && !overlaps_writes => break,
+            _ => {}
+        }
+
+        let mut must_wait = false;
+        if overlaps_writes {
+            let earlier = written.entry(step.key.clone()).and_modify(|is_written| {
+                *is_written |= step.is_write;
+                must_wait = *is_written;
+            });
+            earlier.or_insert(step.is_write);
+        }
+        if !step.is_write {
+            must_wait |= has_skipped_read;
+            has_skipped_read = must_wait;
+        }
+        if !must_wait {
+            round.push(step);
+        }
+    }
+    round
+}
+
+/// Runs the steps that have no replies.
+async fn run(keyspace: &Keyspace<'_>, round: &mut [&mut Step]) {
+    let is_waiting = |step: &Step| matches!(step.state, State::Waiting);
+    let mut calls = Vec::with_capacity(round.len());
+    for step in round.iter_mut().filter(|step| is_waiting(step)) {
+        step.program.is_pipeline = true;
+        calls.push(Call {
+            key: &step.key,
+            program: step.program.encode(),
+            commands: step.program.commands.len(),
+            ticket: step.is_write.then(|| keyspace.front.slots.take()),
+        });
+    }
+    let results = keyspace.run_all(calls).await;
+
+    let first_read = round.iter().position(|step| !step.is_write);
+    let steps = round.iter_mut().enumerate();
+    for ((at, step), result) in steps.filter(|(_, step)| is_waiting(step)).zip(results) {
+        step.record_run(result, step.is_write || Some(at) == first_read);
+    }
+}
+
+/// Completes the reads up to the first whose key has changed, or that has no replies.
+async fn validate(keyspace: &Keyspace<'_>, round: &mut [&mut Step]) {
+    let reads: Vec<_> = round
+        .iter_mut()
+        .filter(|step| !step.is_write && !step.is_done())
+        .take_while(|step| matches!(step.state, State::Read(..)))
+        .collect();
+
+    let program = Program::validation().encode();
+    let mut calls = Vec::with_capacity(reads.len());
+    for step in &reads {
+        calls.push(Call {
+            key: &step.key,
+            program: program.clone(),
+            commands: 0,
+            ticket: None,
+        });
+    }
+    let results = keyspace.run_all(calls).await;
+
+    let mut is_next = true;
+    for (step, result) in reads.into_iter().zip(results) {
+        step.record_validation(result, is_next);
+        is_next &= step.is_done();
+    }
+}
