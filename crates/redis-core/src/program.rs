@@ -54,7 +54,7 @@ pub struct Answer {
     /// Whether the watched key has changed, so that no command has run.
     #[prost(bool, tag = "2")]
     pub is_aborted: bool,
-    /// For a program without commands and for the reads of a pipeline, if the store has versions.
+    /// For a program without commands and the reads of a pipeline, if the store has versions.
     #[prost(message, optional, tag = "3")]
     pub stamp: Option<Stamp>,
     /// For a program without commands: whether its keyspace accepts that a transaction over several

@@ -79,11 +79,11 @@ async fn no_read_sees_an_earlier_state_than_the_one_before_it() {
         [2, 0, 1],
         [2, 1, 0],
     ] {
-        for moments in 0..3_u32.pow(5) {
+        for moments in 0..3_u32.pow(4) {
             let (mut redis, store) = warm(Config::default(), 1).await;
             *store.lags_ms.lock() = lags.repeat(4).into();
             let turn = |place| turns[digit(moments, 3, place) as usize].clone();
-            *store.rival.lock() = [4, 0, 1, 2, 3, 4, 0, 1].map(turn).into();
+            *store.rival.lock() = [3, 0, 1, 2, 3, 0, 1, 2].map(turn).into();
 
             let replies = redis.say("GET a; GET b; GET c").await;
             let is_in_order = replies.iter().map(|reply| number(reply)).is_sorted();

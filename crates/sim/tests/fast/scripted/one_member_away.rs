@@ -70,6 +70,20 @@ async fn the_first_redis_write_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_reads_of_a_redis_pipeline_keep_their_order() {
+    let cluster = Cluster::form(3, &[]).await;
+    assert_eq!(cluster.redis(0, "APPEND data x").await, ":1");
+    cluster.take_away(Away::Dead).await;
+
+    let writes = ["APPEND flag x\nAPPEND data x"; 20].join("\n");
+    let reads = ["STRLEN flag\nSTRLEN data"; 20].join("\n");
+    let (_, replies) = tokio::join!(biased; cluster.redis(0, &writes), cluster.redis(2, &reads));
+
+    let lengths: Vec<u64> = replies.lines().map(|it| it[1..].parse().unwrap()).collect();
+    assert!(lengths.chunks(2).all(<[u64]>::is_sorted), "{lengths:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn expired_records_are_collected() {
     let kinds = [
         ("carts", "strict"),
@@ -197,20 +211,27 @@ impl Cluster {
         keys
     }
 
-    /// Sends a command to the Redis port of a node, and returns the first line of the reply.
-    async fn redis(&self, place: usize, command: &str) -> String {
+    /// Sends commands, one a line, to the Redis port of a node. Returns a line of replies for each.
+    async fn redis(&self, place: usize, commands: &str) -> String {
         let (mut stream, served) = duplex(1 << 10);
         let service = self.node(place).service();
         let front_end = FrontEnd::new(service, Config::default(), self.world.draw_seed());
         let serving = Server::new(1).serve(OneConnection(Some(served)), front_end, pending());
 
-        let line = format!("{command}\n");
-        stream.write_all(line.as_bytes()).await.unwrap();
+        let lines = format!("{commands}\n");
+        stream.write_all(lines.as_bytes()).await.unwrap();
         let mut replies = BufReader::new(stream).lines();
+        let reading = async {
+            let mut all = Vec::new();
+            for _ in commands.lines() {
+                all.push(replies.next_line().await.unwrap().unwrap());
+            }
+            all.join("\n")
+        };
         tokio::select! {
             biased;
             () = serving => panic!("the server has ended"),
-            reply = replies.next_line() => reply.unwrap().unwrap(),
+            all = reading => all,
         }
     }
 }
