@@ -29,7 +29,14 @@ pub(super) type Entry = Option<Cached>;
 
 /// A cache with a limit in bytes. Insert a record only while holding the key's lock; otherwise a
 /// reader could insert one that a writer has just replaced. Reading needs no lock.
-pub(super) struct RecordCache(Option<Cache<EngineKey, Entry, Bulk>>);
+pub(super) struct RecordCache(Option<Parts>);
+
+struct Parts {
+    records: Cache<EngineKey, Cached, Bulk>,
+    /// Absent keys are kept apart. Otherwise the first put of each key would count as a repeated
+    /// use, and a bulk load would evict the records in use.
+    absent: Cache<EngineKey, (), Bulk>,
+}
 
 /// Keys of up to 40 bytes in the default keyspace need no heap allocation, which saves a cache miss
 /// for each comparison.
@@ -38,8 +45,13 @@ pub(super) type EngineKey = SmallVec<[u8; 56]>;
 impl RecordCache {
     /// 0 bytes turn the cache off.
     pub(super) fn new(bytes_max: usize) -> Self {
-        let records = bytes_max / RECORD_BYTES_USUAL;
-        Self((bytes_max > 0).then(|| Cache::with_weighter(records, bytes_max as u64, Bulk)))
+        let absent_bytes = (bytes_max / 16).min(ABSENT_BYTES_MAX);
+        let record_bytes = bytes_max - absent_bytes;
+        let records = record_bytes / RECORD_BYTES_USUAL;
+        Self((bytes_max > 0).then(|| Parts {
+            records: Cache::with_weighter(records, record_bytes as u64, Bulk),
+            absent: Cache::with_weighter(absent_bytes / ENTRY_BYTES, absent_bytes as u64, Bulk),
+        }))
     }
 
     pub(super) fn is_on(&self) -> bool {
@@ -48,29 +60,43 @@ impl RecordCache {
 
     /// Unlike [`get`](Self::get), this does not count as a use.
     pub(super) fn contains(&self, engine_key: &[u8]) -> bool {
-        let records = self.0.as_ref();
-        records.is_some_and(|records| records.contains_key(engine_key))
+        self.0.as_ref().is_some_and(|parts| {
+            parts.records.contains_key(engine_key) || parts.absent.contains_key(engine_key)
+        })
     }
 
     pub(super) fn get(&self, engine_key: &[u8]) -> Option<Entry> {
-        self.0.as_ref()?.get(engine_key)
+        let parts = self.0.as_ref()?;
+        let record = parts.records.get(engine_key);
+        (record.is_some() || parts.absent.get(engine_key).is_some()).then_some(record)
     }
 
-    pub(super) fn put(&self, engine_key: &[u8], record: Entry) {
-        if let Some(records) = &self.0 {
-            records.insert(SmallVec::from_slice(engine_key), record);
+    pub(super) fn put(&self, engine_key: &[u8], entry: Entry) {
+        let Some(parts) = &self.0 else {
+            return;
+        };
+
+        let key = EngineKey::from_slice(engine_key);
+        match entry {
+            Some(record) => {
+                parts.absent.remove(engine_key);
+                parts.records.insert(key, record);
+            }
+            None => parts.absent.insert(key, ()),
         }
     }
 
     pub(super) fn remove(&self, engine_key: &[u8]) {
-        if let Some(records) = &self.0 {
-            records.remove(engine_key);
+        if let Some(parts) = &self.0 {
+            parts.absent.remove(engine_key);
+            parts.records.remove(engine_key);
         }
     }
 
     pub(super) fn clear(&self) {
-        if let Some(records) = &self.0 {
-            records.clear();
+        if let Some(parts) = &self.0 {
+            parts.absent.clear();
+            parts.records.clear();
         }
     }
 }
@@ -79,14 +105,21 @@ impl RecordCache {
 #[derive(Clone)]
 struct Bulk;
 
-impl Weighter<EngineKey, Entry> for Bulk {
-    fn weight(&self, engine_key: &EngineKey, entry: &Entry) -> u64 {
-        let bytes = entry.as_ref().map_or(0, |cached| cached.record.len());
-        let rounded_up = bytes / 8;
-        (engine_key.len() + bytes + rounded_up + ENTRY_BYTES) as u64
+impl Weighter<EngineKey, Cached> for Bulk {
+    fn weight(&self, engine_key: &EngineKey, cached: &Cached) -> u64 {
+        let rounded_up = cached.record.len() / 8;
+        (engine_key.len() + cached.record.len() + rounded_up + ENTRY_BYTES) as u64
     }
 }
 
+impl Weighter<EngineKey, ()> for Bulk {
+    fn weight(&self, engine_key: &EngineKey, (): &()) -> u64 {
+        (engine_key.len() + ENTRY_BYTES) as u64
+    }
+}
+
+/// Room for about 30,000 absent keys.
+const ABSENT_BYTES_MAX: usize = 8 << 20;
 /// Measured overhead of an entry.
 const ENTRY_BYTES: usize = 243;
 /// Assumed size of a record, for the initial capacity.

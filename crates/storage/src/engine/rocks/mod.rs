@@ -1,5 +1,6 @@
 mod checkpoint;
 mod mark;
+mod pending;
 mod range;
 mod read;
 mod rebuild;
@@ -29,6 +30,7 @@ use rocksdb::{
 pub use setup::RocksOptions;
 
 use mark::{Found, Mark};
+use pending::Pending;
 use reclaim::Reclaimer;
 use resume::Resume;
 use setup::Setup;
@@ -54,6 +56,7 @@ pub struct RocksEngine {
     families: Vec<Family>,
     setup: Setup,
     free_space: Arc<FreeSpaceGuard>,
+    pending: Pending,
     stalls: Stalls,
     resume: Resume,
     /// The options of all gets, since creating them costs an allocation.
@@ -125,10 +128,8 @@ impl RocksEngine {
             path: path.into(),
             reason: error.to_string().into(),
         })?;
-        let engine = Self {
-            mark: Some(mark),
-            ..Self::opened(db, path, noted, families, setup, options)
-        };
+        let mut engine = Self::opened(db, path, noted, families, setup, options);
+        engine.mark = Some(mark);
         if engine.lost_synced_writes {
             tracing::error!(
                 folder = %path.display(),
@@ -189,6 +190,7 @@ impl RocksEngine {
                     move || free_space::free_bytes(&path)
                 },
             )),
+            pending: Pending::default(),
             stalls: Stalls::default(),
             resume: Resume::default(),
             memory_only: read::memory_only(),
@@ -278,6 +280,35 @@ impl RocksEngine {
         }
     }
 
+    fn write_pending(&self) -> Result<()> {
+        self.pending
+            .pass_on(|puts, bytes| self.write_ops(puts, bytes))
+    }
+
+    /// Passes operations with `bytes` of keys and values to RocksDB, as one batch.
+    fn write_ops(&self, ops: &[Op], bytes: usize) -> Result<()> {
+        let mut writes = WriteBatch::with_capacity_bytes(bytes + OP_BYTES * (ops.len() + 1));
+        for op in ops {
+            let handle = self.handle(op.family())?;
+            match op {
+                Op::Put { key, value, .. } => writes.put_cf(handle, key, value),
+                Op::Delete { key, .. } => writes.delete_cf(handle, key),
+                // RocksDB refuses the whole batch if the end of a range is less than its start.
+                Op::DeleteRange { start, end, .. } if start >= end => {}
+                Op::DeleteRange { start, end, .. } => writes.delete_range_cf(handle, start, end),
+            }
+        }
+
+        // The write consumes its batch, and is called once.
+        let mut writes = Some(writes);
+        let mut apply = || match writes.take() {
+            Some(writes) => self.db.write_opt(writes, &WriteOptions::default()),
+            None => Ok(()),
+        };
+        let write = || self.writes.run(&mut apply);
+        self.record_disk_full(self.stalls.watch(&self.setup, write))
+    }
+
     fn flush_log(&self, sync: bool) -> Result<()> {
         if self.disk_was_full.load(Ordering::Acquire) {
             return Err(Error::DiskFull {
@@ -321,11 +352,17 @@ impl Engine for RocksEngine {
     }
 
     fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
+        if let Some(value) = self.pending.get(family, key) {
+            return Poll::Ready(Ok(Some(value)));
+        }
         let family = self.handle(family)?;
         read::from_memory(self.db.get_pinned_cf_opt(family, key, &self.memory_only)).map(Ok)
     }
 
     fn fetch(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
+        if let Some(value) = self.pending.get(family, key) {
+            return Ok(Some(value));
+        }
         let family = self.handle(family)?;
         read::from_disk(
             self,
@@ -336,43 +373,39 @@ impl Engine for RocksEngine {
     fn write(&self, batch: Batch) -> Result<()> {
         let bytes = batch.content_bytes();
         self.free_space.check(&batch, bytes)?;
-        let mut writes = WriteBatch::with_capacity_bytes(bytes + OP_BYTES * (batch.len() + 1));
-        for op in batch.ops() {
-            let handle = self.handle(op.family())?;
-            match op {
-                Op::Put { key, value, .. } => writes.put_cf(handle, key, value),
-                Op::Delete { key, .. } => writes.delete_cf(handle, key),
-                // RocksDB refuses the whole batch if the end of a range is less than its start.
-                Op::DeleteRange { start, end, .. } if start >= end => {}
-                Op::DeleteRange { start, end, .. } => writes.delete_range_cf(handle, start, end),
-            }
+        let claim = batch.claim();
+
+        let takes_objects = self.mark.is_some() && self.families.contains(&Family::OBJECTS);
+        let direct = match takes_objects {
+            true => self.pending.add(batch, bytes),
+            false => Some(batch),
+        };
+        if let Some(batch) = direct {
+            self.write_pending()?;
+            self.write_ops(batch.as_slice(), bytes)?;
         }
 
-        // The write consumes its batch, and is called once.
-        let mut writes = Some(writes);
-        let mut apply = || match writes.take() {
-            Some(writes) => self.db.write_opt(writes, &WriteOptions::default()),
-            None => Ok(()),
-        };
-        let write = || self.writes.run(&mut apply);
-        self.record_disk_full(self.stalls.watch(&self.setup, write))?;
         if let Some(reclaimer) = &self.reclaimer {
-            reclaimer.note(batch.claim(), bytes);
+            reclaimer.note(claim, bytes);
         }
         Ok(())
     }
 
     fn flush(&self) -> Result<()> {
+        self.write_pending()?;
         self.flush_log(false)
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot + '_> {
+        // The next sync reports a failure, and so acknowledges no put that the snapshot lacks.
+        let _ = self.write_pending();
         Box::new(RocksSnapshot::new(self))
     }
 
     /// After a failed append, RocksDB cannot sync that log, and an attempt stops it for good. So
     /// [`rewrite`](Engine::rewrite) writes the data from memory instead.
     fn sync(&self) -> Result<()> {
+        self.write_pending()?;
         let newest = self.db.latest_sequence_number();
         self.flush_log(true)?;
         self.note_synced(newest);
@@ -384,6 +417,10 @@ impl Engine for RocksEngine {
     /// seconds and resumes by itself, unless a sync began at the moment of the failed write: then
     /// it has stopped for good.
     fn rewrite(&self) -> Result<()> {
+        self.pending
+            .retry(|puts, bytes| self.write_ops(puts, bytes))
+            .inspect_err(|error| self.check_resumed(error))?;
+
         let newest = self.db.latest_sequence_number();
         let families = self.families.iter();
         let handles: Vec<&ColumnFamily> = families
@@ -409,6 +446,7 @@ impl Engine for RocksEngine {
     }
 
     fn checkpoint(&self, path: &Path) -> Result<()> {
+        self.write_pending()?;
         checkpoint::write(self, path)
     }
 
@@ -442,6 +480,13 @@ impl Engine for RocksEngine {
         // A rebuild writes all of it again.
         let bytes = statistics::read(self).map_or(0, |now| now.table_bytes);
         Some(self.free_space.check_for(bytes).err().unwrap_or(failure))
+    }
+}
+
+impl Drop for RocksEngine {
+    fn drop(&mut self) {
+        // Puts that fail here were never flushed or synced, so they may be lost.
+        let _ = self.write_pending();
     }
 }
 

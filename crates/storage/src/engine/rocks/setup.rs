@@ -2,8 +2,8 @@
 
 use rocksdb::statistics::StatsLevel;
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DataBlockIndexType, Options,
-    WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode,
+    DataBlockIndexType, Options, WriteBufferManager,
 };
 
 /// Memory and disk settings of a [`RocksEngine`](super::RocksEngine).
@@ -56,7 +56,11 @@ pub(super) struct Setup {
 /// up to twice this size, and ignores it for level 0.
 pub(super) const COMPACTION_BYTES_TARGET: u64 = 1 << 30;
 
-const BLOCK_BYTES: usize = 16 << 10;
+const BLOCK_BYTES: usize = 4 << 10;
+/// Inserts into a larger write buffer miss the caches of the processor more often.
+const WRITE_BUFFER_BYTES_MAX: usize = 64 << 20;
+/// Number of young tables that are merged at once.
+const YOUNG_TABLES: usize = 8;
 const MEMORY_BYTES_MIN: usize = 4 << 20;
 const BACKGROUND_BYTES_MIN: u64 = 1 << 20;
 
@@ -80,7 +84,7 @@ impl Setup {
             write_buffers_max,
             // A quarter of the memory: one buffer is flushed while the next one takes writes.
             // Smaller buffers would mean more tables to merge.
-            write_buffer_bytes: memory / 4,
+            write_buffer_bytes: (memory / 4).min(WRITE_BUFFER_BYTES_MAX),
         }
     }
 
@@ -96,17 +100,21 @@ impl Setup {
         // in memory, since every read uses them.
         tables.set_cache_index_and_filter_blocks(true);
         tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        // A put reads first, and the first put to a key finds nothing. Ten bits for each key avoid
-        // 99 % of these reads.
-        tables.set_bloom_filter(10.0, false);
-        // Records often have a kilobyte. This is four times the default, so that compactions handle
-        // fewer blocks and indices stay small.
+        // The first put to a key asks the filters of about ten tables. With sixteen bits for each
+        // key, one such put in a hundred reads a block in vain.
+        tables.set_bloom_filter(16.0, false);
+        // A get that misses the caches copies and checks a whole block.
         tables.set_block_size(BLOCK_BYTES);
+        // Once they outgrow the cache, a miss reads 4 KiB of an index or filter, and not all of it.
+        tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        tables.set_partition_filters(true);
         // Most reads are for one key, and a hash index within the block saves the search.
         tables.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
 
         let mut family = Options::default();
         family.set_block_based_table_factory(&tables);
+        // No blob files: for values of 1 KiB they saved under 4 % of the CPU time of loads and gets.
+        //
         // No prefix extractor: it helps scans within one prefix, but every scan here covers many
         // tokens.
         //
@@ -119,7 +127,9 @@ impl Setup {
         // Each merge of young tables rewrites the next level too, so fewer and larger merges cost
         // writers less. In return, a read that misses the record cache checks the filters of more
         // tables.
-        family.set_level_zero_file_num_compaction_trigger(8);
+        family.set_level_zero_file_num_compaction_trigger(YOUNG_TABLES as i32);
+        let young_bytes = YOUNG_TABLES * self.write_buffer_bytes;
+        family.set_max_bytes_for_level_base(young_bytes.max(256 << 20) as u64);
         family.set_max_compaction_bytes(COMPACTION_BYTES_TARGET);
         family.set_write_buffer_size(self.write_buffer_bytes);
         family.set_max_write_buffer_number(4);

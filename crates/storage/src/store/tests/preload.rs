@@ -74,3 +74,19 @@ fn a_damaged_record_is_not_cached() {
         assert!(!store.is_cached(kind, &key("a")));
     }
 }
+
+#[test]
+fn a_bulk_load_leaves_the_records_in_use_cached() {
+    let store = cached(&disk(), 1 << 20);
+    let load = |name: &str| {
+        let key = ObjectKey::new("default", name.to_owned()).unwrap();
+        store.preload(RecordKind::Object, &key);
+        put(&store, &key, "v", &CausalContext::new()).unwrap();
+        key
+    };
+
+    let used = load("used");
+    store.get(&used).unwrap();
+    (0..15_000).for_each(|number| drop(load(&number.to_string())));
+    assert!(store.is_cached(RecordKind::Object, &used));
+}
