@@ -10,11 +10,6 @@ pub fn reply_bounds(value_bytes_max: usize) -> ReplyBounds {
 }
 
 fn copies_in_program(encoded: &Bytes) -> Option<usize> {
-    // It follows a read of its key whose reply was small.
-    if Outline::of(encoded).is_validation() {
-        return Some(0);
-    }
-
     Outline::of(encoded).check(Allowance::LIGHT).ok()?;
     let program = Program::decode(encoded.clone())?;
     let copies = program.commands.iter().map(copies).sum::<Option<usize>>()?;

@@ -10,7 +10,7 @@ pub(crate) mod seed; // the seed of all randomness
 pub(crate) mod clock; // the time of day, corrected by the other members
 pub(crate) mod error; // why a node does not start, or stops
 pub(crate) mod memory; // keeps the process below its memory limit
-pub(crate) mod open_files;
-pub(crate) mod prefetch; // loads the records of requests on a pool of threads // divides the file descriptors of the process
+pub(crate) mod open_files; // divides the file descriptors of the process
+pub(crate) mod prefetch; // loads the records of requests on a pool of threads
 
 pub(crate) mod engine; // opens the storage engine that the settings name

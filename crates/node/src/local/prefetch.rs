@@ -2,8 +2,8 @@
 //!
 //! What the engine has in memory is loaded in place. The other records are queued for a small pool
 //! of threads. A switch of threads costs more than a read from the page cache, so the misses of all
-//! requests that are ready together wake one thread, and end together. A thread that has had to
-//! wait for the disk wakes a further one, so a slow disk gets many reads at once.
+//! requests that are ready together share one thread, and end together. A further thread is woken
+//! by a long queue, and by each wait for the disk, so a slow disk gets many reads at once.
 //!
 //! A prefetch only saves time. The request reads its record itself afterwards, and so must make
 //! all checks that have to hold at that read after the prefetch.
@@ -18,6 +18,7 @@ use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind};
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
 
 use super::blocking::Blocking;
 
@@ -29,7 +30,11 @@ const QUEUED_MAX: usize = 4_096;
 /// Greatest number of reads that end together.
 const TOGETHER_MAX: usize = 64;
 /// A longer read has waited for the disk.
-const CACHED_READ_MAX: Duration = Duration::from_micros(100);
+const CACHED_READ_MAX: Duration = Duration::from_micros(250);
+/// So many reads may wait for each thread that is at work.
+const QUEUED_PER_THREAD: usize = 32;
+/// After so long, a request stops relying on the threads that are at work.
+const HUNG_AFTER: Duration = Duration::from_millis(50);
 
 /// Completes when its records are loaded. Dropping it cancels the reads that have not begun.
 pub(crate) type Prefetch = BoxFuture<'static, ()>;
@@ -56,9 +61,11 @@ impl Prefetcher {
         }
     }
 
-    /// Returns whether a read of this object should prefetch it.
+    /// Returns whether an object is known to need a prefetch. Without a cache that is never known.
     pub(crate) fn misses(&self, key: &ObjectKey) -> bool {
-        self.pool.is_some() && !self.store.is_cached(RecordKind::Object, key)
+        self.pool.is_some()
+            && self.store.options().cache_bytes > 0
+            && !self.store.is_cached(RecordKind::Object, key)
     }
 
     /// Begins to load the records of the keys that `is_stored` on this node. Returns `None` if
@@ -79,7 +86,7 @@ impl Prefetcher {
         let is_gathering = pool.is_gathering.load(Relaxed);
         let first = misses.find(|key| is_gathering || !store.try_preload(kind, key))?;
 
-        let (done, loaded) = oneshot::channel();
+        let (done, mut loaded) = oneshot::channel();
         let job = Arc::new(Job {
             kind,
             store: Arc::clone(store),
@@ -94,9 +101,14 @@ impl Prefetcher {
 
         Some(Box::pin(async move {
             tokio::task::yield_now().await;
+            let pool = Arc::clone(&gathering.0);
             drop(gathering);
-            // The job sends nothing: its end is the signal.
-            let _ = loaded.await;
+
+            // The job sends nothing: its end is the signal. A read of another key may hang.
+            while timeout(HUNG_AFTER, &mut loaded).await.is_err() {
+                pool.end_finished();
+                pool.wake_one();
+            }
         }))
     }
 }
@@ -127,7 +139,7 @@ struct Read {
 
 struct Pool {
     state: Mutex<State>,
-    /// Whether reads are queued for which no thread was woken yet.
+    /// Whether reads are queued whose request has not looked for a thread yet.
     is_gathering: AtomicBool,
     threads_max: usize,
 }
@@ -135,6 +147,8 @@ struct Pool {
 #[derive(Default)]
 struct State {
     reads: VecDeque<Read>,
+    /// The jobs of the reads that are carried out, and have not ended yet.
+    finished: Vec<Arc<Job>>,
     threads: usize,
     /// The last one is woken first, so that a light load keeps to one thread and its heap.
     idle: Vec<Thread>,
@@ -143,12 +157,16 @@ struct State {
     is_closed: bool,
 }
 
-/// Wakes a thread when it is dropped, unless another request has done so meanwhile.
+/// Wakes a thread when it is dropped, unless enough are at work.
 struct Gathering(Arc<Pool>);
 
 impl Drop for Gathering {
     fn drop(&mut self) {
-        if self.0.is_gathering.swap(false, Relaxed) {
+        let state = self.0.state.lock();
+        self.0.is_gathering.store(false, Relaxed);
+        let working = state.threads - state.idle.len();
+        if state.reads.len() > working * QUEUED_PER_THREAD {
+            drop(state);
             self.0.wake_one();
         }
     }
@@ -214,17 +232,24 @@ impl Pool {
     /// Carries out reads until one has waited for the disk, and then ends them together.
     fn read_some(self: &Arc<Self>, first: Read) {
         let further = std::iter::from_fn(|| self.state.lock().reads.pop_front());
-        let mut finished = Vec::with_capacity(TOGETHER_MAX);
         for Read { key, job } in [first].into_iter().chain(further).take(TOGETHER_MAX) {
             let began = Instant::now();
             if !job.done.is_closed() && !job.store.is_cached(job.kind, &key) {
                 job.store.preload(job.kind, &key);
             }
 
-            finished.push(job);
+            self.state.lock().finished.push(job);
             if began.elapsed() > CACHED_READ_MAX {
-                return self.wake_one();
+                self.wake_one();
+                break;
             }
         }
+        self.end_finished();
+    }
+
+    fn end_finished(&self) {
+        // The requests are woken outside of the lock.
+        let finished = std::mem::take(&mut self.state.lock().finished);
+        drop(finished);
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dynamokv::storage::bytes::Bytes;
 use dynamokv::storage::{Batch, Engine, Family, Result, Snapshot, waiting};
-use dynamokv_api::{ErrorKind, Get, Request, Store, Trusted, Write};
+use dynamokv_api::{ErrorKind, Get, Request, Store, Trusted, Values, Write};
 use futures_util::StreamExt;
 
 use crate::support::{await_count, bodies, cluster, cluster_with, memory};
@@ -110,6 +110,8 @@ async fn a_batch_goes_on_without_its_slow_keys_and_no_write_begins_late() {
     let nodes = cluster_with(3, |number, _| disk.of_first(number == 1)).await;
     let service = nodes[0].running().parts().service();
     let get = |key: &'static str| Request::new("default", key, Get::default());
+    let put = Request::new("default", "fast", Write::put("v"));
+    let _: Values = service.send(&Trusted, put).await.unwrap();
     let mut hurried = Request::new("default", "2-known-slow", Write::put("v"));
     hurried.timeout = Some(Duration::from_millis(1));
 

@@ -151,12 +151,13 @@ pub struct NodeConfig {
     /// limits of the control group and of `RLIMIT_DATA` count too, also if this is unset. 0 ignores
     /// all limits.
     pub memory_limit_mib: Option<usize>,
-    /// Memory of RocksDB in MiB: blocks, filters, indices and write buffers. The default shrinks to
-    /// a quarter of the memory limit.
+    /// Memory of RocksDB in MiB: blocks, filters, indices and write buffers. If it is not set, it
+    /// grows like `cache-mib`, and shrinks to a quarter of a small memory limit.
     #[schemars(range(min = 4))]
     pub memory_mib: usize,
     /// Memory in MiB for recently used records, beside that of the engine. 0 disables this cache.
-    /// The default shrinks to a tenth of the memory limit.
+    /// If it is not set, it is a tenth of the memory limit, and without a limit grows to a twentieth
+    /// of the machine.
     pub cache_mib: usize,
     /// When a write is acknowledged. With `interval` and `os`, a power loss counts as the loss of the
     /// disk.
