@@ -12,6 +12,8 @@ use crate::receipts::Receipts;
 
 /// The [horizon](Register::horizon) that marks a register as packed.
 const PACKED: u64 = u64::MAX;
+/// The first byte of the field [`Packed::value`].
+const VALUE_TAG: u8 = 0x0a;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Packed {
@@ -73,6 +75,16 @@ impl Register {
     /// The bytes that readers get; `None` if the key does not exist. After a [`Round`](crate::Round)
     /// with receipts, the body has more than these.
     pub fn value(&self) -> Option<Bytes> {
+        // Each vote asks several times. A value is the first field, so the rest is not decoded.
+        if self.is_packed()
+            && let Some(body) = &self.body
+            && let Some(mut rest) = body.strip_prefix(&[VALUE_TAG])
+            && let Ok(length) = prost::decode_length_delimiter(&mut rest)
+            && let Some(value) = rest.get(..length)
+        {
+            return Some(body.slice_ref(value));
+        }
+
         match self.packed() {
             Some(Ok(packed)) => packed.value,
             _ => self.body.clone(),

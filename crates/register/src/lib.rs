@@ -4,13 +4,13 @@
 mod acceptor;
 mod command;
 mod content;
+mod digest;
 pub mod functions;
 #[cfg(test)]
 mod golden;
 mod lease;
 mod message;
 mod owners;
-mod read_vote;
 mod receipts;
 mod round;
 mod slot;
@@ -20,10 +20,10 @@ mod write;
 
 pub use acceptor::Acceptor;
 pub use command::{Command, Outcome, Verdict};
+pub use digest::ReadVote;
 pub use lease::{Now, Watch};
 pub use message::{Action, Forget, Listed, Proposal, Request, Response, Survey};
 pub use owners::{Owners, Vote};
-pub use read_vote::ReadVote;
 pub use round::Round;
 pub use slot::{RecentWrite, Register, Slot};
 pub use standing::Standing;

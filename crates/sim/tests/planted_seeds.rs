@@ -41,7 +41,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::CatchUpSkipped, [13, 15, 19]),
     (Bug::NextRingIgnored, [1, 2, 3]),
     (Bug::UndecidedValueRead, [11, 31, 33]),
-    (Bug::WitnessIgnored, [1, 2, 3]),
+    (Bug::DigestIgnored, [1, 2, 3]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
     (Bug::StartTrusted, [152, 225, 71]),
     (Bug::RegisterCopied, [1, 3, 4]),
@@ -153,7 +153,7 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::CatchUpSkipped | Bug::NextRingIgnored => {
             &[Fault::Registers, Fault::Join, Fault::Leave, Fault::NewPlace]
         }
-        Bug::UndecidedValueRead | Bug::WitnessIgnored => &[
+        Bug::UndecidedValueRead | Bug::DigestIgnored => &[
             Fault::Registers,
             Fault::FullDisk,
             Fault::OneWayLoss,

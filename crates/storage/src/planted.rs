@@ -154,7 +154,7 @@ bugs! {
     /// A read returns the latest value of a register although no majority has it.
     UndecidedValueRead = "undecided-value-read",
     /// An owner returns its copy of a register although another owner has not confirmed it.
-    WitnessIgnored = "witness-ignored",
+    DigestIgnored = "digest-ignored",
     /// An interrupted write to a register does not notice that it was applied.
     OwnWriteOverlooked = "own-write-overlooked",
     /// A deleted register is forgotten together with its promise.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
-use dynamokv_register::{Action, Proposal, Register, Request, Response, Slot};
+use dynamokv_register::{Action, Register, Request, Response, Slot};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
@@ -18,7 +18,7 @@ use prost::{DecodeError, Message};
 
 use super::electorate::epoch;
 use super::message::{Digests, Question, Subject};
-use super::{Registers, confirm, forward, lost_votes};
+use super::{Registers, fast_path, forward, lost_votes};
 use crate::base::keyspaces::OTHER_INCARNATION;
 
 /// Answers the encoded request of another node.
@@ -27,7 +27,6 @@ pub(crate) async fn encoded(
     fence: Fence,
     encoded: Bytes,
 ) -> Result<Bytes, ReplicaError> {
-    let malformed = |error: DecodeError| ReplicaError::Failed(error.to_string());
     let request = Request::decode(encoded.clone()).map_err(malformed)?;
     if request.action.is_none() {
         let question = Question::decode(encoded).map_err(malformed)?;
@@ -63,9 +62,13 @@ async fn answer_question(
                 .encode_to_vec()
                 .into()
         }
-        Subject::Confirm(list) => {
-            let votes = confirm::serve(registers, fence, question.epoch, list).await?;
-            votes.encode_to_vec().into()
+        Subject::Reads(list) => {
+            let votes = fast_path::serve_reads(registers, fence, question.epoch, list.entries);
+            votes.await?.encode_to_vec().into()
+        }
+        Subject::Accepts(list) => {
+            let votes = fast_path::serve_accepts(registers, fence, question.epoch, list.entries);
+            votes.await?.encode_to_vec().into()
         }
         Subject::Lost(mut asked) => {
             for id in &asked.partitions {
@@ -91,6 +94,10 @@ async fn answer_question(
     })
 }
 
+pub(super) fn malformed(error: DecodeError) -> ReplicaError {
+    ReplicaError::Failed(error.to_string())
+}
+
 pub(super) fn unknown() -> ReplicaError {
     ReplicaError::Failed("this release does not know the request".to_owned())
 }
@@ -102,10 +109,19 @@ pub(super) async fn answer(
     request: &Request,
 ) -> Result<Response, ReplicaError> {
     let (response, written) = carry_out(registers, fence, request).await?;
+    await_sync(registers, written).await?;
+    Ok(response)
+}
+
+/// Waits until the write on which a vote rests is synced.
+pub(super) async fn await_sync(
+    registers: &Registers,
+    written: Option<WriteSeq>,
+) -> Result<(), ReplicaError> {
     if let Some(written) = written.filter(|_| !planted::is(Bug::VoteNotSynced)) {
         registers.store.wait_fsync(written).await?;
     }
-    Ok(response)
+    Ok(())
 }
 
 /// Returns the response, and the write that must be synced before it is sent.
@@ -123,7 +139,14 @@ async fn carry_out(
         Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
             let key = ObjectKey::decode(&proposal.key)?;
             registers.prefetch_register(&key).await;
-            vote(registers, fence, request.epoch, &key, action, proposal)
+            vote(
+                registers,
+                fence,
+                request.epoch,
+                &key,
+                action,
+                proposal.ballot,
+            )
         }
         Action::Survey(survey) => {
             registers.cluster.check_source_of_votes(&fence)?;
@@ -145,15 +168,14 @@ async fn carry_out(
 }
 
 /// Reads, promises or accepts, as `action` says.
-fn vote(
+pub(super) fn vote(
     registers: &Registers,
     fence: Fence,
     senders_epoch: u64,
     key: &ObjectKey,
     action: &Action,
-    proposal: &Proposal,
+    ballot: u64,
 ) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
-    let ballot = proposal.ballot;
     let partition = registers.cluster.view().current.partition_of(key.token());
     lost_votes::admit(registers, partition, action)?;
 
@@ -165,7 +187,7 @@ fn vote(
 
         Ok::<_, ReplicaError>(match action {
             Action::Prepare(_) => slot.prepare(ballot),
-            Action::Accept(_) => slot.accept(ballot, &proposal.register),
+            Action::Accept(proposal) => slot.accept(ballot, &proposal.register),
             _ => true,
         })
     })?;

@@ -2,7 +2,7 @@
 
 use dynamokv_testkit::golden::check_fields;
 
-use super::message::{Compare, Confirm, Digests, Question, Submit, Submitted};
+use super::message::{Compare, Digests, Entries, Question, Submit, Submitted};
 
 #[test]
 fn the_fields_in_message_are_stable() {
@@ -11,7 +11,8 @@ fn the_fields_in_message_are_stable() {
            3a 070a01ff12020a00 = subject: Some(Submit({ key: b"\xff"
            42 040a02ac02       = subject: Some(Compare({ partitions: [300]
            62 040a02ac02       = subject: Some(Lost({ partitions: [300]
-           6a 030a01ff         = subject: Some(Confirm({ keys: [b"\xff"]"#,
+           6a 030a01ff         = subject: Some(Reads({ entries: [b"\xff"]
+           72 030a01ff         = subject: Some(Accepts({ entries: [b"\xff"]"#,
     );
 
     check_fields::<Submit>(
@@ -28,7 +29,7 @@ fn the_fields_in_message_are_stable() {
 
     check_fields::<Compare>("0a 02ac02 = partitions: [300]");
 
-    check_fields::<Confirm>(r#"0a 01ff = keys: [b"\xff"]"#);
+    check_fields::<Entries>(r#"0a 01ff = entries: [b"\xff"]"#);
 
     check_fields::<Digests>("0a 080100000000000000 = digests: [1]");
 }

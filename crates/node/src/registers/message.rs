@@ -11,7 +11,7 @@ use prost::{Message, Oneof};
 pub(super) struct Question {
     #[prost(uint64, tag = "1")]
     pub(super) epoch: u64,
-    #[prost(oneof = "Subject", tags = "7, 8, 12, 13")]
+    #[prost(oneof = "Subject", tags = "7, 8, 12, 13, 14")]
     pub(super) subject: Option<Subject>,
 }
 
@@ -26,16 +26,18 @@ pub(super) enum Subject {
     /// Answered by those of the partitions that the receiver has [lost](super::lost_votes).
     #[prost(message, tag = "12")]
     Lost(Compare),
-    /// Answered by [`Digests`].
+    /// Encoded keys. Answered by the [`Digests`] of the votes.
     #[prost(message, tag = "13")]
-    Confirm(Confirm),
+    Reads(Entries),
+    /// Encoded proposals. Answered likewise.
+    #[prost(message, tag = "14")]
+    Accepts(Entries),
 }
 
-/// Asks for the receiver's votes in reads of these keys.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Confirm {
+pub(super) struct Entries {
     #[prost(bytes = "bytes", repeated, tag = "1")]
-    pub(super) keys: Vec<Bytes>,
+    pub(super) entries: Vec<Bytes>,
 }
 
 /// A command for the receiver's queue of the key.
@@ -66,7 +68,7 @@ pub(super) struct Compare {
     pub(super) partitions: Vec<u32>,
 }
 
-/// One for each partition or key; 0 where a record is damaged, or there is no vote.
+/// One for each partition or entry; 0 where a record is damaged, or there is no vote.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Digests {
     #[prost(fixed64, repeated, tag = "1")]

@@ -6,7 +6,7 @@
 //! rules, and `docs/registers.md` the reasons.
 //!
 //! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
-//! - [`confirm`]: reads that share one question to another owner.
+//! - [`fast_path`]: the usual reads and accepts, which share [`lists`] to the other owners.
 //! - [`programs`]: commands of Redis as a function of a register.
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
 //! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
@@ -23,12 +23,13 @@ pub(crate) mod answer;
 mod ballots;
 mod batch;
 pub(crate) mod catch_up;
-mod confirm;
 mod electorate;
+mod fast_path;
 mod forward;
 pub(crate) mod founding;
 #[cfg(test)]
 mod golden;
+mod lists;
 pub(crate) mod local;
 pub(crate) mod lost_votes;
 mod message;
@@ -71,7 +72,7 @@ pub(crate) struct Registers {
     /// By the hash of the key. After an eviction a key may have two queues, which is safe: they
     /// outbid each other as two nodes would.
     queues: Cache<u128, Arc<queue::Queue>>,
-    witnesses: confirm::Witnesses,
+    lists: lists::Lists,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
 }
@@ -98,7 +99,7 @@ impl Registers {
             process,
             slots: Slots::new(process),
             queues: Cache::new(QUEUES_MAX),
-            witnesses: confirm::Witnesses::default(),
+            lists: lists::Lists::default(),
             catching_up: Mutex::default(),
             base,
             metadata,

@@ -16,6 +16,7 @@
 //! some time after the command arrived. A value that only a minority has accepted may yet be lost.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,10 +30,10 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::Registers;
 use super::batch::QueuedOutcome;
 use super::electorate::{Electorate, epoch};
 use super::queue::Queue;
+use super::{Registers, fast_path};
 use crate::base::lost;
 
 /// Limits of the random pause before another attempt.
@@ -143,8 +144,11 @@ impl<'a> Proposer<'a> {
 
     /// Decides the first commands of the queue, and returns their outcomes, each with the arrival
     /// number of its command.
-    pub(super) async fn serve(&mut self, queue: &Queue) -> Result<Vec<QueuedOutcome>, Error> {
-        let registers = self.electorate.registers;
+    pub(super) async fn serve(
+        &mut self,
+        registers: &Arc<Registers>,
+        queue: &Queue,
+    ) -> Result<Vec<QueuedOutcome>, Error> {
         let mut promise = self.turn(queue).await?;
         let key = self.key;
 
@@ -182,7 +186,7 @@ impl<'a> Proposer<'a> {
                     refused.retain(|it| it.outcome.verdict() != Verdict::Applied);
                     queue.answer(refused, &[], registers.me);
                 }
-                *promise = self.accept(ballot, &batch.register, Reach::Quorum).await;
+                *promise = self.accept_soon(registers, ballot, &batch.register).await;
                 if promise.is_some() {
                     return Ok(batch.outcomes);
                 }
@@ -313,6 +317,24 @@ impl<'a> Proposer<'a> {
         let action = Action::Accept(self.proposal(ballot, register.clone()));
         self.gather(action, reach).await?;
         Some(self.promise(ballot))
+    }
+
+    /// As [`accept`](Self::accept) by a quorum, on the fast path if that decides it.
+    async fn accept_soon(
+        &mut self,
+        registers: &Arc<Registers>,
+        ballot: u64,
+        register: &Register,
+    ) -> Option<Promise> {
+        let proposal = self.proposal(ballot, register.clone());
+        let view = &self.electorate.view;
+        match fast_path::accept(registers, view, self.key, proposal, self.deadline).await {
+            Some(answers) => {
+                self.answers = answers;
+                Some(self.promise(ballot))
+            }
+            None => Box::pin(self.accept(ballot, register, Reach::Quorum)).await,
+        }
     }
 
     /// Asks the owners, and returns their votes if they are a quorum.

@@ -174,7 +174,7 @@ async fn serve(registers: Arc<Registers>, key: ObjectKey, queue: Arc<Queue>) {
         let decided = tokio::select! {
             biased;
             () = queue.abandoned() => continue,
-            decided = proposer.serve(&queue) => decided,
+            decided = proposer.serve(&registers, &queue) => decided,
         };
 
         match decided {

@@ -21,7 +21,7 @@ use dynamokv_vclock::HybridTime;
 use prost::Message;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::confirm::{self, Unconfirmed};
+use super::fast_path::{self, Undecided};
 use super::proposer::{Proposer, Reach};
 use super::queue::Decided;
 use super::{Registers, forward};
@@ -56,10 +56,10 @@ pub(super) async fn read(
 
     // Rare work is boxed, so that the future of a usual read stays small.
     let by_proposer = |reach| Box::pin(read_by_proposer(registers, key, reach, deadline));
-    let chosen = match confirm::read(registers, key, deadline).await {
+    let chosen = match fast_path::read(registers, key, deadline).await {
         Ok(found) => Some(found),
-        Err(Unconfirmed::NoMajority) => by_proposer(Reach::Fewest).await?,
-        Err(Unconfirmed::NoAnswer) => by_proposer(Reach::Quorum).await?,
+        Err(Undecided::NoMajority) => by_proposer(Reach::Fewest).await?,
+        Err(Undecided::NoAnswer) => by_proposer(Reach::Quorum).await?,
     };
 
     // A round must decide an expiry, or a node with a slower clock would return the value again.

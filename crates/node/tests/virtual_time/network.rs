@@ -57,6 +57,19 @@ pub(crate) struct Network {
     pub(crate) actions: Arc<Mutex<Vec<Action>>>,
 }
 
+/// The part of a request to an owner that has a list of accepts.
+#[derive(prost::Message)]
+struct Question {
+    #[prost(message, required, tag = "14")]
+    accepts: Accepts,
+}
+
+#[derive(prost::Message)]
+struct Accepts {
+    #[prost(message, repeated, tag = "1")]
+    entries: Vec<dynamokv_register::Proposal>,
+}
+
 /// The round trip between two sites.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(80);
 
@@ -200,6 +213,10 @@ impl ReplicaTransport for Network {
         self.pass_link(to, limit).await?;
         let action = Request::decode(request.clone()).unwrap().action;
         self.actions.lock().extend(action.clone());
+        let listed = Question::decode(request.clone()).unwrap().accepts.entries;
+        self.actions
+            .lock()
+            .extend(listed.into_iter().map(Action::Accept));
         let answer = self.reach(to)?.ask_acceptor(fence, request).await;
         if let Some(Action::Prepare(_)) = action {
             self.delay(to).await;

@@ -114,7 +114,7 @@ async fn the_writes_of_all_nodes_share_the_rounds_of_one_owner() {
             .eq(1..=600)
     );
     let accepts = count(&network, |action| matches!(action, Action::Accept(_)));
-    assert!(accepts <= 2 * 10, "{accepts}");
+    assert!((2..=2 * 10).contains(&accepts), "{accepts}");
 }
 
 /// Reads 100 keys at once, and checks their values.
@@ -128,7 +128,7 @@ async fn read_all(through: &Parts<Network>, expected: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_ask_for_single_keys_only_where_the_copy_is_old_or_the_witness_silent() {
+async fn reads_ask_for_single_keys_only_where_the_copy_is_old_or_an_owner_silent() {
     let network = Network::default();
     let nodes = cluster(&network).await;
     sleep(Duration::from_secs(30)).await;

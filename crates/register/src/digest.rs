@@ -1,10 +1,10 @@
-//! A vote in a read, reduced to one number.
+//! A vote, reduced to one number.
 
 use std::num::NonZeroU64;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{Register, Slot, Standing};
+use crate::{Register, Response, Slot, Standing};
 
 /// What a proven voter has synced for a key. If the votes of a majority have one digest, their value
 /// is the one that [`Owners::chosen`](crate::Owners::chosen) would find.
@@ -21,19 +21,26 @@ pub struct ReadVote {
 impl ReadVote {
     /// Returns `None` if the votes of this standing do not count.
     pub(crate) fn new(slot: Slot, standing: &Standing) -> Option<Self> {
-        if !standing.counts() {
-            return None;
-        }
-
-        let generations = standing.generations.iter();
-        let generations = generations.flat_map(|(node, generation)| [*node, *generation]);
-        let numbers = generations.chain([slot.accepted]);
-        let hash = numbers.fold(0, |hash, it| xxh3_64_with_seed(&it.to_le_bytes(), hash));
         Some(Self {
+            digest: digest(&slot, standing)?,
             register: slot.register,
-            digest: NonZeroU64::new(hash)?,
         })
     }
+}
+
+impl Response {
+    /// Returns the [digest](ReadVote::digest) of a vote; `None` if it is refused or does not count.
+    pub fn digest(&self) -> Option<NonZeroU64> {
+        digest(&self.slot, self.standings.last()?).filter(|_| !self.is_outbid)
+    }
+}
+
+fn digest(slot: &Slot, standing: &Standing) -> Option<NonZeroU64> {
+    let generations = standing.generations.iter();
+    let generations = generations.flat_map(|(node, generation)| [*node, *generation]);
+    let numbers = generations.chain([slot.accepted]);
+    let hash = numbers.fold(0, |hash, it| xxh3_64_with_seed(&it.to_le_bytes(), hash));
+    NonZeroU64::new(hash).filter(|_| standing.counts())
 }
 
 #[cfg(test)]

@@ -1,0 +1,266 @@
+//! The usual read and the usual phase 2, in which requests share [lists](super::lists).
+//!
+//! An owner casts its own vote, and gets the [digests](dynamokv_register::ReadVote::digest) of the
+//! votes of other owners. If those of a majority are equal, these are proven voters that have
+//! accepted the same ballot, so its value is chosen.
+//!
+//! All else is left to the [proposer](super::proposer), which asks again for whole votes: at a node
+//! that is no owner, in a membership change, and if votes differ, are missing or are slow. Asking
+//! again is safe, since owners must bear duplicates of any message.
+
+use std::num::NonZeroU64;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Answer, AnswerKind, Fence, Membership, ReplicaError, View};
+use dynamokv_register::{Action, Proposal, ReadVote};
+use dynamokv_ring::{NodeId, PartitionId};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, RecordKind, Usage};
+use futures_util::future::OptionFuture;
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use prost::Message;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::Registers;
+use super::answer::{admit_vote, await_sync, malformed, vote};
+use super::electorate::{epoch, order_live};
+use super::lists::{self, Kind, Place};
+use super::message::Digests;
+use super::requests::Found;
+use crate::local::prefetch::BATCH_WAIT_MAX;
+
+/// Why a read is left to a proposer.
+pub(super) enum Undecided {
+    /// There are too few equal votes.
+    NoMajority,
+    /// An owner has failed or is slow, so the read should not depend on it again.
+    NoAnswer,
+}
+
+/// The owners of a key, where the fast path is open.
+struct Voters<'a> {
+    partition: PartitionId,
+    all: &'a [NodeId],
+    /// This node first, and at least a majority.
+    live: Vec<NodeId>,
+    majority: usize,
+    now: Instant,
+}
+
+impl<'a> Voters<'a> {
+    fn of(
+        registers: &Registers,
+        view: &'a View,
+        key: &ObjectKey,
+        deadline: Instant,
+    ) -> Option<Self> {
+        let now = Instant::now();
+        // A proposer must still have time after a slow owner.
+        if view.next.is_some() || deadline < now + 2 * registers.slow() {
+            return None;
+        }
+
+        let partition = view.current.partition_of(key.token());
+        let all = view.current.owners_of(partition);
+        let live = order_live(registers, view, all.to_vec());
+        let majority = all.len() / 2 + 1;
+        (live.len() >= majority && live[0] == registers.me).then_some(Self {
+            partition,
+            all,
+            live,
+            majority,
+            now,
+        })
+    }
+
+    /// Returns the answers as a proposer would list them.
+    fn answers(&self, has_voted: impl Fn(NodeId) -> bool) -> Vec<Answer> {
+        let answer = |&node: &NodeId| {
+            let kind = if has_voted(node) {
+                AnswerKind::Replica
+            } else if self.live.contains(&node) {
+                AnswerKind::Silent
+            } else {
+                AnswerKind::Down
+            };
+            Answer { node, kind }
+        };
+
+        let mut answers: Vec<Answer> = self.all.iter().map(answer).collect();
+        answers.sort_unstable_by_key(|answer| answer.node);
+        answers
+    }
+}
+
+/// Returns this node's copy of a register, if it is the chosen one. It may have expired.
+pub(super) async fn read(
+    registers: &Arc<Registers>,
+    key: &ObjectKey,
+    deadline: Instant,
+) -> Result<Found, Undecided> {
+    let view = registers.cluster.view();
+    let voters = Voters::of(registers, &view, key, deadline).ok_or(Undecided::NoMajority)?;
+    let own = read_vote(registers, view.fence, epoch(&view), voters.partition, key);
+    let own = own.ok_or(Undecided::NoMajority)?;
+
+    let asked = &voters.live[..voters.majority];
+    let places = lists::add(
+        registers,
+        &view,
+        Kind::Reads,
+        &asked[1..],
+        &key.encode(),
+        voters.now,
+    );
+    for place in places.ok_or(Undecided::NoMajority)? {
+        let digest = place.digest().await.ok_or(Undecided::NoAnswer)?;
+        if digest != own.digest.get() && !planted::is(Bug::DigestIgnored) {
+            return Err(Undecided::NoMajority);
+        }
+    }
+
+    // The memory budget learns the sizes of values from their reads too.
+    let usage = Usage::of_values(key, own.register.value());
+    registers.metadata.quotas.resized(key, usage, usage);
+    Ok(Found {
+        register: own.register,
+        answers: voters.answers(|node| asked.contains(&node)),
+        proposer: registers.me,
+    })
+}
+
+/// Sends an accept to all live owners. Returns their answers if its value is chosen.
+pub(super) async fn accept(
+    registers: &Arc<Registers>,
+    view: &Arc<View>,
+    key: &ObjectKey,
+    proposal: Proposal,
+    deadline: Instant,
+) -> Option<Vec<Answer>> {
+    let voters = Voters::of(registers, view, key, deadline)?;
+    if proposal.register.body.as_ref().map_or(0, Bytes::len) > lists::BYTES_MAX {
+        return None;
+    }
+
+    let entry = proposal.encode_to_vec().into();
+    let places = lists::add(
+        registers,
+        view,
+        Kind::Accepts,
+        &voters.live[1..],
+        &entry,
+        voters.now,
+    )?;
+    let theirs =
+        |place: Place| async move { (place.to, place.digest().await.and_then(NonZeroU64::new)) };
+    let theirs: FuturesUnordered<_> = places.into_iter().map(theirs).collect();
+    let own = pin!(stream::once(async {
+        let digests = accept_all(registers, view.fence, epoch(view), [(key, proposal)]);
+        let digest = digests.await.ok().and_then(|mut digests| digests.pop());
+        (registers.me, digest.and_then(NonZeroU64::new))
+    }));
+
+    let mut arriving = stream::select(own, theirs);
+    let mut votes = Vec::with_capacity(voters.live.len());
+    let tally = async {
+        loop {
+            let (node, digest) = arriving.next().await?;
+            votes.push((node, digest));
+            let equal = votes.iter().filter(|(_, other)| *other == digest);
+            if digest.is_some() && equal.count() >= voters.majority {
+                return Some(voters.answers(|node| votes.contains(&(node, digest))));
+            }
+        }
+    };
+    timeout_at(voters.now + registers.slow(), tally)
+        .await
+        .ok()?
+}
+
+/// Answers a list of encoded keys.
+pub(super) async fn serve_reads(
+    registers: &Registers,
+    fence: Fence,
+    senders_epoch: u64,
+    entries: Vec<Bytes>,
+) -> Result<Digests, ReplicaError> {
+    let keys: Vec<_> = entries
+        .iter()
+        .map(ObjectKey::decode)
+        .collect::<Result<_, _>>()?;
+    let is_loaded = match registers.begin_prefetch(RecordKind::Register, &keys) {
+        Some(prefetch) => timeout(BATCH_WAIT_MAX, prefetch).await.is_ok(),
+        None => true,
+    };
+
+    let view = registers.cluster.view();
+    let digest = |key: &ObjectKey| {
+        if !is_loaded && !registers.store.is_cached(RecordKind::Register, key) {
+            return 0;
+        }
+        let partition = view.current.partition_of(key.token());
+        let vote = read_vote(registers, fence, senders_epoch, partition, key);
+        vote.map_or(0, |vote| vote.digest.get())
+    };
+    let digests = keys.iter().map(digest).collect();
+    Ok(Digests { digests })
+}
+
+/// Answers a list of encoded proposals.
+pub(super) async fn serve_accepts(
+    registers: &Registers,
+    fence: Fence,
+    senders_epoch: u64,
+    entries: Vec<Bytes>,
+) -> Result<Digests, ReplicaError> {
+    let mut keys = Vec::with_capacity(entries.len());
+    let mut proposals = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let proposal = Proposal::decode(entry).map_err(malformed)?;
+        keys.push(ObjectKey::decode(&proposal.key)?);
+        proposals.push(proposal);
+    }
+
+    OptionFuture::from(registers.begin_prefetch(RecordKind::Register, &keys)).await;
+    let digests = accept_all(registers, fence, senders_epoch, keys.iter().zip(proposals)).await?;
+    Ok(Digests { digests })
+}
+
+/// Votes on the proposals, and returns the digests after one sync. A refusal or failure is left for
+/// the proposer to find and report.
+async fn accept_all<'a>(
+    registers: &Registers,
+    fence: Fence,
+    senders_epoch: u64,
+    proposals: impl IntoIterator<Item = (&'a ObjectKey, Proposal)>,
+) -> Result<Vec<u64>, ReplicaError> {
+    let mut last_write = None;
+    let digest = |(key, proposal): (&ObjectKey, Proposal)| {
+        let ballot = proposal.ballot;
+        let action = Action::Accept(proposal);
+        let Ok((response, written)) = vote(registers, fence, senders_epoch, key, &action, ballot)
+        else {
+            return 0;
+        };
+        last_write = last_write.max(written);
+        response.digest().map_or(0, NonZeroU64::get)
+    };
+    let digests = proposals.into_iter().map(digest).collect();
+
+    await_sync(registers, last_write).await?;
+    Ok(digests)
+}
+
+/// A failure is left for the proposer to find and report.
+fn read_vote(
+    registers: &Registers,
+    fence: Fence,
+    senders_epoch: u64,
+    partition: PartitionId,
+    key: &ObjectKey,
+) -> Option<ReadVote> {
+    let admit = || admit_vote(registers, fence, senders_epoch, partition, key);
+    registers.acceptor.read_vote(partition, key, admit).ok()?
+}

@@ -1,0 +1,158 @@
+//! Lists of reads or accepts for another owner, which answers each entry by the digest of its vote.
+//!
+//! Requests of all connections add their entries to the open list. It is sent once no other task is
+//! ready, so that they share one call, one timer and one wait for a sync.
+//!
+//! Invariant: an entry joins only a list that has not been sent, and that has the same view. So its
+//! vote is cast after its request began, and in the epoch in which that chose the owners.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_ring::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::SetOnce;
+use tokio::time::{Instant, timeout};
+
+use super::Registers;
+use super::electorate::Electorate;
+use super::message::{Digests, Entries, Subject};
+
+/// A list is full at so many entries or bytes.
+const ENTRIES_MAX: usize = 128;
+pub(super) const BYTES_MAX: usize = 32 << 10;
+/// An owner that has failed or was slow gets no list for so long. It may be of an earlier release.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Reads have lists of their own, since they wait for no sync.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Reads,
+    Accepts,
+}
+
+#[derive(Default)]
+pub(super) struct Lists(Mutex<BTreeMap<(NodeId, Kind), Recipient>>);
+
+#[derive(Default)]
+struct Recipient {
+    latest: Option<Arc<List>>,
+    paused_until: Option<Instant>,
+}
+
+struct List {
+    view: Arc<View>,
+    /// `None` once it is sent.
+    unsent: Mutex<Option<Unsent>>,
+    /// One for each entry; none if the owner has failed.
+    digests: SetOnce<Vec<u64>>,
+}
+
+struct Unsent {
+    entries: Vec<Bytes>,
+    bytes: usize,
+}
+
+/// The place of an entry in its list.
+pub(super) struct Place {
+    pub(super) to: NodeId,
+    list: Arc<List>,
+    index: usize,
+}
+
+impl Place {
+    /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, or has
+    /// not answered within `slow-ms`.
+    pub(super) async fn digest(&self) -> Option<u64> {
+        self.list.digests.wait().await.get(self.index).copied()
+    }
+}
+
+/// Adds an entry to the list for each node. Adds none if one of them has a pause.
+pub(super) fn add(
+    registers: &Arc<Registers>,
+    view: &Arc<View>,
+    kind: Kind,
+    nodes: &[NodeId],
+    entry: &Bytes,
+    now: Instant,
+) -> Option<Vec<Place>> {
+    let mut places = Vec::with_capacity(nodes.len());
+    let mut recipients = registers.lists.0.lock();
+    let paused_until = |node: &NodeId| recipients.get(&(*node, kind))?.paused_until;
+    if nodes.iter().any(|node| paused_until(node) > Some(now)) {
+        return None;
+    }
+
+    for &to in nodes {
+        let recipient = recipients.entry((to, kind)).or_default();
+        places.push(recipient.add(view, to, entry.clone()));
+    }
+    drop(recipients);
+
+    // A task for each new list, so that no request that stalls or goes away holds up the others.
+    for first in places.iter().filter(|place| place.index == 0) {
+        let list = Arc::clone(&first.list);
+        tokio::spawn(send(Arc::clone(registers), first.to, kind, list));
+    }
+    Some(places)
+}
+
+impl Recipient {
+    fn add(&mut self, view: &Arc<View>, to: NodeId, entry: Bytes) -> Place {
+        if let Some(list) = &self.latest
+            && Arc::ptr_eq(&list.view, view)
+            && let Some(unsent) = &mut *list.unsent.lock()
+            && unsent.entries.len() < ENTRIES_MAX
+            && unsent.bytes < BYTES_MAX
+        {
+            let list = Arc::clone(list);
+            let index = unsent.entries.len();
+            unsent.bytes += entry.len();
+            unsent.entries.push(entry);
+            return Place { to, list, index };
+        }
+
+        let unsent = Unsent {
+            bytes: entry.len(),
+            entries: vec![entry],
+        };
+        let list = Arc::new(List {
+            view: Arc::clone(view),
+            unsent: Mutex::new(Some(unsent)),
+            digests: SetOnce::new(),
+        });
+        self.latest = Some(Arc::clone(&list));
+        Place { to, list, index: 0 }
+    }
+}
+
+async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>) {
+    tokio::task::yield_now().await;
+    let unsent = list.unsent.lock().take();
+    let entries = unsent.map(|unsent| unsent.entries).unwrap_or_default();
+    let subject = match kind {
+        Kind::Reads => Subject::Reads(Entries { entries }),
+        Kind::Accepts => Subject::Accepts(Entries { entries }),
+    };
+
+    // The call is given up before its deadline, so that a slow owner does not count as down.
+    let deadline = Instant::now() + registers.slow() + PAUSE;
+    let electorate = Electorate::without_owners(&registers, Arc::clone(&list.view));
+    let asked = electorate.question::<Digests>(to, subject, deadline);
+    let answered = timeout(registers.slow(), asked).await;
+    if answered.is_err() {
+        registers.cluster.suspect(to);
+    }
+
+    let votes = answered.ok().and_then(Result::ok);
+    if votes.is_none() {
+        let mut recipients = registers.lists.0.lock();
+        recipients.entry((to, kind)).or_default().paused_until = Some(Instant::now() + PAUSE);
+    }
+    // No other task sets them.
+    let _ = list.digests.set(votes.unwrap_or_default().digests);
+}
