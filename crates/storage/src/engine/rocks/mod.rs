@@ -280,6 +280,14 @@ impl RocksEngine {
         }
     }
 
+    /// Returns whether RocksDB can be expected to take puts of objects later.
+    fn may_defer(&self) -> bool {
+        self.mark.is_some()
+            && self.families.contains(&Family::OBJECTS)
+            && !self.disk_was_full.load(Ordering::Acquire)
+            && self.failure.lock().is_none()
+    }
+
     fn write_pending(&self) -> Result<()> {
         self.pending
             .pass_on(|puts, bytes| self.write_ops(puts, bytes))
@@ -375,8 +383,7 @@ impl Engine for RocksEngine {
         self.free_space.check(&batch, bytes)?;
         let claim = batch.claim();
 
-        let takes_objects = self.mark.is_some() && self.families.contains(&Family::OBJECTS);
-        let direct = match takes_objects {
+        let direct = match self.may_defer() {
             true => self.pending.add(batch, bytes),
             false => Some(batch),
         };
@@ -397,8 +404,6 @@ impl Engine for RocksEngine {
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot + '_> {
-        // The next sync reports a failure, and so acknowledges no put that the snapshot lacks.
-        let _ = self.write_pending();
         Box::new(RocksSnapshot::new(self))
     }
 
@@ -417,8 +422,7 @@ impl Engine for RocksEngine {
     /// seconds and resumes by itself, unless a sync began at the moment of the failed write: then
     /// it has stopped for good.
     fn rewrite(&self) -> Result<()> {
-        self.pending
-            .retry(|puts, bytes| self.write_ops(puts, bytes))
+        self.write_pending()
             .inspect_err(|error| self.check_resumed(error))?;
 
         let newest = self.db.latest_sequence_number();

@@ -1,12 +1,13 @@
 //! Puts that wait to be passed to RocksDB together.
 //!
 //! Half of a small write's time in RocksDB does not depend on its content. So the puts of all
-//! writers are collected, and become one write when a sync, a snapshot or another kind of write
-//! needs them there. Until then gets find them here.
+//! writers are collected, and become one write when a flush, a sync or another kind of write needs
+//! them there. Until then gets and snapshots find them here.
 //!
 //! Invariant: a put leaves this list only after RocksDB has it, and reaches RocksDB before every
 //! write that begins after it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::engine::{Batch, Family, Op};
-use crate::{Error, Result, waiting};
+use crate::{Result, waiting};
 
 /// The list is full at so many puts or bytes.
 const PUTS_MAX: usize = 256;
@@ -36,8 +37,6 @@ struct List {
     /// Of the key of each put.
     hashes: Vec<u64>,
     bytes: usize,
-    /// Why RocksDB has refused the puts. A snapshot may lack them since, so no sync may succeed.
-    failure: Option<Error>,
 }
 
 impl Pending {
@@ -49,7 +48,7 @@ impl Pending {
 
         let mut list = self.list.lock();
         let fits = list.puts.len() + batch.len() <= PUTS_MAX && list.bytes + bytes <= BYTES_MAX;
-        if !fits || list.failure.is_some() {
+        if !fits {
             return Some(batch);
         }
 
@@ -79,19 +78,19 @@ impl Pending {
             .map(|(_, value)| value.clone())
     }
 
-    /// Passes all puts so far to `write`, with their size in bytes.
-    ///
-    /// # Errors
-    /// That of `write`, also at each later call until a [`retry`](Self::retry) succeeds.
-    pub(super) fn pass_on(&self, write: impl FnOnce(&[Op], usize) -> Result<()>) -> Result<()> {
-        self.retry(|puts, bytes| {
-            let failure = self.list.lock().failure.clone();
-            failure.map_or_else(|| write(puts, bytes), Err)
-        })
+    /// Returns a snapshot of RocksDB from `take`, and the puts that it may lack.
+    pub(super) fn with_snapshot<S>(&self, take: impl FnOnce() -> S) -> (S, BTreeMap<Bytes, Bytes>) {
+        let list = self.list.lock();
+        let snapshot = take();
+        let mut latest = BTreeMap::new();
+        for (key, value) in list.puts.iter().filter_map(object_put) {
+            latest.insert(key.clone(), value.clone());
+        }
+        (snapshot, latest)
     }
 
-    /// As [`pass_on`](Self::pass_on), also after a failure.
-    pub(super) fn retry(&self, write: impl FnOnce(&[Op], usize) -> Result<()>) -> Result<()> {
+    /// Passes all puts so far to `write`, with their size in bytes. They stay if it fails.
+    pub(super) fn pass_on(&self, write: impl FnOnce(&[Op], usize) -> Result<()>) -> Result<()> {
         if self.count.load(Ordering::Acquire) == 0 {
             return Ok(());
         }
@@ -104,11 +103,9 @@ impl Pending {
         if puts.is_empty() {
             return Ok(());
         }
-        let written = write(&puts, bytes);
+        write(&puts, bytes)?;
 
         let mut list = self.list.lock();
-        list.failure = written.clone().err();
-        written?;
         list.puts.drain(..puts.len());
         list.hashes.drain(..puts.len());
         list.bytes -= bytes;
@@ -128,6 +125,7 @@ fn object_put(op: &Op) -> Option<(&Bytes, &Bytes)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Error;
 
     fn add(pending: &Pending, value: &'static str) -> bool {
         let mut batch = Batch::new();
@@ -154,15 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn refused_puts_are_kept_and_fail_all_syncs_until_a_retry() {
+    fn refused_puts_stay_visible_until_they_are_written() {
         let pending = Pending::default();
         assert!(add(&pending, "1"));
         assert!(pending.pass_on(|_, _| Err(Error::Closed)).is_err());
-        assert!(pending.pass_on(|_, _| Ok(())).is_err());
-        assert!(!add(&pending, "2"));
+        assert_eq!(pending.with_snapshot(|| ()).1.len(), 1);
         assert_eq!(get(&pending).unwrap(), "1");
 
-        pending.retry(|_, _| Ok(())).unwrap();
+        pending.pass_on(|_, _| Ok(())).unwrap();
         assert_eq!(get(&pending), None);
         assert!(add(&pending, "3"));
     }

@@ -1,3 +1,5 @@
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::task::Poll;
 
@@ -13,19 +15,31 @@ use crate::engine::{self, Family, KeyRange, Snapshot, holds_nothing};
 pub(super) struct RocksSnapshot<'a> {
     pub(super) engine: &'a RocksEngine,
     pub(super) view: rocksdb::Snapshot<'a>,
+    /// The [pending](super::pending) puts of objects, which override those of the view.
+    pending: BTreeMap<Bytes, Bytes>,
 }
 
 impl<'a> RocksSnapshot<'a> {
     pub(super) fn new(engine: &'a RocksEngine) -> Self {
+        let (view, pending) = engine.pending.with_snapshot(|| engine.db.snapshot());
         Self {
             engine,
-            view: engine.db.snapshot(),
+            view,
+            pending,
         }
+    }
+
+    fn pending_of(&self, family: &Family) -> Option<&BTreeMap<Bytes, Bytes>> {
+        (*family == Family::OBJECTS && !self.pending.is_empty()).then_some(&self.pending)
     }
 }
 
 impl Snapshot for RocksSnapshot<'_> {
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
+        if let Some(value) = self.pending_of(family).and_then(|puts| puts.get(key)) {
+            return Ok(Some(value.clone()));
+        }
+
         let family = self.engine.handle(family)?;
         let get = |options| self.view.get_pinned_cf_opt(family, key, options);
         if let Poll::Ready(found) = read::from_memory(get(read::memory_only())) {
@@ -38,18 +52,55 @@ impl Snapshot for RocksSnapshot<'_> {
 
     fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<engine::Entries<'_>> {
         let handle = self.engine.handle(family)?;
-        Ok(match limits(range) {
-            Some((first, end)) => Box::new(Entries::new(self, handle, first, end)),
-            None => Box::new(std::iter::empty()),
+        let Some((first, end)) = limits(range) else {
+            return Ok(Box::new(std::iter::empty()));
+        };
+
+        let stored = Box::new(Entries::new(self, handle, first, end));
+        Ok(match self.pending_of(family) {
+            Some(puts) => merge(stored, puts.range::<[u8], _>(range), Ordering::Less),
+            None => stored,
         })
     }
 
     fn range_reversed(&self, family: &Family, range: KeyRange<'_>) -> Result<engine::Entries<'_>> {
-        match limits(range) {
-            Some((first, end)) => Ok(Box::new(Reversed::new(self, family, first, end)?)),
-            None => self.range(family, range),
-        }
+        let Some((first, end)) = limits(range) else {
+            return self.range(family, range);
+        };
+
+        let stored = Box::new(Reversed::new(self, family, first, end)?);
+        Ok(match self.pending_of(family) {
+            Some(puts) => merge(
+                stored,
+                puts.range::<[u8], _>(range).rev(),
+                Ordering::Greater,
+            ),
+            None => stored,
+        })
     }
+}
+
+/// Merges pending puts into stored entries. In both, each key compares to the next as `order`.
+fn merge<'a>(
+    stored: engine::Entries<'a>,
+    puts: impl Iterator<Item = (&'a Bytes, &'a Bytes)> + 'a,
+    order: Ordering,
+) -> engine::Entries<'a> {
+    let mut stored = stored.peekable();
+    let mut puts = puts.peekable();
+    Box::new(std::iter::from_fn(move || {
+        let comes_next = |(key, _): &(&Bytes, &Bytes)| match stored.peek() {
+            Some(Ok((other, _))) => other.cmp(key) != order,
+            Some(Err(_)) => false,
+            None => true,
+        };
+        let Some((key, value)) = puts.next_if(comes_next) else {
+            return stored.next();
+        };
+
+        stored.next_if(|entry| matches!(entry, Ok((replaced, _)) if replaced == key));
+        Some(Ok((key.clone(), value.clone())))
+    }))
 }
 
 /// The first key of a range and the first one after it; `None` if the range is empty.

@@ -349,3 +349,37 @@ fn a_scan_evicts_nothing_from_the_block_cache() {
     let read = engine.statistics().unwrap().unwrap();
     assert!(read.cache_misses > scanned.cache_misses, "{read:?}");
 }
+
+#[test]
+fn snapshots_merge_pending_puts_in_both_directions() {
+    let folder = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(folder.path(), [Family::OBJECTS], &RocksOptions::default());
+    let engine = engine.unwrap();
+
+    // Each of three keys is absent, stored, pending, or both.
+    for case in 0..64_u8 {
+        let mut expected = std::collections::BTreeMap::new();
+        for (keys, value) in [(case, "stored"), (case >> 3, "pending")] {
+            engine.flush().unwrap();
+            for key in (0..3).filter(|key| keys >> key & 1 == 1) {
+                let mut batch = Batch::new();
+                batch.put(&Family::OBJECTS, vec![case, key], value);
+                engine.write(batch).unwrap();
+                expected.insert(Bytes::from(vec![case, key]), Bytes::from(value));
+            }
+        }
+
+        let snapshot = engine.snapshot();
+        let range = (
+            std::ops::Bound::Included(&[case][..]),
+            std::ops::Bound::Unbounded,
+        );
+        let ascending = snapshot.range(&Family::OBJECTS, range).unwrap();
+        assert!(ascending.flatten().eq(expected.clone()), "{case}");
+        let descending = snapshot.range_reversed(&Family::OBJECTS, range).unwrap();
+        assert!(
+            descending.flatten().eq(expected.into_iter().rev()),
+            "{case}"
+        );
+    }
+}

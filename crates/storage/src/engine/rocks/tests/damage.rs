@@ -139,10 +139,7 @@ fn a_rebuild_keeps_everything_outside_of_damaged_blocks() {
     let (readable, damaged) = content(&engine);
     assert_eq!(damaged, 2);
     let lost = RECORDS + 10 - readable.len() as u64;
-    assert!(
-        (30..=150).contains(&lost),
-        "{lost} records about two blocks"
-    );
+    assert!((6..=40).contains(&lost), "{lost} records about two blocks");
     let mut unreadable = 0;
     for n in 0..RECORDS {
         match engine.get(&Family::OBJECTS, &key(n)) {
