@@ -163,16 +163,17 @@ pub(super) async fn accept(
     }));
 
     let mut arriving = stream::select(own, theirs);
-    let mut votes = Vec::with_capacity(voters.live.len());
     let tally = async {
-        loop {
-            let (node, digest) = arriving.next().await?;
-            votes.push((node, digest));
-            let equal = votes.iter().filter(|(_, other)| *other == digest);
-            if digest.is_some() && equal.count() >= voters.majority {
-                return Some(voters.answers(|node| votes.contains(&(node, digest))));
-            }
+        // Waiting on after a vote that differs would add to the wait of the proposer.
+        let (first, digest) = arriving.next().await?;
+        let digest = digest?;
+        let mut voted = Vec::with_capacity(voters.majority);
+        voted.push(first);
+        while voted.len() < voters.majority {
+            let (node, other) = arriving.next().await?;
+            voted.push((other? == digest).then_some(node)?);
         }
+        Some(voters.answers(|node| voted.contains(&node)))
     };
     timeout_at(voters.now + registers.slow(), tally)
         .await
