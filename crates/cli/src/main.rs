@@ -41,7 +41,8 @@ fn main() -> ExitCode {
             // Each new thread maps memory of its own, and little of that is ever unmapped.
             runtime.thread_keep_alive(Duration::from_secs(86_400));
         } else if memory.limit_mib <= 512 {
-            // Idle threads take turns, so after the usual 10 s none would end, and each keeps a heap.
+            // Idle threads take turns, so after the usual 10 s none would end, and each keeps a
+            // heap.
             runtime.thread_keep_alive(Duration::from_millis(100));
         }
     }

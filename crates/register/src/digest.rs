@@ -6,15 +6,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{Register, Response, Slot, Standing};
 
-/// What a proven voter has synced for a key. If the votes of a majority have one digest, their value
-/// is the one that [`Owners::chosen`](crate::Owners::chosen) would find.
+/// What a proven voter has synced for a key. If the votes of a majority have one digest, their
+/// value is the one that [`Owners::chosen`](crate::Owners::chosen) would find.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReadVote {
     /// The accepted value.
     pub register: Register,
-    /// A hash of its ballot, and of the generations that the voter knows. So among equal votes, none
-    /// shows that another one is outdated.
+    /// A hash of its ballot, and of the generations that the voter knows. So among equal votes,
+    /// none shows that another one is outdated.
     pub digest: NonZeroU64,
 }
 

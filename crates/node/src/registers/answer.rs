@@ -208,8 +208,8 @@ pub(super) fn vote(
 }
 
 /// Checks that this node may vote on a key. Must run under the lock of the partition. Otherwise a
-/// vote of this epoch could be stored after a survey of the next one, which would miss it; or a vote
-/// from before a clear of the keyspace could follow one from after it.
+/// vote of this epoch could be stored after a survey of the next one, which would miss it; or a
+/// vote from before a clear of the keyspace could follow one from after it.
 pub(super) fn admit_vote(
     registers: &Registers,
     fence: Fence,

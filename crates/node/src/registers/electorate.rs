@@ -35,8 +35,8 @@ pub(super) fn sorted_owners(ring: &dyn Placement, partition: PartitionId) -> Vec
     owners
 }
 
-/// Returns the live nodes in the order in which to ask them: this node first, then its zone, avoided
-/// ones last. Ties go to the ids that follow this node's, which spreads the load.
+/// Returns the live nodes in the order in which to ask them: this node first, then its zone,
+/// avoided ones last. Ties go to the ids that follow this node's, which spreads the load.
 pub(super) fn order_live(
     registers: &Registers,
     view: &View,

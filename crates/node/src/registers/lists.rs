@@ -64,8 +64,8 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, or has
-    /// not answered within `slow-ms`.
+    /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, or
+    /// has not answered within `slow-ms`.
     pub(super) async fn digest(&self) -> Option<u64> {
         self.list.digests.wait().await.get(self.index).copied()
     }

@@ -85,7 +85,8 @@ pub trait Engine: Send + Sync + 'static {
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>>;
 
     /// As [`get`](Engine::get), but returns [`Poll::Pending`] instead of waiting for the disk; the
-    /// caller can then [`fetch`](Engine::fetch) the value on another thread. The default never does.
+    /// caller can then [`fetch`](Engine::fetch) the value on another thread. The default never
+    /// does.
     fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
         Poll::Ready(self.get(family, key))
     }

@@ -156,8 +156,8 @@ pub struct NodeConfig {
     #[schemars(range(min = 4))]
     pub memory_mib: usize,
     /// Memory in MiB for recently used records, beside that of the engine. 0 disables this cache.
-    /// If it is not set, it is a tenth of the memory limit, and without a limit grows to a twentieth
-    /// of the machine.
+    /// If it is not set, it is a tenth of the memory limit, and without a limit grows to a
+    /// twentieth of the machine.
     pub cache_mib: usize,
     /// When a write is acknowledged. With `interval` and `os`, a power loss counts as the loss of the
     /// disk.

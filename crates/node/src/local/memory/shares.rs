@@ -42,8 +42,8 @@ impl SystemMemory {
 
 impl NodeConfig {
     /// Raises `cache-mib` and `memory-mib` to their shares of the memory, unless they were set: a
-    /// tenth of the memory limit each, and without a limit a twentieth of the machine. For a program
-    /// whose only work is one node.
+    /// tenth of the memory limit each, and without a limit a twentieth of the machine. For a
+    /// program whose only work is one node.
     pub fn grow_caches(loaded: &mut Loaded<Self>) {
         let machine_mib = System::machine_bytes().map(mib);
         if let Some(share_mib) = cache_share(loaded.settings.limit_mib(), machine_mib) {
