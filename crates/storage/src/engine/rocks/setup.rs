@@ -113,9 +113,6 @@ impl Setup {
 
         let mut family = Options::default();
         family.set_block_based_table_factory(&tables);
-        // No blob files: for values of 1 KiB they saved under 4 % of the CPU time of loads and
-        // gets.
-        //
         // No prefix extractor: it helps scans within one prefix, but every scan here covers many
         // tokens.
         //
