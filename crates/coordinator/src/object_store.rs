@@ -99,7 +99,7 @@ impl<H: HintSink> Objects<H> {
 
     /// Returns the copy, or only that it has the `known` hash.
     fn find(&self, key: &ObjectKey, known: Option<StateHash>) -> Result<Found<Object>, Error> {
-        if known.is_some() && known == self.store.warm_hash(key) {
+        if known.is_some_and(|known| self.store.has_cached_hash(key, known)) {
             let held = self.hints.is_marked(key)?;
             return Ok(Found::Same { held });
         }

@@ -13,7 +13,6 @@ use dynamokv_coordinator::{
 use dynamokv_gossip::Message;
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::ObjectKey;
 
 use crate::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, WrongNode, pb};
 
@@ -60,7 +59,7 @@ pub trait PeerService: Send + Sync + 'static {
     /// that they can still be answered together. By default they do not wait.
     fn prefetch(
         &self,
-        _keys: &mut dyn Iterator<Item = &ObjectKey>,
+        _reads: &mut dyn Iterator<Item = &ReplicaRead>,
     ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
         None
     }

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use crate::support::{await_count, bodies, cluster, cluster_with, memory};
 
 /// A disk whose reads of keys that end with `slow` wait until it is released. It foresees
-/// that for those that end with `known-slow`.
+/// a wait for the keys that contain `known-`.
 struct Slow {
     content: Arc<dyn Engine>,
     waiting: AtomicUsize,
@@ -59,7 +59,7 @@ impl Engine for Slow {
     }
 
     fn try_get(&self, family: &Family, key: &[u8]) -> Poll<Result<Option<Bytes>>> {
-        if key.ends_with(b"known-slow") {
+        if String::from_utf8_lossy(key).contains("known-") {
             return Poll::Pending;
         }
         Poll::Ready(self.get(family, key))
@@ -123,4 +123,20 @@ async fn a_batch_goes_on_without_its_slow_keys_and_no_write_begins_late() {
     rest.sort_by_key(|(index, _)| *index);
     assert!(rest[0].1.is_ok(), "{rest:?}");
     assert_eq!(rest[1].1.as_ref().unwrap_err().kind, ErrorKind::NotApplied);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_prefetch_that_hangs_holds_up_no_later_one() {
+    let disk = Slow::new();
+    let nodes = cluster_with(3, |number, _| disk.of_first(number == 1)).await;
+    let client = nodes[0].client();
+    let hung = tokio::spawn(async move { drop(client.get("known-slow").await) });
+    await_count("the read waits", &disk.waiting, 1).await;
+
+    let later = nodes[0].client().get("known-fast").await.unwrap();
+    assert!(later.values.is_empty());
+    assert_eq!(disk.waiting.load(SeqCst), 1);
+
+    disk.is_released.store(true, SeqCst);
+    hung.await.unwrap();
 }

@@ -107,10 +107,7 @@ impl<S: PeerService, I> Replication<S, I> {
             }
         }
 
-        match self
-            .service
-            .prefetch(&mut reads.iter().map(|it| &it.read.key))
-        {
+        match self.service.prefetch(&mut reads.iter().map(|it| &it.read)) {
             None => self.read_all(reads, &permit),
             Some(prefetch) => {
                 let permit = Arc::clone(&permit);

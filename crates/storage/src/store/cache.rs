@@ -7,6 +7,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use smallvec::SmallVec;
 
+use super::fingerprints::Fingerprints;
 use crate::hash::StateHash;
 
 /// A record as the engine stores it.
@@ -18,8 +19,10 @@ pub(super) struct Cached {
 
 impl Cached {
     /// Registers need no hash, since they are compared by their ballots.
+    const NO_HASH: StateHash = StateHash(0);
+
     pub(super) fn of_register(record: Bytes) -> Self {
-        let hash = StateHash(0);
+        let hash = Self::NO_HASH;
         Self { record, hash }
     }
 }
@@ -36,6 +39,7 @@ struct Parts {
     /// Absent keys are kept apart. Otherwise the first put of each key would count as a repeated
     /// use, and a bulk load would evict the records in use.
     absent: Cache<EngineKey, (), Bulk>,
+    fingerprints: Fingerprints,
 }
 
 /// Keys of up to 40 bytes in the default keyspace need no heap allocation, which saves a cache miss
@@ -46,11 +50,13 @@ impl RecordCache {
     /// 0 bytes turn the cache off.
     pub(super) fn new(bytes_max: usize) -> Self {
         let absent_bytes = (bytes_max / 16).min(ABSENT_BYTES_MAX);
-        let record_bytes = bytes_max - absent_bytes;
+        let fingerprint_bytes = bytes_max / 8;
+        let record_bytes = bytes_max - absent_bytes - fingerprint_bytes;
         let records = record_bytes / RECORD_BYTES_USUAL;
         Self((bytes_max > 0).then(|| Parts {
             records: Cache::with_weighter(records, record_bytes as u64, Bulk),
             absent: Cache::with_weighter(absent_bytes / ENTRY_BYTES, absent_bytes as u64, Bulk),
+            fingerprints: Fingerprints::new(fingerprint_bytes),
         }))
     }
 
@@ -71,6 +77,24 @@ impl RecordCache {
         (record.is_some() || parts.absent.get(engine_key).is_some()).then_some(record)
     }
 
+    /// Returns whether the state is known to have `hash`, even if its record is evicted.
+    pub(super) fn has_hash(&self, engine_key: &[u8], hash: StateHash) -> bool {
+        self.0.as_ref().is_some_and(|parts| {
+            parts.fingerprints.matches(engine_key, hash)
+                || parts
+                    .records
+                    .get(engine_key)
+                    .is_some_and(|it| it.hash == hash)
+        })
+    }
+
+    /// Forgets what is known of an evicted record. This needs no lock.
+    pub(super) fn remove_fingerprint(&self, engine_key: &[u8]) {
+        if let Some(parts) = &self.0 {
+            parts.fingerprints.remove(engine_key);
+        }
+    }
+
     pub(super) fn put(&self, engine_key: &[u8], entry: Entry) {
         let Some(parts) = &self.0 else {
             return;
@@ -78,9 +102,13 @@ impl RecordCache {
 
         let key = EngineKey::from_slice(engine_key);
         match entry {
-            Some(record) => {
+            Some(cached) => {
+                if cached.hash != Cached::NO_HASH {
+                    let bytes = cached.record.len();
+                    parts.fingerprints.put(engine_key, cached.hash, bytes);
+                }
                 parts.absent.remove(engine_key);
-                parts.records.insert(key, record);
+                parts.records.insert(key, cached);
             }
             None => parts.absent.insert(key, ()),
         }
@@ -88,6 +116,7 @@ impl RecordCache {
 
     pub(super) fn remove(&self, engine_key: &[u8]) {
         if let Some(parts) = &self.0 {
+            parts.fingerprints.remove(engine_key);
             parts.absent.remove(engine_key);
             parts.records.remove(engine_key);
         }
@@ -95,6 +124,7 @@ impl RecordCache {
 
     pub(super) fn clear(&self) {
         if let Some(parts) = &self.0 {
+            parts.fingerprints.clear();
             parts.absent.clear();
             parts.records.clear();
         }

@@ -109,6 +109,7 @@ impl ObjectStore {
             found.records += 1;
             found.bytes += (engine_key.len() + stored.len()) as u64;
             if let Err(damaged) = read(&engine_key, &stored) {
+                self.cache.remove_fingerprint(&engine_key);
                 self.meters.count_damaged();
                 found.damaged.push(damaged);
             }

@@ -28,6 +28,7 @@ impl ObjectStore {
             return Some(record);
         }
         let _lock = self.stripes.lock(record.key.token());
+        self.cache.remove_fingerprint(engine_key);
         if let Some(cached) = self.cache.get(engine_key).flatten() {
             self.meters.count_damaged();
             let mut batch = Batch::new();

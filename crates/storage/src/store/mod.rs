@@ -8,6 +8,7 @@ mod dead_runs;
 mod dropped;
 mod epochs;
 mod expiry;
+mod fingerprints;
 mod hidden_damage;
 mod identity;
 mod index;

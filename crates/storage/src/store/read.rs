@@ -39,6 +39,13 @@ impl ObjectStore {
         warm?.map(|cached| cached.hash)
     }
 
+    /// Returns whether the state of `key` is known to have `hash`, without asking the engine. The
+    /// cache knows that of more keys than it has records. `false` proves nothing. O(1).
+    #[must_use]
+    pub fn has_cached_hash(&self, key: &ObjectKey, hash: StateHash) -> bool {
+        key.with_encoded(|engine_key| self.cache.has_hash(engine_key, hash))
+    }
+
     /// Reads the record of a key that is not locked.
     fn look_up(&self, key: &ObjectKey) -> Result<Stored> {
         key.with_encoded(|engine_key| {
@@ -133,6 +140,7 @@ impl ObjectStore {
     }
 
     fn damaged(&self, key: &ObjectKey, reason: Damage) -> Stored {
+        key.with_encoded(|engine_key| self.cache.remove_fingerprint(engine_key));
         self.meters.count_damaged();
         tracing::warn!(%key, %reason, "damaged record");
         Stored {

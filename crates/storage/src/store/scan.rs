@@ -56,6 +56,7 @@ impl ObjectStore {
                     page.entries.push((key, state));
                 }
                 Err(damaged) => {
+                    self.cache.remove_fingerprint(&engine_key);
                     self.meters.count_damaged();
                     last.clone_from(&damaged.key);
                     page.damaged.push(damaged);

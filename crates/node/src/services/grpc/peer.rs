@@ -97,11 +97,15 @@ impl PeerService for Services {
     }
 
     fn internal_get_now(&self, read: &ReplicaRead) -> Option<Result<ReplicaAnswer, ReplicaError>> {
-        let waits = self.core.cluster.is_quarantined() || self.core.prefetcher.misses(&read.key);
+        let misses = self.needs_record(read) && self.core.prefetcher.misses(&read.key);
+        let waits = misses || self.core.cluster.is_quarantined();
         (!waits).then(|| self.read(read))
     }
 
-    fn prefetch(&self, keys: &mut dyn Iterator<Item = &ObjectKey>) -> Option<Prefetch> {
+    fn prefetch(&self, reads: &mut dyn Iterator<Item = &ReplicaRead>) -> Option<Prefetch> {
+        let keys = reads
+            .filter(|read| self.needs_record(read))
+            .map(|read| &read.key);
         let prefetch = self.core.begin_prefetch(RecordKind::Object, keys)?;
         Some(timeout(BATCH_WAIT_MAX, prefetch).map(drop).boxed())
     }
@@ -330,6 +334,12 @@ impl PeerService for Services {
 }
 
 impl Services {
+    /// Returns whether a read needs more than the hash that the cache has.
+    fn needs_record(&self, read: &ReplicaRead) -> bool {
+        let is_cached = |known| self.core.store.has_cached_hash(&read.key, known);
+        !read.known.is_some_and(is_cached)
+    }
+
     /// Waits while this node starts. Refuses the request if the quarantine takes longer.
     async fn admit_once_started(&self) -> Result<(), ReplicaError> {
         if self.gate.await_start().await.is_ok() {

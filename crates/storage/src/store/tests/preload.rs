@@ -1,4 +1,4 @@
-//! A preload never caches what a writer has replaced.
+//! Neither a preload nor a fingerprint keeps what a writer has replaced.
 
 use std::task::Poll;
 
@@ -6,7 +6,7 @@ use dynamokv_ring::TokenRange;
 
 use super::cache::cached;
 use super::*;
-use crate::{Batch, RecordKind};
+use crate::{Batch, RecordKind, StateHash, record};
 
 type Change = fn(&ObjectStore, &ObjectKey);
 
@@ -89,4 +89,46 @@ fn a_bulk_load_leaves_the_records_in_use_cached() {
     store.get(&used).unwrap();
     (0..15_000).for_each(|number| drop(load(&number.to_string())));
     assert!(store.is_cached(RecordKind::Object, &used));
+}
+
+/// Returns a store that has written `key` and evicted its record, and the hash of its state.
+fn with_evicted(key: &ObjectKey) -> (Arc<ObjectStore>, StateHash) {
+    let store = cached(&disk(), 1 << 20);
+
+    // The cache has no room for such a value. The first put is passed over by the fingerprints.
+    let value = "v".repeat(1 << 20);
+    let first = put(&store, key, &value, &CausalContext::new()).unwrap();
+    put(&store, key, &value, first.delta.context()).unwrap();
+    assert!(!store.is_cached(RecordKind::Object, key));
+
+    let record = store.engine().get(&Family::OBJECTS, &key.encode());
+    let (_, hash) = record::decode_hashed(key, &key.encode(), &record.unwrap().unwrap()).unwrap();
+    (store, hash)
+}
+
+#[test]
+fn the_hash_of_an_evicted_record_is_known_until_that_changes() {
+    let key = key("a");
+    for change in CHANGES {
+        let (store, hash) = with_evicted(&key);
+        assert!(store.has_cached_hash(&key, hash));
+        assert!(!store.has_cached_hash(&key, StateHash(!hash.0)));
+
+        change(&store, &key);
+        let is_known = store.has_cached_hash(&key, hash);
+        let present = store.get_hashed(&key).unwrap().map(|(_, hash)| hash);
+        assert!(!is_known || present == Some(hash));
+    }
+}
+
+#[test]
+fn the_hash_of_a_record_that_is_found_damaged_is_forgotten() {
+    let key = key("a");
+    let (store, hash) = with_evicted(&key);
+    let mut batch = Batch::new();
+    batch.put(&Family::OBJECTS, key.encode(), "no record");
+    store.engine().write(batch).unwrap();
+
+    assert!(store.get(&key).is_err());
+    assert!(!store.has_cached_hash(&key, hash));
 }
