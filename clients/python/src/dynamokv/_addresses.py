@@ -7,7 +7,7 @@ from itertools import count
 from time import monotonic
 
 from ._connection import Address
-from ._http import Reply
+from ._http import WRONG_SERVER, Reply
 
 PROBE_INTERVAL_S = 5.0
 
@@ -24,14 +24,15 @@ class Health(IntEnum):
     def of(reply: Reply) -> "Health":
         if not reply.status:
             return Health.SILENT
+        if reply.problem.get("reason") == WRONG_SERVER:
+            return Health.FAILING
         return Health.GOOD if reply.status < 500 else Health.FAILING
 
 
 class Addresses:
     """Takes turns among the addresses. One that has failed comes last, until it succeeds again."""
 
-    def __init__(self, texts: str | Iterable[str], scheme: str) -> None:
-        texts = texts.split(",") if isinstance(texts, str) else texts
+    def __init__(self, texts: Iterable[str], scheme: str) -> None:
         self._all = [Address.parse(text.strip(), scheme) for text in texts]
         if not self._all:
             raise ValueError("addresses: none, but at least one is needed")
@@ -41,8 +42,8 @@ class Addresses:
         self._next_probe = dict.fromkeys(self._all, 0.0)
         self.last_answer = 0.0
 
-    def in_order(self) -> list[Address]:
-        turn = next(self._turns) % len(self._all)
+    def in_order(self, preferred: Address | None) -> list[Address]:
+        turn = self._all.index(preferred) if preferred else next(self._turns) % len(self._all)
         return sorted(self._all[turn:] + self._all[:turn], key=self._health.__getitem__)
 
     def claim_probe(self, address: Address) -> bool:
@@ -64,4 +65,4 @@ class Addresses:
 
     def note_probe(self, address: Address, reply: Reply) -> None:
         """The 404 of a node that has no `/readyz` on this port is a good outcome too."""
-        self._health[address] = Health.of(reply)
+        self._health[address] = Health.of(Reply(reply.status))

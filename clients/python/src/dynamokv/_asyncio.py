@@ -4,20 +4,21 @@ import asyncio
 import selectors
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import nullcontext
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 import h11
 
-from . import _crdt, _plans, _update, ops
+from . import _crdt, _plans, _update, _watch, ops
+from ._asyncio_lock import AsyncLock
 from ._cluster import Background, Cluster, Plan
 from ._connection import Address, Exchange
 from ._crdt import Field, Handle
-from ._errors import NotAppliedError
-from ._lock import Lock
+from ._errors import Error, NotAppliedError
 from ._plans import Pages, describe, single
-from ._values import Data, Seconds
+from ._values import Data, Seconds, deadline_after
+from ._watch import Watcher
 from .ops import Key
 
 if TYPE_CHECKING:
@@ -85,12 +86,87 @@ def _handle_method(
     return method
 
 
+class AsyncWatch(AsyncIterator[T]):
+    """A `Watch` for asyncio. A wait that is cancelled loses no change."""
+
+    def __init__(self, client: "AsyncClient", watcher: Watcher[T]) -> None:
+        self._client = client
+        self._watcher = watcher
+        self._is_closed = False
+        self._reading: asyncio.Task[T | None] | None = None
+
+    @property
+    def error(self) -> Error | None:
+        """Why the last request has failed; None once a node answers again."""
+        return self._watcher.error
+
+    async def poll(self, wait: Seconds | None = 0) -> T | None:
+        """Returns the next state; None after `wait` seconds without one, or once it is closed."""
+        if self._is_closed:
+            return None
+        if not self._reading:
+            plan = self._watcher.next(deadline_after(wait))
+            self._reading = asyncio.create_task(self._client._run(plan, self._client._pool().turns))
+
+        reading = self._reading
+        try:
+            await asyncio.wait([reading])
+        except asyncio.CancelledError:
+            # A state that has just arrived stays for the next call.
+            if reading.cancel():
+                self._reading = None
+            raise
+
+        self._reading = None
+        return None if reading.cancelled() else reading.result()
+
+    async def aclose(self) -> None:
+        """Ends the iteration at once, also from another task."""
+        self._is_closed = True
+        if self._reading:
+            self._reading.cancel()
+            await asyncio.wait([self._reading])
+
+    async def __anext__(self) -> T:
+        while not self._is_closed:
+            if (state := await self.poll(None)) is not None:
+                return state
+        raise StopAsyncIteration
+
+    async def __aenter__(self) -> "Self":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+
+def _client_watch(
+    make: Callable[Concatenate[Cluster, P], Watcher[T]],
+) -> Callable[Concatenate["AsyncClient", P], AsyncWatch[T]]:
+    def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncWatch[T]:
+        return AsyncWatch(self, make(self, *args, **kwargs))
+
+    describe(method, make)
+    return method
+
+
+def _handle_watch(
+    make: Callable[Concatenate[Handle[Cluster], P], Watcher[T]],
+) -> Callable[Concatenate[Handle["AsyncClient"], P], AsyncWatch[T]]:
+    def method(self: Handle["AsyncClient"], /, *args: P.args, **kwargs: P.kwargs) -> AsyncWatch[T]:
+        return AsyncWatch(self._client, make(self, *args, **kwargs))
+
+    describe(method, make)
+    return method
+
+
 class AsyncCounter(Handle["AsyncClient"]):
     """The sum of the additions that no delete has seen."""
 
     _type = "counter"
     add = _handle_method(_crdt.add)
     get = _handle_method(_crdt.get_number)
+    watch = _handle_watch(_crdt.watch_number)
     delete = _handle_method(_crdt.delete)
 
 
@@ -103,6 +179,7 @@ class AsyncSet(Handle["AsyncClient"]):
     contains = _handle_method(_crdt.contains)
     size = _handle_method(_crdt.size)
     page = _handle_method(_crdt.page_of_members)
+    watch = _handle_watch(_crdt.watch_members)
     delete = _handle_method(_crdt.delete)
 
     def members(self) -> AsyncListing[str]:
@@ -120,6 +197,7 @@ class AsyncMap(Handle["AsyncClient"]):
     get = _handle_method(_crdt.get_field)
     size = _handle_method(_crdt.size)
     page = _handle_method(_crdt.page_of_fields)
+    watch = _handle_watch(_crdt.watch_fields)
     delete = _handle_method(_crdt.delete)
 
     def fields(self) -> AsyncListing[Field]:
@@ -154,6 +232,8 @@ class AsyncClient(Cluster):
     range = _iterator(_plans.range_)
     delete_range = _method(_plans.delete_range)
     types = _method(_crdt.types)
+    watch = _client_watch(_watch.watch)
+    watch_range = _client_watch(_watch.watch_range)
 
     def counter(self, key: Key) -> AsyncCounter:
         """Returns the counter of a key, which merges concurrent writes itself."""
@@ -167,35 +247,16 @@ class AsyncClient(Cluster):
         """Returns the map of a key, which merges concurrent writes itself."""
         return AsyncMap(self, key)
 
-    @asynccontextmanager
-    async def lock(
+    def lock(
         self,
         key: Key,
         ttl: Seconds = 30,
         *,
         wait: Seconds | None = None,
         holder: Data | None = None,
-    ) -> AsyncIterator[Lock]:
-        """Holds a lock for a block. Raises `NotAppliedError` after `wait` seconds without it."""
-        lock, renewals = Lock(self, key, ttl, holder), None
-
-        async def renew() -> None:
-            while await asyncio.sleep(lock._until_renewal(), True) and lock.held:
-                await self._run(lock._renew())
-
-        try:
-            await self._run(lock._take(wait), self._pool().turns)
-            renewals = asyncio.create_task(renew())
-            yield lock
-            lock._check()
-        finally:
-            if renewals:
-                renewals.cancel()
-            try:
-                await self._run(lock._release(), self._pool().turns)
-            except asyncio.CancelledError:
-                await self._run(lock._release())
-                raise
+    ) -> AsyncLock:
+        """Returns a lock, not yet acquired. Without `wait` it waits for ever, also in an outage."""
+        return AsyncLock(self, key, ttl, holder, wait)
 
     async def aclose(self) -> None:
         """Closes the idle connections, which the clients of `with_options` share."""
@@ -233,12 +294,12 @@ class AsyncClient(Cluster):
             return await self._run(plan)
 
     async def _run(self, plan: Plan[T], turns: asyncio.Semaphore | None = None) -> T:
-        """With `turns`, each exchange takes one, and a pause none."""
+        """With `turns`, each exchange takes one, but a watch or a pause none."""
         try:
             while True:
                 if isinstance(step := next(plan), Exchange):
                     try:
-                        async with turns or nullcontext():
+                        async with turns if turns and not step.is_watch else nullcontext():
                             await self._exchange(step)
                     except (OSError, h11.RemoteProtocolError) as error:
                         step.fail(error)
@@ -249,6 +310,8 @@ class AsyncClient(Cluster):
         except StopIteration as end:
             result: T = end.value
             return result
+        finally:
+            plan.close()
 
     def _start(self, plan: Plan[None]) -> None:
         tasks = self._pool().background

@@ -6,18 +6,21 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Generator, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
 import h11
 
-from . import _crdt, _plans, _update, ops
+from . import _crdt, _plans, _update, _watch, ops
+from ._blocking_lock import BlockingLock
 from ._cluster import Background, Cluster, Plan
 from ._connection import Exchange
 from ._crdt import Field, Handle
-from ._lock import Lock
+from ._errors import Error
+from ._interrupt import Interrupt, Interrupted
 from ._plans import Pages, describe, single
-from ._values import Data, Seconds
+from ._values import Data, Seconds, deadline_after
+from ._watch import Watcher
 from .ops import Key
 
 if TYPE_CHECKING:
@@ -80,12 +83,73 @@ def _handle_method(
     return method
 
 
+class Watch(Iterator[T]):
+    """The present state, and then the state after each change. Quick changes may arrive as one.
+
+    The first state fails as a read does. After it, the watch goes on through any outage.
+    """
+
+    def __init__(self, client: "Client", watcher: Watcher[T]) -> None:
+        self._client = client
+        self._watcher = watcher
+        self._interrupt = Interrupt()
+
+    @property
+    def error(self) -> Error | None:
+        """Why the last request has failed; None once a node answers again."""
+        return self._watcher.error
+
+    def poll(self, wait: Seconds | None = 0) -> T | None:
+        """Returns the next state; None after `wait` seconds without one, or once it is closed."""
+        try:
+            self._interrupt.check()
+            return self._client._run(self._watcher.next(deadline_after(wait)), self._interrupt)
+        except Interrupted:
+            return None
+
+    def close(self) -> None:
+        """Ends the iteration at once, also from another thread or a signal handler."""
+        self._interrupt.fire()
+
+    def __next__(self) -> T:
+        if (state := self.poll(None)) is None:
+            raise StopIteration
+        return state
+
+    def __enter__(self) -> "Self":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _client_watch(
+    make: Callable[Concatenate[Cluster, P], Watcher[T]],
+) -> Callable[Concatenate["Client", P], Watch[T]]:
+    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Watch[T]:
+        return Watch(self, make(self, *args, **kwargs))
+
+    describe(method, make)
+    return method
+
+
+def _handle_watch(
+    make: Callable[Concatenate[Handle[Cluster], P], Watcher[T]],
+) -> Callable[Concatenate[Handle["Client"], P], Watch[T]]:
+    def method(self: Handle["Client"], /, *args: P.args, **kwargs: P.kwargs) -> Watch[T]:
+        return Watch(self._client, make(self, *args, **kwargs))
+
+    describe(method, make)
+    return method
+
+
 class Counter(Handle["Client"]):
     """The sum of the additions that no delete has seen."""
 
     _type = "counter"
     add = _handle_method(_crdt.add)
     get = _handle_method(_crdt.get_number)
+    watch = _handle_watch(_crdt.watch_number)
     delete = _handle_method(_crdt.delete)
 
 
@@ -98,6 +162,7 @@ class Set(Handle["Client"]):
     contains = _handle_method(_crdt.contains)
     size = _handle_method(_crdt.size)
     page = _handle_method(_crdt.page_of_members)
+    watch = _handle_watch(_crdt.watch_members)
     delete = _handle_method(_crdt.delete)
 
     def members(self) -> Listing[str]:
@@ -115,6 +180,7 @@ class Map(Handle["Client"]):
     get = _handle_method(_crdt.get_field)
     size = _handle_method(_crdt.size)
     page = _handle_method(_crdt.page_of_fields)
+    watch = _handle_watch(_crdt.watch_fields)
     delete = _handle_method(_crdt.delete)
 
     def fields(self) -> Listing[Field]:
@@ -139,6 +205,8 @@ class Client(Cluster):
     range = _iterator(_plans.range_)
     delete_range = _method(_plans.delete_range)
     types = _method(_crdt.types)
+    watch = _client_watch(_watch.watch)
+    watch_range = _client_watch(_watch.watch_range)
 
     def counter(self, key: Key) -> Counter:
         """Returns the counter of a key, which merges concurrent writes itself."""
@@ -152,7 +220,6 @@ class Client(Cluster):
         """Returns the map of a key, which merges concurrent writes itself."""
         return Map(self, key)
 
-    @contextmanager
     def lock(
         self,
         key: Key,
@@ -160,25 +227,9 @@ class Client(Cluster):
         *,
         wait: Seconds | None = None,
         holder: Data | None = None,
-    ) -> Iterator[Lock]:
-        """Holds a lock for a block. Raises `NotAppliedError` after `wait` seconds without it."""
-        lock, ended = Lock(self, key, ttl, holder), threading.Event()
-
-        def renew() -> None:
-            while not ended.wait(lock._until_renewal()) and lock.held:
-                self._run(lock._renew())
-
-        renewals = threading.Thread(target=renew, name="dynamokv-lock", daemon=True)
-        try:
-            self._run(lock._take(wait))
-            renewals.start()
-            yield lock
-            lock._check()
-        finally:
-            ended.set()
-            if renewals.is_alive():
-                renewals.join()
-            self._run(lock._release())
+    ) -> BlockingLock:
+        """Returns a lock, not yet acquired. Without `wait` it waits for ever, also in an outage."""
+        return BlockingLock(self, key, ttl, holder, wait)
 
     def close(self) -> None:
         """Closes the idle connections, which the clients of `with_options` share."""
@@ -192,21 +243,24 @@ class Client(Cluster):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _run(self, plan: Plan[T]) -> T:
+    def _run(self, plan: Plan[T], interrupt: Interrupt | None = None) -> T:
+        interrupt = interrupt or Interrupt()
         try:
             while True:
                 if isinstance(step := next(plan), Exchange):
                     try:
-                        self._exchange(step)
+                        self._exchange(step, interrupt)
                     except (OSError, h11.RemoteProtocolError) as error:
                         step.fail(error)
                 elif isinstance(step, Background):
                     self._start(step.plan)
                 else:
-                    time.sleep(step)
+                    interrupt.sleep(step)
         except StopIteration as end:
             result: T = end.value
             return result
+        finally:
+            plan.close()
 
     def _start(self, plan: Plan[None]) -> None:
         thread = threading.Thread(target=self._run, args=(plan,), name="dynamokv", daemon=True)
@@ -214,17 +268,11 @@ class Client(Cluster):
         with suppress(RuntimeError):
             thread.start()
 
-    def _exchange(self, exchange: Exchange) -> None:
-        address = exchange.address
-        idle: list[socket.socket] = self._pools.setdefault((os.getpid(), address), [])
-        if not (connection := _reusable(idle)):
-            connection = socket.create_connection(
-                (address.host, address.port), exchange.connect_timeout
-            )
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if address.is_secure:
-                connection = self._tls.wrap_socket(connection, server_hostname=address.host)
-        try:
+    def _exchange(self, exchange: Exchange, interrupt: Interrupt) -> None:
+        idle: list[socket.socket] = self._pools.setdefault((os.getpid(), exchange.address), [])
+        connection = _reusable(idle) or self._connect(exchange, interrupt)
+
+        with interrupt.using(connection):
             connection.settimeout(exchange.timeout)
             exchange.is_sent = True
             deadline = time.monotonic() + exchange.timeout
@@ -234,11 +282,40 @@ class Client(Cluster):
             while not exchange.replies:
                 connection.settimeout(max(deadline - time.monotonic(), 1e-6))
                 exchange.receive(connection.recv(1 << 16))
-        finally:
-            if exchange.is_reusable:
-                idle.append(connection)
-            else:
-                connection.close()
+
+        if exchange.is_reusable:
+            idle.append(connection)
+        else:
+            connection.close()
+
+    def _connect(self, exchange: Exchange, interrupt: Interrupt) -> socket.socket:
+        connection = _open(exchange, interrupt)
+        if not exchange.address.is_secure:
+            return connection
+
+        secured = self._tls.wrap_socket(
+            connection, server_hostname=exchange.address.host, do_handshake_on_connect=False
+        )
+        with interrupt.using(secured):
+            secured.do_handshake()
+        return secured
+
+
+def _open(exchange: Exchange, interrupt: Interrupt) -> socket.socket:
+    """Connects by TCP. `socket.create_connection` could not be interrupted."""
+    address = exchange.address
+    failure = OSError("the host has no IP address")
+    for family, *_, peer in socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM):
+        try:
+            connection = socket.socket(family)
+            with interrupt.using(connection):
+                connection.settimeout(exchange.connect_timeout)
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                connection.connect(peer)
+            return connection
+        except OSError as error:
+            failure = error
+    raise failure
 
 
 def _reusable(idle: list[socket.socket]) -> socket.socket | None:

@@ -7,8 +7,9 @@ from collections import defaultdict
 from copy import copy
 from time import monotonic
 
+from ._connection import Address
 from ._errors import ConditionError, Error, NotAppliedError, RefusedError, UnknownOutcomeError
-from ._http import ROUTES, Fields, Reply
+from ._http import MISDIRECTED, ROUTES, Fields, Reply
 
 # Refusals that hold for earlier attempts too.
 FINAL = {"version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"}
@@ -25,26 +26,39 @@ if hasattr(os, "register_at_fork"):
 class Call:
     def __init__(self, keyspace: str, fields: Fields) -> None:
         self.keyspace, self.fields = keyspace, dict(fields)
-        self.is_write = ROUTES[fields["op"]][0] != "GET" and fields["op"] != "crdt_read"
+        self.is_watch = fields["op"] == "watch"
+        is_posted_read = self.is_watch or fields["op"] == "crdt_read"
+        self.is_write = ROUTES[fields["op"]][0] != "GET" and not is_posted_read
         # A node cannot recognise the repeat of an addition, and would count it again.
         self.is_repeatable = fields["op"] != "crdt_add"
         self.began = monotonic()
         self.reply = NOT_SENT
+        # Of a watch: until when a node may keep its answer back, and where it was last sent.
+        self.waits_until = 0.0
+        self.address: Address | None = None
         # Counted before they are sent, since the caller can be cancelled while it waits.
         self.open_attempts = 0
         # Until then, an attempt with an unknown outcome can still begin.
         self._open_until = 0.0
         self._slot: tuple[str, int] | None = None
-        if self.is_write and self.is_repeatable and fields["op"] != "delete_range":
+        needs_name = self.is_write and self.is_repeatable and fields["op"] != "delete_range"
+        if needs_name and "idempotency_key" not in fields:
             try:
                 self._slot = _free_slots[os.getpid()].pop()
             except IndexError:
                 self._slot = (secrets.token_hex(12), 1)
             self.fields["idempotency_key"] = "@slot/{}/{}".format(*self._slot)
 
+    @property
+    def wait_left(self) -> float:
+        return max(self.waits_until - monotonic(), 0.0)
+
     def attempt(self, to_older_node: bool) -> Fields:
         """Returns the fields of the next attempt."""
         fields = self.fields
+        if self.is_watch:
+            return fields | {"wait_ms": math.ceil(self.wait_left * 1000)}
+
         if self.open_attempts and "idempotency_key" in fields:
             age_ms = None if to_older_node else math.ceil((monotonic() - self.began) * 1000)
             fields = fields | {"repeated": True, "age_ms": age_ms}
@@ -82,7 +96,7 @@ class Call:
             return False
 
         status = self.reply.status
-        is_transient = status in (0, 408, 429) or (status >= 500 and status != 501)
+        is_transient = status in (0, 408, MISDIRECTED, 429) or (status >= 500 and status != 501)
         return is_transient and self.reply.problem.get("reason") != "forgotten"
 
     def end(self) -> Error | None:

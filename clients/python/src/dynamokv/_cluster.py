@@ -11,8 +11,6 @@ from collections.abc import Generator, Iterable
 from copy import copy
 from dataclasses import dataclass, replace
 from itertools import cycle
-from os import PathLike
-from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -22,6 +20,7 @@ from ._clock import ClusterClock, later_ms
 from ._connection import Address, Exchange
 from ._errors import Error
 from ._http import Reply, Request, encode
+from ._tls import Cert, File, own_context, system_context
 from ._values import Entry, Resolver, Seconds, as_value, seconds
 from .ops import Operation, get
 
@@ -30,13 +29,13 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Plan = Generator["Exchange | float | Background", None, T]
-File = str | PathLike[str]
 
 MODES = {True: "strict", False: "sloppy", None: None}
 SMALL_BYTES = 64 << 10
 PROBE_TIMEOUT_S = 2.0
 # Of one attempt, while its deadline is refused.
 SENDS_MAX = 3
+NOT_PICKLED = ("_addresses", "_own_tls", "_clock", "_pools", "_watching_leases")
 
 
 @dataclass
@@ -65,7 +64,7 @@ class Cluster:
         strict: bool = False,
         token: str | None = None,
         ca: File | None = None,
-        cert: File | tuple[File, File] | None = None,
+        cert: Cert | None = None,
     ) -> None:
         """Connects at the first call, to nodes with `http-listen` or to gateways.
 
@@ -74,18 +73,38 @@ class Cluster:
         caller's, with its key if that is not beside it as `.key`. With these or with a `token`,
         addresses without a scheme use TLS.
         """
-        self._addresses = Addresses(addresses, "https" if token or ca or cert else "http")
+        self._address_texts = addresses.split(",") if isinstance(addresses, str) else [*addresses]
+        self._scheme = "https" if token or ca or cert else "http"
         self._headers = {"authorization": f"Bearer {token.strip()}"} if token else {}
-        # `ssl` would not name a file that is missing.
-        self._tls = ssl.create_default_context(cafile=ca and Path(ca).resolve(strict=True))
-        if cert:
-            files = cert if isinstance(cert, tuple) else (cert, Path(cert).with_suffix(".key"))
-            certificate, key = (Path(file).resolve(strict=True) for file in files)
-            self._tls.load_cert_chain(certificate, key)
-        self._clock = ClusterClock()
-        self._pools: dict[Any, Any] = {}
+        self._ca = ca
+        self._cert = cert
         self._quorums = {"r": r, "w": w, "mode": MODES[strict or None]}
         self._keyspace, self._timeout, self._resolver = keyspace, _checked(timeout), resolver
+        self._make_shared_state()
+
+    def _make_shared_state(self) -> None:
+        """Makes what the clients of `with_options` share, and a pickle leaves out."""
+        self._addresses = Addresses(self._address_texts, self._scheme)
+        self._own_tls = own_context(self._ca, self._cert)
+        self._clock = ClusterClock()
+        self._pools: dict[Any, Any] = {}
+        self._watching_leases: set[object] = set()
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: value for name, value in vars(self).items() if name not in NOT_PICKLED}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        self._make_shared_state()
+
+    def __copy__(self) -> "Self":
+        other = object.__new__(type(self))
+        vars(other).update(vars(self))
+        return other
+
+    @property
+    def _tls(self) -> ssl.SSLContext:
+        return self._own_tls or system_context()
 
     def with_options(
         self,
@@ -134,12 +153,19 @@ class Cluster:
 
     def _send(self, calls: list[Call]) -> Plan[None]:
         """Sends calls for different keys until each has its last reply, and may report it."""
-        order = self._addresses.in_order()
+        order = self._addresses.in_order(calls[0].address)
         for address in order[1:]:
             if self._addresses.claim_probe(address):
                 yield Background(self._probe(address))
 
         yield from self._fail_over(calls, order)
+
+        # A proxy may take less in one body than a node does.
+        too_large = [call for call in calls if call.reply.status == 413]
+        if len(too_large) > 1:
+            half = len(too_large) // 2
+            yield from self._send(too_large[:half])
+            yield from self._send(too_large[half:])
 
         held_until = max(call.held_until for call in calls)
         while (rest := held_until - monotonic()) > 0:
@@ -152,10 +178,11 @@ class Cluster:
         self._addresses.note_probe(address, exchange.replies[0])
 
     def _fail_over(self, calls: list[Call], order: list[Address]) -> Plan[None]:
-        deadline = monotonic() + self._timeout
+        deadline = monotonic() + calls[0].wait_left + self._timeout
         for call in calls:
             call.reply = NOT_SENT
-        least, mistrusted = self._timeout / 10, set()
+        least = self._timeout / 10
+        misdirected = set()
         for attempt, address in enumerate(cycle(order)):
             # A third, so that a node that hangs leaves time for others; at first less.
             wait = max(min(self._timeout / 3, deadline - monotonic()), least)
@@ -163,7 +190,9 @@ class Cluster:
             if attempt == 0 and len(order) > 1 and is_small:
                 wait = min(wait, max(least, 1))
 
-            if calls[0].is_repeatable:
+            if calls[0].is_watch:
+                exchange = yield from self._attempt_watch(calls[0], address, wait)
+            elif calls[0].is_repeatable:
                 exchange = yield from self._attempt(calls, address, wait, to_older_node=False)
                 if (yield from self._adapt_to_older_node(calls)):
                     yield from self._attempt(calls, address, wait, to_older_node=True)
@@ -171,12 +200,17 @@ class Cluster:
                 exchange = yield from self._attempt_once(calls[0], address, wait, deadline)
 
             calls = [call for call in calls if call.may_succeed_later]
-            if exchange.is_mistrusted:
-                mistrusted.add(address)
-            if mistrusted.issuperset(order):
+            if exchange.is_misdirected:
+                misdirected.add(address)
+            if misdirected.issuperset(order):
                 for call in calls:
                     call.reply = Reply(401, call.reply.body)
                 return
+
+            # The caller of a watch decides on a second round: a lock polls instead.
+            if exchange.is_watch and attempt + 1 == len(order):
+                return
+
             rest = pause(attempt)
             if not calls or monotonic() + rest + least > deadline:
                 return
@@ -216,12 +250,21 @@ class Cluster:
         # A node that fails for certain leaves time for another one.
         request = self._request([call], left / 2, deadline_ms=0, to_older_node=False)
         exchange = Exchange(address, request, left)
-        exchange.connect_timeout = wait
         exchange.is_repeatable = False
+        return self._carry_out(call, exchange, wait)
 
+    def _attempt_watch(self, call: Call, address: Address, wait: float) -> Plan[Exchange]:
+        """Asks one address for a change. It has `wait` beyond the wait of the watch."""
+        call.address = address
+        request = self._request([call], wait, deadline_ms=0, to_older_node=False)
+        return self._carry_out(call, Exchange(address, request, call.wait_left + wait), wait)
+
+    def _carry_out(self, call: Call, exchange: Exchange, connect_timeout: float) -> Plan[Exchange]:
+        exchange.connect_timeout = connect_timeout
         yield exchange
-        self._addresses.note_request(address, exchange.replies)
-        call.answered(exchange.replies[0], deadline)
+
+        self._addresses.note_request(exchange.address, exchange.replies)
+        call.answered(self._accepted(exchange.replies[0]), monotonic())
         return exchange
 
     def _accepted(self, reply: Reply) -> Reply:
@@ -238,16 +281,18 @@ class Cluster:
         # The node gives up first, so that its answer arrives.
         timeout_ms = None if to_older_node else min(math.ceil(wait * 800), 60_000)
         fields = [call.attempt(to_older_node) for call in calls]
-        request = encode(calls[0].keyspace, fields, self._quorums | {"timeout_ms": timeout_ms})
+        options = self._quorums | {"timeout_ms": timeout_ms}
+        request = encode(calls[0].keyspace, fields, options, to_older_node)
         request.headers |= self._headers
         if any(call.fields["op"] in ("put", "delete") for call in calls):
             request.headers["dynamokv-deadline-ms"] = str(deadline_ms)
         return request
 
     def _adapt_to_older_node(self, calls: list[Call]) -> Plan[bool]:
-        """Returns whether to ask again without the fields that the release 40162e1 refuses."""
+        """Returns whether to ask again without what the release 40162e1 lacks: fields, batches."""
         call = calls[0]
-        if len(calls) > 1 or call.reply.status != 400 or "reason" in call.reply.problem:
+        is_refused = call.reply.status in (400, 404) and call.reply.problem
+        if len(calls) > 1 or not is_refused or "reason" in call.reply.problem:
             return False
         if call.fields.get("replace"):
             read = Call(call.keyspace, get(call.fields["key"], sort=call.fields.get("sort")).fields)

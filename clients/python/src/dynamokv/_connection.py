@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import h11
 
-from ._http import Reply, Request, decode
+from ._http import MISDIRECTED, Reply, Request, decode
 
 # Room for the largest context.
 HEAD_BYTES_MAX = 1 << 20
@@ -39,6 +39,7 @@ class Exchange:
         self.address, self.timeout, self._op = address, timeout, request.op
         self.connect_timeout = timeout
         self.is_repeatable = True
+        self.is_watch = request.op == "watch"
         self.is_sent = self.is_mistrusted = False
         self.replies: list[Reply] = []
         self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
@@ -58,6 +59,11 @@ class Exchange:
     @property
     def is_reusable(self) -> bool:
         return self._http.their_state is h11.DONE
+
+    @property
+    def is_misdirected(self) -> bool:
+        """Whether the address cannot serve the request, however often it is asked."""
+        return self.is_mistrusted or self.replies[0].status == MISDIRECTED
 
     def receive(self, data: bytes) -> None:
         """Takes what has arrived, which is nothing if the connection has ended."""

@@ -9,9 +9,10 @@ from typing import ClassVar, Generic, TypeVar
 from ._call import Call
 from ._cluster import Cluster, Plan
 from ._errors import NotAppliedError, RefusedError, UnknownOutcomeError
-from ._http import Fields, key_bytes
+from ._http import Fields, Reply, key_bytes
 from ._plans import BYTES_MAX, OPERATIONS_MAX, Page, Pages
 from ._values import Seconds, as_value, ttl_ms
+from ._watch import Watcher
 from .ops import Key
 
 T = TypeVar("T")
@@ -59,6 +60,15 @@ class Handle(Generic[C_co]):
         if reply.is_degraded:
             self.degraded = True
         return reply.body
+
+    def _watcher(self, read: Callable[[Fields], T], **more: object) -> Watcher[T]:
+        def state(reply: Reply) -> Plan[T]:
+            # The reply is complete, so this plan has no step.
+            yield from ()
+            self.degraded |= reply.is_degraded
+            return read(reply.body)
+
+        return Watcher(self._client, {"type": self._type, "key_base64": self._key, **more}, state)
 
 
 def types(cluster: Cluster, key: Key) -> Plan[list[str]]:
@@ -125,18 +135,33 @@ def page_of_fields(
     handle: Handle[Cluster], start: Key = "", limit: int | None = None
 ) -> Plan[Page[Field]]:
     """Returns at most `limit` fields from the name `start` on; by default and at most 1,000."""
-    result = yield from handle._send("list", from_base64=_base64(start, "start"), limit=limit)
-    found = [_field(element) for element in result["elements"]]
-    rest = _name(result["next_base64"]) if "next_base64" in result else None
-    return Page(found, result["degraded"], rest)
+    return _fields((yield from handle._send("list", **_extent(start, limit))))
 
 
 def page_of_members(
     handle: Handle[Cluster], start: Key = "", limit: int | None = None
 ) -> Plan[Page[str]]:
     """Returns at most `limit` members from `start` on; by default and at most 1,000."""
-    page = yield from page_of_fields(handle, start, limit)
-    return Page([field.name for field in page.found], page.degraded, page.next)
+    return _members((yield from handle._send("list", **_extent(start, limit))))
+
+
+def watch_number(handle: Handle[Cluster]) -> Watcher[int]:
+    """Follows the number."""
+    return handle._watcher(lambda result: int(result["number"]))
+
+
+def watch_members(
+    handle: Handle[Cluster], start: Key = "", limit: int | None = None
+) -> Watcher[Page[str]]:
+    """Follows the members that `page` returns."""
+    return handle._watcher(_members, **_extent(start, limit))
+
+
+def watch_fields(
+    handle: Handle[Cluster], start: Key = "", limit: int | None = None
+) -> Watcher[Page[Field]]:
+    """Follows the fields that `page` returns."""
+    return handle._watcher(_fields, **_extent(start, limit))
 
 
 def pages(
@@ -188,6 +213,21 @@ def _parts(names: Iterable[Key]) -> list[list[Fields]]:
         parts[-1].append(element)
         room -= len(element["name_base64"])
     return parts
+
+
+def _extent(start: Key, limit: int | None) -> Fields:
+    return {"from_base64": _base64(start, "start"), "limit": limit}
+
+
+def _fields(result: Fields) -> Page[Field]:
+    found = [_field(element) for element in result["elements"]]
+    rest = _name(result["next_base64"]) if "next_base64" in result else None
+    return Page(found, result["degraded"], rest)
+
+
+def _members(result: Fields) -> Page[str]:
+    page = _fields(result)
+    return Page([field.name for field in page.found], page.degraded, page.next)
 
 
 def _named(name: Key) -> Fields:

@@ -47,4 +47,12 @@ class SiblingsError(Error):
 
 
 class LockLostError(Error):
-    """The lease ended before the block did, so a rival may have had the lock meanwhile."""
+    """The lease ended before its release, so a rival may have had the lock meanwhile."""
+
+
+class LockHeldError(NotAppliedError):
+    """Another holder had the lock when the wait ended."""
+
+
+class LockUnavailableError(NotAppliedError):
+    """The store could not grant the lock when the wait ended, so it may have no holder."""

@@ -27,6 +27,7 @@ ROUTES = {
     "crdt_read": ("POST", "crdts"),
     "crdt_write": ("POST", "crdts"),
     "crdt_add": ("POST", "crdts"),
+    "watch": ("POST", "watch"),
 }
 HEADERS = {
     "after": "dynamokv-after",
@@ -37,13 +38,25 @@ HEADERS = {
     "if_none_match": "if-none-match",
 }
 PARAMETERS = {"by": "increment", "page": "after"}
-IN_BASE64 = {"key": "key_base64", "sort": "sort_base64", "value": "base64"}
+IN_BASE64 = {
+    "key": "key_base64",
+    "sort": "sort_base64",
+    "from": "from_base64",
+    "to": "to_base64",
+    "value": "base64",
+}
 ANSWERS = {"values", "keys", "items", "deleted", "applied"}
 CRDT_ANSWERS = {"number", "elements", "count", "types"}
 NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways"
+NO_WATCHES = "this server has no watches: upgrade all nodes and gateways"
+FEATURE_OFF = "feature_off"
+WRONG_SERVER = "wrong_server"
+# The status of a reply after which only another address can help.
+MISDIRECTED = 421
 # The release 40162e1 names no reasons.
 OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace"
-TARGET_BYTES_MAX = 65_534
+# Of target and headers; nginx takes lines of 8 KiB. A longer request goes as a batch of one.
+HEAD_BYTES_MAX = 7500
 
 
 @dataclass
@@ -129,9 +142,14 @@ def listed_key(encoded: str) -> str:
     return unquote_to_bytes(encoded.removeprefix("?key=")).decode(errors="surrogateescape")
 
 
-def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
+def encode(
+    keyspace: str, operations: list[Fields], options: Fields, to_older_node: bool
+) -> Request:
     base, first = f"/v1/keyspaces/{quote(keyspace, safe='')}", _given(operations[0])
     op = first.pop("op")
+    if op == "watch":
+        return _posted(op, base, options | {"w": None}, _as_json(first))
+
     (method, route), body = ROUTES[op], first.pop("value", b"")
     headers = {header: first.pop(name) for name, header in HEADERS.items() if name in first}
     query = {PARAMETERS.get(name, name): value for name, value in first.items()}
@@ -144,17 +162,24 @@ def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
         query["settle"] = True
     # In the query, no proxy takes the key `..` for a step in the path.
     target = f"{base}/{route}?{_query(query)}"
-    if len(operations) == 1 and (len(target) <= TARGET_BYTES_MAX or route != "keys/"):
-        return Request(op, method, target, {"accept": ACCEPT, **headers}, body)
-    body = json.dumps({"operations": [_in_batch(fields) for fields in operations]}).encode()
+    fits = len(target) + sum(map(len, headers.values())) <= HEAD_BYTES_MAX
+    if len(operations) == 1 and (fits or to_older_node or route != "keys/"):
+        headers.update(accept=ACCEPT, prefer="context-in-body")
+        return Request(op, method, target, headers, body)
+    return _posted("batch", base, options, {"operations": [*map(_as_json, operations)]})
+
+
+def _posted(route: str, base: str, options: Fields, body: Fields) -> Request:
+    target = f"{base}/{route}?{_query(_given(options))}"
     headers = {"content-type": "application/json"}
-    return Request("batch", "POST", f"{base}/batch?{_query(_given(options))}", headers, body)
+    return Request(route, "POST", target, headers, json.dumps(body).encode())
 
 
 def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[Reply]:
     """Returns the reply to each operation, or one that holds for all."""
     fields: Fields = {
-        "etag": headers.get("etag"),
+        # A proxy that compresses makes the tag weak, but it still names the version.
+        "etag": headers.get("etag", "").removeprefix("W/"),
         "degraded": headers.get("dynamokv-degraded") == "true",
         "last_writer": headers.get("dynamokv-last-writer") == "true",
     }
@@ -170,16 +195,24 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
             if OLDER_KIND_REFUSAL in problem["detail"]:
                 problem.setdefault("reason", "keyspace_kind")
             if is_crdt and status == 404:
-                problem.update(detail=NO_CRDTS, reason="feature_off")
+                problem.update(detail=NO_CRDTS, reason=FEATURE_OFF)
+            if op == "watch" and status in (404, 501):
+                problem.update(detail=NO_WATCHES, reason=FEATURE_OFF)
+                status = MISDIRECTED
             fields["problem"] = problem
         elif op == "batch":
             return [Reply(result["status"], result) for result in json.loads(body)["results"]]
+        elif op == "watch":
+            answer = json.loads(body)
+            fields.update(changed=answer["changed"], token=answer["token"])
+            fields.update(answer.get("key") or answer.get("range") or answer.get("crdt") or {})
         elif op == "get" and status == 200:
             value = {"data": body, "content_type": headers.get("content-type")}
             value["expires_ms"] = headers.get("dynamokv-expires-ms")
             fields.update(values=[value], context=headers["dynamokv-context"])
         elif op in ("put", "touch", "delete"):
-            fields["context"] = headers["dynamokv-context"]
+            context = headers.get("dynamokv-context")
+            fields["context"] = json.loads(body)["context"] if context is None else context
         elif op == "increment":
             fields["value"] = int(body)
         elif (CRDT_ANSWERS if is_crdt else ANSWERS).isdisjoint(answer := json.loads(body)):
@@ -187,12 +220,21 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
         else:
             fields.update(answer)
     except (ValueError, KeyError, TypeError):
-        text = body[:300].decode(errors="replace").strip()
-        detail = f"status {status}, which is no answer of DynamoKV's HTTP interface: {text}"
-        # A proxy may have passed the request on before its own timeout.
-        may_be_applied = status >= 500 or (is_crdt and status in (200, 408))
-        return [Reply.failed(status, detail, may_be_applied)]
+        return [_of_another_server(status, body, is_crdt)]
     return [Reply(status, fields)]
+
+
+def _of_another_server(status: int, body: bytes, is_crdt: bool) -> Reply:
+    text = body[:300].decode(errors="replace").strip()
+    detail = f"status {status}, which is no answer of DynamoKV's HTTP interface: {text}"
+    # A proxy may have passed the request on before its own timeout.
+    may_be_applied = status >= 500 or (is_crdt and status in (200, 408))
+
+    reply = Reply.failed(status, detail, may_be_applied)
+    if status < 400 or status in (404, 405, MISDIRECTED):
+        reply.status = MISDIRECTED
+        reply.body["problem"]["reason"] = WRONG_SERVER
+    return reply
 
 
 def _given(fields: Fields) -> Fields:
@@ -203,7 +245,7 @@ def _query(fields: Fields) -> str:
     return urlencode({name: "true" if value is True else value for name, value in fields.items()})
 
 
-def _in_batch(fields: Fields) -> Fields:
+def _as_json(fields: Fields) -> Fields:
     return {
         IN_BASE64.get(name, name): b64encode(value).decode() if name in IN_BASE64 else value
         for name, value in _given(fields).items()

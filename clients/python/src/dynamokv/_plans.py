@@ -19,13 +19,14 @@ T = TypeVar("T")
 
 # For a part of a batch: below the limits of a node, and short enough to end within one attempt.
 OPERATIONS_MAX = 256
-BYTES_MAX = 2 << 20
+# Also in base64, it is below the 1 MiB that nginx takes by default.
+BYTES_MAX = 640 << 10
 PAGE_MAX = 1000
 
 
 @dataclass
 class Page(Generic[T]):
-    """For a set or map, `next` is the `start` of the next page, or None at the end."""
+    """`next` is the `start` of the next page, its `stop` if reversed, or None at the end."""
 
     found: list[T]
     degraded: bool = False
@@ -154,36 +155,42 @@ def range_(
     limit: int | None = None,
 ) -> Pages[Item]:
     """Reads the items of a key in the order of their sort keys, from `start` to before `stop`."""
-    fields = _bounds("range", key, start, stop) | {"reverse": reverse or None}
+    fields = bounds("range", key, start, stop) | {"reverse": reverse or None}
     left = limit
 
     def page() -> Plan[Page[Item]]:
         nonlocal left
         fields["limit"] = None if left is None else min(left, PAGE_MAX)
-        body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
-        degraded = bool(body.get("degraded"))
-        items = []
-        for found in body["items"]:
-            sort = listed_key(found["sort"])
-            entry = (
-                yield from cluster._whole(ops.get(key, sort=sort).fields, Reply(200, found))
-            ).entry()
-            degraded |= entry.degraded
-            item = Item(entry.values, entry.context, 0, sort, degraded=degraded)
-            items.append(cluster._resolved(item))
-        left = 0 if "next" not in body else None if left is None else left - len(items)
-        fields["to" if reverse else "from"] = key_bytes(listed_key(body.get("next", "")))
-        return Page(items, degraded)
+        reply = yield from cluster._one(Call(cluster._keyspace, fields))
+        items = yield from page_of_items(cluster, key, reply)
+        left = 0 if items.next is None else None if left is None else left - len(items.found)
+        fields["to" if reverse else "from"] = key_bytes(items.next or "")
+        return items
 
     while left != 0:
         yield page()
+
+
+def page_of_items(cluster: Cluster, key: Key, reply: Reply) -> Plan[Page[Item]]:
+    degraded = reply.is_degraded
+    items = []
+    for found in reply.body["items"]:
+        sort = listed_key(found["sort"])
+        whole = yield from cluster._whole(ops.get(key, sort=sort).fields, Reply(200, found))
+        entry = whole.entry()
+        degraded |= entry.degraded
+        item = Item(entry.values, entry.context, 0, sort, degraded=degraded)
+        items.append(cluster._resolved(item))
+
+    rest = listed_key(reply.body["next"]) if "next" in reply.body else None
+    return Page(items, degraded, rest)
 
 
 def delete_range(
     cluster: Cluster, key: Key, start: Key | None = None, stop: Key | None = None
 ) -> Plan[int]:
     """Deletes and counts the items of a range, by default all. After an error, call it again."""
-    fields, deleted = _bounds("delete_range", key, start, stop), 0
+    fields, deleted = bounds("delete_range", key, start, stop), 0
     while True:
         body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
         deleted, fields["cursor"] = deleted + int(body["deleted"]), body.get("cursor")
@@ -191,6 +198,6 @@ def delete_range(
             return deleted
 
 
-def _bounds(op: str, key: Key, start: Key | None, stop: Key | None) -> Fields:
-    bounds = {"key": key, "from": start, "to": stop}
-    return {"op": op} | {name: key_bytes(v, name) for name, v in bounds.items() if v is not None}
+def bounds(op: str, key: Key, start: Key | None, stop: Key | None) -> Fields:
+    given = {"key": key, "from": start, "to": stop}
+    return {"op": op} | {name: key_bytes(v, name) for name, v in given.items() if v is not None}

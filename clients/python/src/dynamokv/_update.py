@@ -1,8 +1,10 @@
 """Read, merge and write, and when that may go on without a full read."""
 
 from collections.abc import Callable
+from enum import Enum
 from itertools import count
 from time import monotonic
+from typing import Final
 
 from . import ops
 from ._call import Call
@@ -16,16 +18,29 @@ RACES = ("too_many_siblings", "not_found")
 UNUSED_KEY = "dynamokv-unused-5f0c9be27a41d683"
 
 
+class Decision(Enum):
+    """What the function of `update` can return in place of a value."""
+
+    DELETE = "delete"
+    KEEP = "keep"
+
+
+DELETE: Final = Decision.DELETE
+KEEP: Final = Decision.KEEP
+
+
 def update(
     cluster: Cluster,
     key: Key,
-    merge: Callable[[list[Value]], Data],
+    merge: Callable[[list[Value]], Data | Decision],
     *,
     sort: Key | None = None,
     ttl: Seconds | None = None,
     allow_unread: bool = False,
 ) -> Plan[Entry]:
     """Replaces the values of a key by what `merge` makes of them. Without `ttl`, theirs stays.
+
+    `merge` can also return `DELETE`, which deletes these values, or `KEEP`, which writes nothing.
 
     A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
     update is atomic instead, and `merge` is called again if another write came first.
@@ -52,17 +67,41 @@ def update(
             if monotonic() > deadline:
                 raise obstacle
         else:
-            merged = as_value(merge(list(entry.values)))
-            put = ops.put(key, merged, sort=sort, context=entry.context, ttl=ttl, keep_ttl=keeps)
+            merged = merge(list(entry.values))
             try:
-                written = yield from cluster._perform(put)
-                return Entry([merged], written.context, written.version, degraded=entry.degraded)
+                return (yield from _write(cluster, key, sort, entry, merged, ttl, keeps))
             except RefusedError as error:
                 is_race = isinstance(error, ConditionError) or error.reason in RACES
                 if not is_race or monotonic() > deadline:
                     raise
 
         yield pause(next(attempts))
+
+
+def _write(
+    cluster: Cluster,
+    key: Key,
+    sort: Key | None,
+    entry: Entry,
+    merged: Data | Decision,
+    ttl: Seconds | None,
+    keeps_ttl: bool,
+) -> Plan[Entry]:
+    """Writes in place of an entry, and returns the new one."""
+    if merged is DELETE and entry.degraded and not entry:
+        raise _unreadable("none of them has a value to delete: try again")
+    if merged is KEEP or (merged is DELETE and not entry):
+        return cluster._resolved(entry)
+
+    if isinstance(merged, Decision):
+        values = []
+        write = ops.delete(key, sort=sort, context=entry.context)
+    else:
+        values = [as_value(merged)]
+        write = ops.put(key, merged, sort=sort, context=entry.context, ttl=ttl, keep_ttl=keeps_ttl)
+
+    written = yield from cluster._perform(write)
+    return Entry(values, written.context, written.version, degraded=entry.degraded)
 
 
 def _obstacle(cluster: Cluster, read: Reply, keeps_ttl: bool) -> NotAppliedError | None:
@@ -76,7 +115,10 @@ def _obstacle(cluster: Cluster, read: Reply, keeps_ttl: bool) -> NotAppliedError
         advice = "the present ttl is not certain: try again, or pass `ttl`"
     else:
         return None
+    return _unreadable(advice)
 
+
+def _unreadable(advice: str) -> NotAppliedError:
     error = NotAppliedError(f"too few replicas have answered the read, and {advice}")
     error.reason = "unreadable"
     return error

@@ -5,6 +5,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
+from time import monotonic
 from typing import Any
 
 from ._errors import SiblingsError
@@ -37,6 +38,10 @@ def seconds(name: str, time: Seconds, least: float) -> float:
     if not isinstance(number, int | float) or not number >= least:
         raise ValueError(f"{name}: {time!r}, but must be seconds or a timedelta, from {least} s on")
     return number
+
+
+def deadline_after(wait: Seconds | None) -> float:
+    return math.inf if wait is None else monotonic() + seconds("wait", wait, 0)
 
 
 def ttl_ms(ttl: Seconds | None) -> int | None:

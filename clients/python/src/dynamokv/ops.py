@@ -1,5 +1,6 @@
 """Operations on one key, for `batch`. Each is also a method of the clients."""
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -35,32 +36,47 @@ def put(
     ttl: Seconds | None = None,
     keep_ttl: bool = False,
     if_version: int | None = None,
+    idempotency_key: str | None = None,
 ) -> Operation[Written]:
     """Writes a value in place of those that the key has, or that the `context` of a read covers.
 
     A concurrent write stays as a sibling. A linearizable key has none: it raises `ConditionError`
     if it has changed since that read, or lacks `if_version`, which is 0 for a key without a value.
     The old ttl is gone unless `keep_ttl` is set. A `ttl` of `math.inf` means never.
+
+    Calls with one `idempotency_key` are one write, but only while the key remembers the first:
+    for two minutes by default, and less if it has many other writes.
     """
     new = as_value(value)
     fields = _fields("put", key, sort, ttl, if_version, **_scope(context, sort, if_version))
     fields.update(value=new.data, content_type=new.content_type, keep_ttl=keep_ttl or None)
-    return Operation(fields, Reply.written)
+    return Operation(fields | _name(idempotency_key), Reply.written)
 
 
 def delete(
-    key: Key, *, sort: Key | None = None, context: str | None = None, if_version: int | None = None
+    key: Key,
+    *,
+    sort: Key | None = None,
+    context: str | None = None,
+    if_version: int | None = None,
+    idempotency_key: str | None = None,
 ) -> Operation[Written]:
     """Deletes the values that `put` would replace."""
     fields = _fields("delete", key, sort, None, if_version, **_scope(context, sort, if_version))
-    return Operation(fields, Reply.deleted)
+    return Operation(fields | _name(idempotency_key), Reply.deleted)
 
 
 def touch(
-    key: Key, ttl: Seconds | None = None, *, sort: Key | None = None, if_version: int | None = None
+    key: Key,
+    ttl: Seconds | None = None,
+    *,
+    sort: Key | None = None,
+    if_version: int | None = None,
+    idempotency_key: str | None = None,
 ) -> Operation[Written | None]:
     """Gives a key a new ttl, by default that of its keyspace. Returns None if it has no value."""
-    return Operation(_fields("touch", key, sort, ttl, if_version), Reply.touched)
+    fields = _fields("touch", key, sort, ttl, if_version)
+    return Operation(fields | _name(idempotency_key), Reply.touched)
 
 
 def increment(
@@ -70,9 +86,24 @@ def increment(
     min: int | None = None,
     max: int | None = None,
     ttl: Seconds | None = None,
+    idempotency_key: str | None = None,
 ) -> Operation[int]:
-    """Adds to the number in a linearizable key, and returns it. Only a new key gets the ttl."""
-    return Operation(_fields("increment", key, None, ttl, by=by, min=min, max=max), Reply.number)
+    """Adds to the number in a linearizable key, and returns it. Only a new key gets the ttl.
+
+    Calls with one `idempotency_key` count once, but only while the key remembers the first: for
+    two minutes by default, and for at most 1,024 named writes. A later call counts again.
+    """
+    fields = _fields("increment", key, None, ttl, by=by, min=min, max=max)
+    return Operation(fields | _name(idempotency_key), Reply.number)
+
+
+def _name(idempotency_key: str | None) -> Fields:
+    if idempotency_key is None:
+        return {}
+    if not isinstance(idempotency_key, str) or not re.fullmatch("[!-~]{1,64}", idempotency_key):
+        rule = "1 to 64 visible ASCII characters, without spaces"
+        raise ValueError(f"idempotency_key: {idempotency_key!r}, but must be {rule}")
+    return {"idempotency_key": idempotency_key}
 
 
 def _fields(

@@ -1,0 +1,110 @@
+"""Follows a state by reads that wait.
+
+Each request carries the token of the last answer, which any node accepts. The token advances only
+with a state that is complete, so a request that fails or is cancelled loses no change.
+"""
+
+from collections.abc import Callable
+from itertools import count
+from time import monotonic
+from typing import Generic, TypeVar
+
+from . import _plans, ops
+from ._call import Call
+from ._cluster import Cluster, Plan, pause
+from ._connection import Address
+from ._errors import Error, NotAppliedError
+from ._http import FEATURE_OFF, WRONG_SERVER, Fields, Reply
+from ._plans import Page
+from ._values import Entry, Item
+from .ops import Key
+
+T = TypeVar("T")
+
+WAIT_MIN_S = 1.0
+# Proxies commonly give up after 30 s or 60 s.
+WAIT_MAX_S = 25.0
+
+
+class Watcher(Generic[T]):
+    def __init__(self, cluster: Cluster, fields: Fields, state: Callable[[Reply], Plan[T]]) -> None:
+        self.error: Error | None = None
+        self._cluster = cluster
+        self._fields = fields | {"op": "watch"}
+        self._state = state
+        self._token: str | None = None
+        self._address: Address | None = None
+
+    def next(self, deadline: float) -> Plan[T | None]:
+        """Returns the next state, or None at the deadline. Only the first fails in an outage."""
+        first_due = min(deadline, monotonic() + self._cluster._timeout)
+        failures = count()
+
+        while True:
+            try:
+                # An answer that does not wait shows at once that an outage is over.
+                state = yield from self.ask(0 if self.error else deadline)
+                self.error = None
+                if state is not None:
+                    return state
+            except Error as error:
+                self.error = error
+                if not self._may_go_on(error, first_due):
+                    raise
+                yield pause(next(failures))
+
+            if self._token and monotonic() >= deadline:
+                return None
+
+    def ask(self, deadline: float) -> Plan[T | None]:
+        """Waits once, at the first address that answers. Returns None if nothing has changed."""
+        call = Call(self._cluster._keyspace, self._fields | {"token": self._token})
+        if self._token:
+            # Only the end of a wait shows that a node hangs.
+            wait = min(max(self._cluster._timeout, WAIT_MIN_S), WAIT_MAX_S)
+            call.waits_until = min(deadline, monotonic() + wait)
+
+        # The node of the last answer still has its subscription.
+        call.address = self._address
+        self._address = None
+        yield from self._cluster._send([call])
+        if error := call.end():
+            raise error
+        self._address = call.address
+
+        reply = call.reply
+        state = (yield from self._state(reply)) if reply.body["changed"] else None
+        self._token = reply.body["token"]
+        return state
+
+    def _may_go_on(self, error: Error, first_due: float) -> bool:
+        if not self._token:
+            return isinstance(error, NotAppliedError) and monotonic() < first_due
+
+        # A load balancer may be without nodes, or have chosen one of an earlier release.
+        return isinstance(error, NotAppliedError) or error.reason in (WRONG_SERVER, FEATURE_OFF)
+
+
+def watch(cluster: Cluster, key: Key, *, sort: Key | None = None) -> Watcher[Entry]:
+    """Follows a key, or its item `sort`. Each state is what `get` returns."""
+    fields = ops.get(key, sort=sort).fields
+
+    def state(reply: Reply) -> Plan[Entry]:
+        return cluster._resolved((yield from cluster._whole(fields, reply)).entry())
+
+    return Watcher(cluster, fields, state)
+
+
+def watch_range(
+    cluster: Cluster,
+    key: Key,
+    start: Key | None = None,
+    stop: Key | None = None,
+    *,
+    reverse: bool = False,
+    limit: int | None = None,
+) -> Watcher[Page[Item]]:
+    """Follows the first page of a range: at most `limit` items, 1,000 items, and about 1 MiB."""
+    fields = _plans.bounds("watch", key, start, stop)
+    fields.update(type="range", reverse=reverse, limit=limit)
+    return Watcher(cluster, fields, lambda reply: _plans.page_of_items(cluster, key, reply))
