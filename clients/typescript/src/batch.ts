@@ -7,7 +7,8 @@ import type { Operation } from "./ops.js";
 
 // Below the limits of a node, and short enough to end within one attempt.
 export const OPERATIONS_MAX = 256;
-export const BYTES_MAX = 2 << 20;
+/** Also in base64, it is below the 1 MiB that nginx takes by default. */
+export const BYTES_MAX = 640 << 10;
 
 /** Returns the result or the error of each operation. */
 export async function batch(cluster: Cluster, all: Iterable<Operation<unknown>>) {

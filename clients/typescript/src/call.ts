@@ -1,7 +1,7 @@
 // One operation over all its attempts: what makes a repeat safe, and what a failure means.
 
 import * as errors from "./errors.js";
-import { type Fields, ROUTES, type Reply, failed, written } from "./http.js";
+import { type Fields, MISDIRECTED, ROUTES, type Reply, failed, written } from "./http.js";
 import type { Operation } from "./ops.js";
 
 /** Refusals that hold for earlier attempts too. */
@@ -20,6 +20,9 @@ export class Call<T> {
   began = performance.now();
   /** Counted before they are sent, since the caller can abort while it waits. */
   openAttempts = 0;
+  /** Of a watch: until when a node may keep its answer back, and where it was last sent. */
+  waitsUntil = 0;
+  address?: string;
   /** Until then, an attempt with an unknown outcome can still begin. */
   #openUntil = 0;
   readonly #isWrite: boolean;
@@ -31,15 +34,25 @@ export class Call<T> {
   ) {
     this.fields = { ...operation.fields };
     const { op, idempotency_key } = this.fields;
-    this.#isWrite = ROUTES[op][0] !== "GET" && op !== "crdtRead";
+    this.#isWrite = ROUTES[op][0] !== "GET" && op !== "crdtRead" && !this.isWatch;
     if (this.#isWrite && this.isRepeatable && op !== "deleteRange" && !idempotency_key) {
       this.#slot = freeSlots.pop() ?? [crypto.getRandomValues(new BigUint64Array(2)).join(""), 1];
       this.fields.idempotency_key = `@slot/${this.#slot.join("/")}`;
     }
   }
 
+  get isWatch(): boolean {
+    return this.fields.op === "watch";
+  }
+
+  get waitLeftMs(): number {
+    return Math.ceil(Math.max(this.waitsUntil - performance.now(), 0));
+  }
+
   /** Returns the fields of the next attempt. */
   attempt(toOlderNode: boolean): Fields {
+    if (this.isWatch) return { ...this.fields, wait_ms: this.waitLeftMs };
+
     const isRepeat = this.#isWrite && this.openAttempts++ > 0 && this.fields.idempotency_key;
     const age_ms = toOlderNode ? undefined : Math.ceil(performance.now() - this.began);
     return isRepeat ? { ...this.fields, repeated: true, age_ms } : this.fields;
@@ -81,7 +94,8 @@ export class Call<T> {
     if (this.openAttempts && !this.isRepeatable) return false;
 
     const { status, problem } = this.reply;
-    const isTransient = [0, 408, 429].includes(status) || (status >= 500 && status !== 501);
+    const isTransient =
+      [0, 408, MISDIRECTED, 429].includes(status) || (status >= 500 && status !== 501);
     return isTransient && problem?.reason !== "forgotten";
   }
 

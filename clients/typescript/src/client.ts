@@ -1,15 +1,16 @@
 import { batch } from "./batch.js";
 import { type Call, unresolved } from "./call.js";
 import { type ClientOptions, Cluster, type Options } from "./cluster.js";
-import { CrdtCounter, CrdtMap, CrdtSet, type CrdtType, Requests } from "./crdt.js";
+import { CrdtCounter, CrdtMap, CrdtSet, type CrdtType, type Page, Requests } from "./crdt.js";
 import { BatchError, type UnknownOutcomeError } from "./errors.js";
-import { type Fields, entry } from "./http.js";
+import { type Fields, type Reply, entry } from "./http.js";
 import { Lease, type Lock, type LockOptions } from "./lock.js";
 import { type Addresses, Network } from "./network.js";
 import * as ops from "./ops.js";
-import { type UpdateOptions, update } from "./update.js";
+import { type Merge, type UpdateOptions, update } from "./update.js";
 import { Entry, asValue, checkOptions, keyBytes, listedKey } from "./values.js";
-import type { Data, Item, Items, Key, Value, Written } from "./values.js";
+import type { Data, Item, Items, Key, Written } from "./values.js";
+import { Watch } from "./watch.js";
 
 /** Sort keys: `from` is included and `to` is not. */
 export interface Bounds {
@@ -73,6 +74,7 @@ export class Client {
 
   /**
    * Replaces the values of a key by what `merge` makes of them. Without `ttlMs`, theirs stays.
+   * `merge` can also return `DELETE`, which deletes these values, or `KEEP`, which writes nothing.
    *
    * A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
    * update is atomic instead, and `merge` is called again if another write came first.
@@ -80,13 +82,32 @@ export class Client {
    * Values that a degraded read has missed stay as siblings too. Where the last writer wins, the
    * update rejects with `NotAppliedError` instead.
    */
-  async update(
-    key: Key,
-    merge: (values: Value[]) => Data | Promise<Data>,
-    options: UpdateOptions = {},
-  ): Promise<Entry> {
+  async update(key: Key, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     checkOptions(options, "sort ttlMs allowUnread");
-    return update(this.#cluster, key, merge, options);
+    return this.#resolved(await update(this.#cluster, key, merge, options));
+  }
+
+  /** Follows a key, or an item of it. Each state is what `get` returns. */
+  watch(key: Key, options?: ops.GetOptions): Watch<Entry> {
+    const { fields } = ops.get(key, options);
+    return new Watch(this.#cluster, fields, async (reply, cluster) =>
+      this.#resolved(entry(await cluster.whole(fields, reply))),
+    );
+  }
+
+  /** Follows the first page of a range: at most `limit` items, 1,000 items, and about 1 MiB. */
+  watchRange(key: Key, options: RangeOptions = {}): Watch<Page<Item>> {
+    checkOptions(options, "from to reverse limit");
+    const { reverse, limit } = options;
+    const subject = { ...between("watch", key, options), type: "range", reverse, limit };
+
+    return new Watch(this.#cluster, subject, async (page, cluster) => {
+      const found = [];
+      for await (const item of this.#itemsOf(page, key, cluster)) found.push(item);
+
+      const degraded = page.degraded || found.some((item) => item.degraded);
+      return { found, next: page.next && listedKey(page.next), degraded };
+    });
   }
 
   /** Returns the counter of a key, which merges concurrent writes itself. */
@@ -159,16 +180,22 @@ export class Client {
     while (limit > 0) {
       const page = await this.#cluster.page({ ...fields, limit: Math.min(limit, PAGE_MAX) });
       if (page.degraded) markDegraded();
-      for (const item of page.items ?? []) {
-        const sort = listedKey(item.sort);
-        const whole = await this.#cluster.whole(ops.get(key, { sort }).fields, item);
-        whole.degraded ||= page.degraded;
-        if (whole.degraded) markDegraded();
+      for await (const item of this.#itemsOf(page, key, this.#cluster)) {
+        if (item.degraded) markDegraded();
         limit--;
-        yield Object.assign(this.#resolved(entry(whole)), { sort });
+        yield item;
       }
       if (page.next === undefined) return;
       Object.assign(fields, { [reverse ? "to" : "from"]: keyBytes(listedKey(page.next)) });
+    }
+  }
+
+  async *#itemsOf(page: Reply, key: Key, cluster: Cluster): AsyncGenerator<Item> {
+    for (const item of page.items ?? []) {
+      const sort = listedKey(item.sort);
+      const whole = await cluster.whole(ops.get(key, { sort }).fields, item);
+      whole.degraded ||= page.degraded;
+      yield Object.assign(this.#resolved(entry(whole)), { sort });
     }
   }
 

@@ -95,10 +95,18 @@ export class Cluster {
 
   /** Sends calls for different keys until each has its last reply, and may report it. */
   async send(calls: Call<unknown>[]): Promise<void> {
-    const order = this.network.inOrder();
+    const order = this.network.inOrder(calls[0]!.address);
     for (const address of order.slice(1)) this.network.probe(address);
 
     await this.#failOver(calls, order);
+
+    // A proxy may take less in one body than a node does.
+    const tooLarge = calls.filter((call) => call.reply.status === 413);
+    if (tooLarge.length > 1) {
+      const half = Math.floor(tooLarge.length / 2);
+      await this.send(tooLarge.slice(0, half));
+      await this.send(tooLarge.slice(half));
+    }
 
     // A timer can fire a little early.
     const heldUntil = Math.max(...calls.map((call) => call.heldUntil));
@@ -108,8 +116,10 @@ export class Cluster {
   }
 
   async #failOver(calls: Call<unknown>[], order: string[]): Promise<void> {
-    const deadline = performance.now() + this.timeoutMs;
-    const [mistrusted, leastMs] = [new Set<string>(), this.timeoutMs / 10];
+    const { isWatch, waitLeftMs } = calls[0]!;
+    const deadline = performance.now() + waitLeftMs + this.timeoutMs;
+    const leastMs = this.timeoutMs / 10;
+    const misdirected = new Set<string>();
     for (const call of calls) call.reply = NOT_SENT;
     for (let attempt = 0; ; attempt++) {
       const address = order[attempt % order.length]!;
@@ -118,21 +128,27 @@ export class Cluster {
       const isSmall = calls.length === 1 && (calls[0]!.fields.value?.length ?? 0) < SMALL_BYTES;
       if (!attempt && order.length > 1 && isSmall) ms = Math.min(ms, Math.max(leastMs, 1000));
 
-      if (calls[0]!.isRepeatable) {
-        if (await this.#attempt(calls, address, ms, false)) mistrusted.add(address);
+      if (isWatch) {
+        if (await this.#attemptWatch(calls[0]!, address, ms)) misdirected.add(address);
+      } else if (calls[0]!.isRepeatable) {
+        if (await this.#attempt(calls, address, ms, false)) misdirected.add(address);
         if (calls.length === 1 && (await this.#adaptToOlderNode(calls[0]!))) {
           await this.#attempt(calls, address, ms, true);
         }
       } else {
         const leftMs = Math.max(deadline - performance.now(), ms);
-        if (await this.#attemptOnce(calls[0]!, address, leftMs)) mistrusted.add(address);
+        if (await this.#attemptOnce(calls[0]!, address, leftMs)) misdirected.add(address);
       }
 
       calls = calls.filter((call) => call.maySucceedLater);
-      if (order.every((each) => mistrusted.has(each))) {
+      if (order.every((each) => misdirected.has(each))) {
         for (const call of calls) call.reply = { ...call.reply, status: 401 };
         return;
       }
+
+      // The caller of a watch decides on a second round: a lock polls instead.
+      if (isWatch && attempt + 1 === order.length) return;
+
       const pause = pauseMs(attempt);
       if (!calls.length || performance.now() + pause + leastMs > deadline) return;
       await sleep(pause, this.options.signal);
@@ -141,7 +157,7 @@ export class Cluster {
 
   /**
    * Asks one address. A write whose deadline it refuses is sent again, by its clock.
-   * Returns whether TLS has failed in a way that no repeat corrects.
+   * Returns whether the address cannot serve the request, however often it is asked.
    */
   async #attempt(calls: Call<unknown>[], address: string, ms: number, toOlderNode: boolean) {
     const { clock, health } = this.network;
@@ -163,25 +179,35 @@ export class Cluster {
 
       calls = calls.filter((_, at) => isTooLate(replies[at]!));
       ms = ends - performance.now();
-      if (!calls.length || ms <= 0 || sends === SENDS_MAX) return answer.isMistrusted;
+      if (!calls.length || ms <= 0 || sends === SENDS_MAX) return answer.isMisdirected;
       deadlineMs = laterMs(toldMs, ms);
     }
   }
 
   /** As `#attempt`, for an addition, which waits for its answer as long as the call may take. */
   async #attemptOnce(call: Call<unknown>, address: string, ms: number) {
-    const { signal } = this.options;
     await pollSockets();
+    // A node that fails for certain leaves time for another one.
+    return this.#carryOut(call, address, ms / 2, ms);
+  }
+
+  /** As `#attempt`, for a watch. The address has `ms` beyond the wait of that. */
+  #attemptWatch(call: Call<unknown>, address: string, ms: number) {
+    call.address = address;
+    return this.#carryOut(call, address, ms, call.waitLeftMs + ms);
+  }
+
+  async #carryOut(call: Call<unknown>, address: string, nodeMs: number, ms: number) {
+    const { signal } = this.options;
     signal?.throwIfAborted();
 
-    // A node that fails for certain leaves time for another one.
-    const request = this.#request([call], ms / 2, 0, false);
+    const request = this.#request([call], nodeMs, 0, false);
     const answer = await this.network.exchange(address, call.fields.op, request, ms, signal);
 
     const replies = [answer.replies].flat();
     this.network.health.noteRequest(address, replies);
-    call.answered(replies[0]!, performance.now());
-    return answer.isMistrusted;
+    call.answered(this.#accepted(replies[0]!), performance.now());
+    return answer.isMisdirected;
   }
 
   /** Older nodes refuse a range with a mode, so a strict client checks the answer instead. */
@@ -198,16 +224,17 @@ export class Cluster {
     const timeout_ms = toOlderNode ? undefined : Math.min(Math.ceil(ms * 0.8), 60_000);
     const fields = calls.map((call) => call.attempt(toOlderNode)) as [Fields];
     const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };
-    const request = encode(calls[0]!.keyspace, fields, options);
+    const request = encode(calls[0]!.keyspace, fields, options, toOlderNode);
     if (fields.some(({ op }) => op === "put" || op === "delete")) {
       request.headers["dynamokv-deadline-ms"] = String(deadlineMs);
     }
     return request;
   }
 
-  /** Returns whether to ask again without the fields that the release 40162e1 refuses. */
+  /** Returns whether to ask again without what the release 40162e1 lacks: fields, batches. */
   async #adaptToOlderNode(call: Call<unknown>): Promise<boolean> {
-    if (call.reply.status !== 400 || call.reply.problem?.reason) return false;
+    const { status, problem } = call.reply;
+    if (![400, 404].includes(status) || !problem || problem.reason) return false;
     if (!call.fields.replace) return true;
     const read = new Call(call.keyspace, get(call.fields.key!, { sort: call.fields.sort }));
     await this.send([read]);

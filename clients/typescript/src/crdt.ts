@@ -3,9 +3,10 @@
 import { BYTES_MAX, OPERATIONS_MAX } from "./batch.js";
 import type { Cluster } from "./cluster.js";
 import { NotAppliedError, RefusedError, UnknownOutcomeError } from "./errors.js";
-import { type CrdtElement, type Reply, fromBase64, toBase64 } from "./http.js";
+import { type CrdtElement, type Query, type Reply, fromBase64, toBase64 } from "./http.js";
 import { type Key, asValue, checkOptions, decoder, encoder } from "./values.js";
 import { keyBytes, keyText, wireTtl } from "./values.js";
+import { Watch } from "./watch.js";
 
 export type CrdtType = "counter" | "set" | "map";
 /** A member or the name of a field, or any number of them. */
@@ -23,10 +24,10 @@ export interface PageOptions {
   limit?: number;
 }
 
-/** Members or fields, in the order of their names. */
+/** Members, fields or items, in their order. */
 export interface Page<T> {
   readonly found: T[];
-  /** The `from` of the next page; undefined at the end. */
+  /** The `from` of the next page, or its `to` if reversed; undefined at the end. */
   readonly next?: string;
   readonly degraded: boolean;
 }
@@ -126,16 +127,11 @@ export class Requests {
     return elements!.map(asField)[0];
   }
 
-  async page(options: PageOptions): Promise<Page<Field>> {
-    checkOptions(options, "from limit");
-    const { from = "", limit } = options;
-    const reply = await this.send("list", { from_base64: toBase64(keyBytes(from, "from")), limit });
-
-    return {
-      found: reply.elements!.map(asField),
-      next: reply.next_base64 && keyText(fromBase64(reply.next_base64)),
-      degraded: reply.degraded === true,
-    };
+  watch<T>(read: (reply: Reply) => T, more: Query = {}): Watch<T> {
+    return new Watch(this.cluster, { type: this.type, key_base64: this.#key, ...more }, (reply) => {
+      if (reply.degraded) this.degraded = true;
+      return read(reply);
+    });
   }
 }
 
@@ -156,8 +152,25 @@ abstract class Handle {
 
 /** What sets and maps share. */
 abstract class Collection<T> extends Handle {
+  protected abstract element(field: Field): T;
+
   /** Reads one page. */
-  abstract page(options?: PageOptions): Promise<Page<T>>;
+  async page(options: PageOptions = {}): Promise<Page<T>> {
+    return this.#asPage(await this.requests.send("list", extent(options)));
+  }
+
+  /** Follows what `page` returns. */
+  watch(options: PageOptions = {}): Watch<Page<T>> {
+    return this.requests.watch((reply) => this.#asPage(reply), extent(options));
+  }
+
+  #asPage(reply: Reply): Page<T> {
+    return {
+      found: reply.elements!.map((found) => this.element(asField(found))),
+      next: reply.next_base64 && keyText(fromBase64(reply.next_base64)),
+      degraded: reply.degraded === true,
+    };
+  }
 
   /** Removes what a read finds of these members or fields. Concurrent writes stay. */
   async remove(...names: Names[]): Promise<void> {
@@ -200,6 +213,16 @@ export class CrdtCounter extends Handle {
   async getBigInt(): Promise<bigint> {
     return BigInt((await this.requests.send("get")).number!);
   }
+
+  /** Follows the number. Rejects beyond 53 bits. */
+  watch(): Watch<number> {
+    return this.requests.watch(({ number }) => exact(BigInt(number!), "watchBigInt"));
+  }
+
+  /** As `watch`, with all 64 bits. */
+  watchBigInt(): Watch<bigint> {
+    return this.requests.watch(({ number }) => BigInt(number!));
+  }
 }
 
 /** A set in which an add wins over a concurrent remove. */
@@ -219,9 +242,8 @@ export class CrdtSet extends Collection<string> {
     return (await this.requests.get(member)) !== undefined;
   }
 
-  async page(options: PageOptions = {}): Promise<Page<string>> {
-    const page = await this.requests.page(options);
-    return { ...page, found: page.found.map(({ name }) => name) };
+  protected element({ name }: Field): string {
+    return name;
   }
 
   /** Reads all members in their order, page by page. */
@@ -250,8 +272,8 @@ export class CrdtMap extends Collection<Field> {
     return this.requests.get(field);
   }
 
-  page(options: PageOptions = {}): Promise<Page<Field>> {
-    return this.requests.page(options);
+  protected element(field: Field): Field {
+    return field;
   }
 
   /** Reads all fields in the order of their names, page by page. */
@@ -262,6 +284,12 @@ export class CrdtMap extends Collection<Field> {
 
 function named(name: Key) {
   return { name_base64: toBase64(keyBytes(name, "member or field")) };
+}
+
+function extent(options: PageOptions) {
+  checkOptions(options, "from limit");
+  const { from = "", limit } = options;
+  return { from_base64: toBase64(keyBytes(from, "from")), limit };
 }
 
 function ttlOf(options: TtlOptions) {

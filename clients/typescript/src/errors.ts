@@ -47,3 +47,11 @@ export class SiblingsError extends DynamoKVError {
 export class LockLostError extends DynamoKVError {
   override name = "LockLostError";
 }
+
+// These two keep the `name` of their parent, since programs compare it.
+
+/** Another holder had the lock when the wait ended. */
+export class LockHeldError extends NotAppliedError {}
+
+/** The store could not grant the lock when the wait ended, so it may have no holder. */
+export class LockUnavailableError extends NotAppliedError {}

@@ -1,6 +1,6 @@
 // Judges addresses by the outcome of requests.
 
-import { type Reply, isTooLate } from "./http.js";
+import { type Reply, WRONG_SERVER, isTooLate } from "./http.js";
 
 const PROBE_INTERVAL_MS = 5000;
 
@@ -40,11 +40,11 @@ export class Health {
 
   /** The 404 of a node that has no `/readyz` on this port is a good outcome too. */
   noteProbe(address: string, replies: Reply[]): void {
-    this.#ranks.set(address, Math.max(...replies.map(outcome)));
+    this.#ranks.set(address, Math.max(...replies.map(({ status }) => outcome({ status }))));
   }
 }
 
-function outcome({ status }: Reply): number {
+function outcome({ status, problem }: Reply): number {
   if (!status) return SILENT;
-  return status < 500 ? GOOD : FAILING;
+  return status < 500 && problem?.reason !== WRONG_SERVER ? GOOD : FAILING;
 }

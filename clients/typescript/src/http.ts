@@ -16,6 +16,7 @@ export const ROUTES = {
   crdtRead: ["POST", "crdts"],
   crdtWrite: ["POST", "crdts"],
   crdtAdd: ["POST", "crdts"],
+  watch: ["POST", "watch"],
 } as const;
 const HEADERS: Record<string, string> = {
   after: "dynamokv-after",
@@ -29,7 +30,13 @@ const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
 /** The release 40162e1 names no reasons. */
 const OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace";
 const NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways";
-const TARGET_BYTES_MAX = 65_534;
+const NO_WATCHES = "this server has no watches: upgrade all nodes and gateways";
+export const FEATURE_OFF = "feature_off";
+export const WRONG_SERVER = "wrong_server";
+/** The status of a reply after which only another address can help. */
+export const MISDIRECTED = 421;
+/** Of target and headers; nginx takes lines of 8 KiB. A longer request goes as a batch of one. */
+const HEAD_BYTES_MAX = 7500;
 
 type Field = string | number | bigint | boolean | Uint8Array;
 export type Query = Record<string, Field | undefined>;
@@ -93,6 +100,16 @@ export interface Reply {
   degraded?: boolean;
   last_writer?: boolean;
   clock_ms?: number;
+  changed?: boolean;
+  token?: string;
+}
+
+/** The JSON of any response. */
+interface Body extends Partial<Problem & Reply> {
+  results?: Reply[];
+  key?: Reply;
+  range?: Reply;
+  crdt?: Reply;
 }
 
 export interface Request {
@@ -130,12 +147,22 @@ export function entry(reply: Reply): Entry {
   return new Entry(values, context, version, reply.degraded);
 }
 
-export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Query): Request {
+export function encode(
+  keyspace: string,
+  all: [Fields, ...Fields[]],
+  options: Query,
+  toOlderNode: boolean,
+): Request {
   const base = `/v1/keyspaces/${encodeURIComponent(keyspace)}`;
   const { op, value: body, ...fields } = all[0];
+  if (op === "watch") return posted(`${base}/watch`, { ...options, w: undefined }, asJson(fields));
+
   const [method, route] = ROUTES[op];
-  // The second type also tells a node that this client knows degraded reads.
-  const headers: Record<string, string> = { accept: "application/json, application/problem+json" };
+  const headers: Record<string, string> = {
+    // The second type also tells a node that this client knows degraded reads.
+    accept: "application/json, application/problem+json",
+    prefer: "context-in-body",
+  };
   const query: Query = { timeout_ms: options.timeout_ms, settle: op === "settle" || undefined };
   Object.assign(query, method === "GET" ? { r: options.r } : { w: options.w });
   if (route === "keys/") query.mode = options.mode;
@@ -147,15 +174,16 @@ export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Qu
   if (route === "crdts") Object.assign(query, options, { age_ms: undefined });
   // In the query, neither `fetch` nor a proxy takes the key `..` for a step in the path.
   const target = `${base}/${route}?${asQuery(query)}`;
-  if (all.length === 1 && (target.length <= TARGET_BYTES_MAX || route !== "keys/")) {
+  const fits = target.length + Object.values(headers).join("").length <= HEAD_BYTES_MAX;
+  if (all.length === 1 && (fits || toOlderNode || route !== "keys/")) {
     return { method, target, headers, body };
   }
-  return {
-    method: "POST",
-    target: `${base}/batch?${asQuery(options)}`,
-    headers: { "content-type": "application/json" },
-    body: `{"operations":[${all.map(inBatch).join()}]}`,
-  };
+  return posted(`${base}/batch`, options, `{"operations":[${all.map(asJson).join()}]}`);
+}
+
+function posted(path: string, options: Query, body: string): Request {
+  const headers = { "content-type": "application/json" };
+  return { method: "POST", target: `${path}?${asQuery(options)}`, headers, body };
 }
 
 /** Returns the reply to each operation, or one that holds for all. */
@@ -165,7 +193,8 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
   const reply: Reply = {
     status,
     context,
-    etag: headers.get("etag") ?? undefined,
+    // A proxy that compresses makes the tag weak, but it still names the version.
+    etag: headers.get("etag")?.replace(/^W\//, ""),
     degraded: headers.get("dynamokv-degraded") === "true",
     last_writer: headers.get("dynamokv-last-writer") === "true",
     clock_ms: Number(headers.get("dynamokv-clock-ms")) || undefined,
@@ -180,22 +209,40 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
   if (reply.etag && op === "increment" && status === 200) return { ...reply, value: text };
   const isCrdt = ROUTES[op][1] === "crdts";
   try {
-    const body = JSON.parse(text) as Partial<Problem & Reply & { results: Reply[] }>;
+    // As a string, the number of an increment in a batch keeps its 64 bits.
+    const exact = op === "increment" ? text.replace(/"value":(-?\d+)/, '"value":"$1"') : text;
+    const body = JSON.parse(exact) as Body;
     if (body.detail?.includes(OLDER_KIND_REFUSAL)) body.reason ??= "keyspace_kind";
-    if (isCrdt && status === 404) Object.assign(body, { detail: NO_CRDTS, reason: "feature_off" });
+    if (isCrdt && status === 404) Object.assign(body, { detail: NO_CRDTS, reason: FEATURE_OFF });
+    if (op === "watch" && [404, 501].includes(status)) {
+      Object.assign(body, { detail: NO_WATCHES, reason: FEATURE_OFF });
+      reply.status = MISDIRECTED;
+    }
     if (status >= 400 && body.outcome) return { ...reply, problem: body as Problem };
     if (status <= 300 && body.results) return body.results;
+    if (status === 200 && op === "watch" && body.token) {
+      const { changed, token } = body;
+      return { ...reply, ...(body.key ?? body.range ?? body.crdt), changed, token };
+    }
+
     const known = isCrdt
       ? (body.number ?? body.elements ?? body.count ?? body.types)
-      : (body.values ?? body.keys ?? body.items ?? body.deleted ?? body.applied);
+      : (body.values ?? body.keys ?? body.items ?? body.deleted ?? body.applied ?? body.context);
     if (status <= 300 && known !== undefined) return { ...reply, ...body };
   } catch {
     // Reported below, as JSON of another server is.
   }
+  return ofAnotherServer(status, text, isCrdt);
+}
+
+function ofAnotherServer(status: number, text: string, isCrdt: boolean): Reply {
   const detail = `status ${status}, which is no answer of DynamoKV's HTTP interface`;
   // A proxy may have passed the request on before its own timeout.
   const mayBeApplied = status >= 500 || (isCrdt && [200, 408].includes(status));
-  return failed(status, `${detail}: ${text.slice(0, 300).trim()}`, mayBeApplied);
+
+  const reply = failed(status, `${detail}: ${text.slice(0, 300).trim()}`, mayBeApplied);
+  if (status >= 400 && ![404, 405, MISDIRECTED].includes(status)) return reply;
+  return { status: MISDIRECTED, problem: { ...reply.problem!, reason: WRONG_SERVER } };
 }
 
 function given(fields: Query): [string, Field][] {
@@ -210,7 +257,7 @@ function asQuery(fields: Query): string {
 }
 
 /** By hand, since `JSON.stringify` takes no bigint. */
-function inBatch(fields: Fields): string {
+function asJson(fields: Query): string {
   const member = ([name, field]: [string, Field]): string =>
     typeof field === "object"
       ? `"${name === "value" ? "" : `${name}_`}base64":"${toBase64(field)}"`

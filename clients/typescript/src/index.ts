@@ -6,6 +6,7 @@ export type { Names, Page, PageOptions, TtlOptions } from "./crdt.js";
 export * from "./errors.js";
 export type { Lock, LockOptions } from "./lock.js";
 export * as ops from "./ops.js";
-export type { UpdateOptions } from "./update.js";
+export { DELETE, KEEP, type Decision, type UpdateOptions } from "./update.js";
 export { Entry, Value, lastWriter } from "./values.js";
 export type { Data, Item, Items, Key, Resolver, Written } from "./values.js";
+export type { Watch } from "./watch.js";

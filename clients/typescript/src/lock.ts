@@ -1,11 +1,24 @@
 // A lock on a linearizable key, with a lease.
+//
+// A conditional write takes the key. A waiter watches it until it has no value, and writes again.
+// The watch only says when to try, so reads take its place wherever it fails.
 
 import { Call } from "./call.js";
 import type { Cluster } from "./cluster.js";
-import { ConditionError, LockLostError, NotAppliedError, UnknownOutcomeError } from "./errors.js";
+import { ConditionError, DynamoKVError, RefusedError, UnknownOutcomeError } from "./errors.js";
+import { LockHeldError, LockLostError, LockUnavailableError } from "./errors.js";
+import { FEATURE_OFF, WRONG_SERVER } from "./http.js";
 import * as ops from "./ops.js";
 import type { Data, Key, Written } from "./values.js";
 import { TIMER_MS_MAX, pauseMs, sleep } from "./waits.js";
+import { Watcher } from "./watch.js";
+
+/** Of one client. Each takes a connection, and waiters must leave descriptors to the holder. */
+const WATCHING_MAX = 128;
+/** How long a waiter polls after a watch has failed, and after a node has said that it has none. */
+const POLLING_MS = 1000;
+const POLLING_OLDER_NODE_MS = 30_000;
+const NOT_TAKEN = "the lock was not taken";
 
 export interface Lock {
   /**
@@ -22,7 +35,10 @@ export interface Lock {
 export interface LockOptions {
   /** For how long a holder that has died blocks the others; 30 s by default. */
   ttlMs?: number;
-  /** After this time without the lock, the error is `NotAppliedError`. By default it waits on. */
+  /**
+   * After this time without the lock, the error is `LockHeldError` or `LockUnavailableError`. By
+   * default it waits for ever, also in an outage.
+   */
   waitMs?: number;
   /** The value of the key, for its readers. */
   holder?: Data;
@@ -32,11 +48,13 @@ export class Lease implements Lock {
   fencingNumber = 0n;
   readonly #lost = new AbortController();
   readonly signal = this.#lost.signal;
-  readonly #cluster: Cluster;
   readonly #key: Key;
   readonly #holder: Data;
   readonly #ttlMs: number;
-  readonly #patienceMs: number;
+  readonly #timeoutMs: number;
+  readonly #leastTimeoutMs: number;
+  #cluster: Cluster;
+  #pollsUntil = 0;
   #version = 0n;
   #validUntil = 0;
   #expiry?: ReturnType<typeof setTimeout>;
@@ -48,10 +66,10 @@ export class Lease implements Lock {
       throw new RangeError(`ttlMs: ${ttlMs}, but that of a lock must be 100 to ${TIMER_MS_MAX}`);
     }
     // A renewal must find time to leave a node that hangs.
-    const timeoutMs = Math.min(cluster.timeoutMs, Math.max(ttlMs, 1000));
-    this.#cluster = cluster.with({ timeoutMs, signal: undefined });
+    this.#timeoutMs = Math.min(cluster.timeoutMs, Math.max(ttlMs, 1000));
+    this.#leastTimeoutMs = cluster.timeoutMs / 3;
+    this.#cluster = cluster.with({ signal: undefined });
     [this.#key, this.#holder, this.#ttlMs] = [key, holder, ttlMs];
-    this.#patienceMs = cluster.timeoutMs * 0.8;
   }
 
   get held(): boolean {
@@ -59,11 +77,13 @@ export class Lease implements Lock {
   }
 
   async hold<T>(work: (lock: Lock) => T, waitMs: number, signal?: AbortSignal): Promise<T> {
+    if (Number.isNaN(waitMs)) throw new RangeError("waitMs: NaN, but must be milliseconds");
+
     const ended = new AbortController();
     let renewals;
     try {
-      signal?.throwIfAborted();
-      await this.#take(waitMs, signal);
+      await this.#take(performance.now() + waitMs, signal);
+      this.#endRequestsBy(Infinity);
       signal?.throwIfAborted();
       renewals = this.#renew(ended.signal).catch(() => undefined);
       const result = await work(this);
@@ -79,29 +99,88 @@ export class Lease implements Lock {
     }
   }
 
-  /** Waits for rivals until `waitMs` has passed, and for the cluster as long as any call. */
-  async #take(waitMs: number, signal?: AbortSignal): Promise<void> {
-    let rivalSeen = performance.now();
-    const deadline = rivalSeen + waitMs;
-    for (let isFree = true; ; await sleep(pauseMs(2), signal)) {
-      let cause = "a write takes longer than its ttl";
+  /** Waits for rivals and for the cluster, until the deadline. */
+  async #take(deadline: number, signal?: AbortSignal): Promise<void> {
+    let isFree = true;
+    let hasSeenRival = false;
+
+    for (;;) {
+      signal?.throwIfAborted();
+      this.#endRequestsBy(deadline);
+      let failure;
       try {
-        // Waiters poll by reads, which store nothing.
-        isFree ||= !(await this.#cluster.perform(ops.get(this.#key))).values.length;
-        const validUntil = isFree ? await this.#write() : 0;
-        this.fencingNumber = this.#version;
-        if (validUntil > performance.now()) return this.#extend(validUntil);
+        isFree ||= await this.#becomesFree(deadline, signal);
+        if (isFree && (await this.#claim(signal))) return;
+
         isFree = this.#version > 0n;
-        if (!isFree) [cause, rivalSeen] = ["another client holds it", performance.now()];
-      } catch (error) {
-        const mayPass = error instanceof NotAppliedError || error instanceof UnknownOutcomeError;
-        if (!mayPass) throw error;
-        cause = error.message;
+        hasSeenRival ||= !isFree;
+        failure = isFree
+          ? new LockUnavailableError(`${NOT_TAKEN}: a write takes longer than its ttl`)
+          : new LockHeldError(`${NOT_TAKEN}: another client holds it`);
+      } catch (cause) {
+        if (!(cause instanceof DynamoKVError)) throw cause;
+        const { message, reason } = cause;
+        // A load balancer without nodes may answer as a wrong address does.
+        const isOutage = hasSeenRival && reason === WRONG_SERVER;
+        if (cause instanceof RefusedError && !isOutage) throw cause;
+        failure = Object.assign(new LockUnavailableError(`${NOT_TAKEN}: ${message}`), { reason });
       }
-      if (performance.now() >= Math.min(deadline, rivalSeen + this.#patienceMs)) {
-        throw new NotAppliedError(`the lock was not taken: ${cause}`);
+
+      if (performance.now() >= deadline) throw failure;
+      if (failure instanceof LockUnavailableError) await sleep(pauseMs(4), signal);
+    }
+  }
+
+  /** Shortens the timeout, but leaves a request time to succeed. */
+  #endRequestsBy(deadline: number): void {
+    const timeoutMs = Math.max(deadline - performance.now(), this.#leastTimeoutMs);
+    this.#cluster = this.#cluster.with({ timeoutMs: Math.min(this.#timeoutMs, timeoutMs) });
+  }
+
+  async #claim(signal?: AbortSignal): Promise<boolean> {
+    let validUntil = await this.#write(signal);
+    // A write that has waited for the end of an outage leaves little of its lease.
+    if (this.#version && validUntil - performance.now() < this.#ttlMs / 2) {
+      validUntil = await this.#write(signal);
+    }
+    if (validUntil <= performance.now()) return false;
+
+    this.fencingNumber = this.#version;
+    this.#extend(validUntil);
+    return true;
+  }
+
+  /** Watches the key until the deadline, or else reads it once after a pause. */
+  async #becomesFree(deadline: number, signal?: AbortSignal): Promise<boolean> {
+    const { network } = this.#cluster;
+    if (performance.now() >= this.#pollsUntil && network.watchingLeases < WATCHING_MAX) {
+      network.watchingLeases++;
+      try {
+        return await this.#watch(deadline, signal);
+      } catch (error) {
+        if (!(error instanceof DynamoKVError)) throw error;
+        const isOlder = error.reason === FEATURE_OFF;
+        this.#pollsUntil = performance.now() + (isOlder ? POLLING_OLDER_NODE_MS : POLLING_MS);
+        this.#endRequestsBy(deadline);
+      } finally {
+        network.watchingLeases--;
       }
     }
+
+    await sleep(pauseMs(2), signal);
+    const { values } = await this.#cluster.with({ signal }).perform(ops.get(this.#key));
+    return !values.length;
+  }
+
+  async #watch(deadline: number, signal?: AbortSignal): Promise<boolean> {
+    // An earlier watch has seen the key free, and could miss a short tenure since then.
+    const { fields, result } = ops.get(this.#key);
+    const watcher = new Watcher(this.#cluster.with({ signal }), fields, result);
+    do {
+      const entry = await watcher.ask(deadline);
+      if (entry && !entry.values.length) return true;
+    } while (performance.now() < deadline);
+    return false;
   }
 
   async #renew(ended: AbortSignal): Promise<void> {
@@ -126,7 +205,7 @@ export class Lease implements Lock {
   }
 
   /** Takes or renews the lease, and returns its end; 0 if a rival has the key. */
-  async #write(): Promise<number> {
+  async #write(signal?: AbortSignal): Promise<number> {
     let call = this.#unresolved;
     // If an older write was applied, its lease is of no use, and ends by itself.
     if (!call || performance.now() > call.began + this.#ttlMs) {
@@ -134,13 +213,15 @@ export class Lease implements Lock {
       call = new Call(this.#cluster.keyspace, ops.put(this.#key, this.#holder, options));
     }
     const calls = [call];
+    const cluster = this.#cluster.with({ signal });
     this.#unresolved = undefined;
     try {
       // A renewal must not wait behind the holder's own work.
-      await (this.held ? this.#cluster.send(calls) : this.#cluster.sendInTurn(() => calls));
-      this.#version = (await this.#cluster.ended(call)).version;
+      await (this.held ? cluster.send(calls) : cluster.sendInTurn(() => calls));
+      this.#version = (await cluster.ended(call)).version;
     } catch (error) {
-      if (error instanceof UnknownOutcomeError) this.#unresolved = call;
+      const isCutShort = signal?.aborted && call.openAttempts > 0;
+      if (error instanceof UnknownOutcomeError || isCutShort) this.#unresolved = call;
       if (!(error instanceof ConditionError)) throw error;
       this.#version = 0n;
     }

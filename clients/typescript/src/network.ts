@@ -3,7 +3,7 @@
 import { ClusterClock } from "./clock.js";
 import type { ClientOptions } from "./cluster.js";
 import { Health } from "./health.js";
-import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
+import { type Fields, MISDIRECTED, type Reply, type Request, decode, failed } from "./http.js";
 import { abortable, onAbort } from "./waits.js";
 
 /** Each is `HOST:PORT` or a URL. In one string, commas separate them. */
@@ -20,6 +20,8 @@ const MISTRUSTED = /CERT|UNKNOWN_CA|ALERT_DECRYPT_ERROR|UNABLE_TO_VERIFY|WRONG_V
 export class Network {
   readonly clock = new ClusterClock();
   readonly health = new Health();
+  /** The waiters for locks that have a watch. */
+  watchingLeases = 0;
   readonly #addresses: string[];
   readonly #headers: Record<string, string>;
   readonly #fetch?: typeof fetch;
@@ -36,8 +38,10 @@ export class Network {
   }
 
   /** Takes turns among the addresses. One that has failed comes last, until it succeeds again. */
-  inOrder(): string[] {
-    const turn = this.#turn++ % this.#addresses.length;
+  inOrder(preferred?: string): string[] {
+    const turn = preferred
+      ? this.#addresses.indexOf(preferred)
+      : this.#turn++ % this.#addresses.length;
     const order = [...this.#addresses.slice(turn), ...this.#addresses.slice(0, turn)];
     return order.sort((a, b) => this.health.rank(a) - this.health.rank(b));
   }
@@ -74,7 +78,7 @@ export class Network {
     { method, target, headers, body }: Request,
     waitMs: number,
     signal?: AbortSignal,
-  ): Promise<{ replies: Reply | Reply[]; isMistrusted?: boolean }> {
+  ): Promise<{ replies: Reply | Reply[]; isMisdirected: boolean }> {
     headers = { ...headers, ...this.#headers };
     for (const [name, text] of Object.entries(headers)) {
       if (/[^ -~]/.test(text)) throw new TypeError(`${name}: must be visible ASCII`);
@@ -92,7 +96,8 @@ export class Network {
         cache: "no-store",
         signal: attempt.signal,
       });
-      return { replies: decode(op, response, new Uint8Array(await response.arrayBuffer())) };
+      const replies = decode(op, response, new Uint8Array(await response.arrayBuffer()));
+      return { replies, isMisdirected: !Array.isArray(replies) && replies.status === MISDIRECTED };
     } catch (error) {
       signal?.throwIfAborted();
       const cause = ((error as Error).cause ?? error) as Error & Record<string, string | undefined>;
@@ -100,7 +105,8 @@ export class Network {
       const isUnsent = cause.syscall === "connect" || NOT_CONNECTED.test(cause.code ?? "");
       const hint = isMistrusted ? "; check scheme, port and NODE_EXTRA_CA_CERTS" : "";
       const detail = `${address}: ${cause.message || cause.code}${hint}`;
-      return { replies: failed(0, detail, !isUnsent && !isMistrusted), isMistrusted };
+      const replies = failed(0, detail, !isUnsent && !isMistrusted);
+      return { replies, isMisdirected: isMistrusted };
     } finally {
       clearTimeout(timer);
       forget();

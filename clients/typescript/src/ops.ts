@@ -15,7 +15,15 @@ export interface GetOptions {
   sort?: Key;
 }
 
-export interface TouchOptions extends GetOptions {
+export interface WriteOptions {
+  /**
+   * Calls with the same one are one write, but only while the key remembers the first: for two
+   * minutes by default, and less if it has many other writes. A later call is applied again.
+   */
+  idempotencyKey?: string;
+}
+
+export interface TouchOptions extends GetOptions, WriteOptions {
   /** By default that of the keyspace. `Infinity` means never. */
   ttlMs?: number;
   /** The version that a linearizable key must have; `0n` stands for a key without a value. */
@@ -35,7 +43,7 @@ export interface PutOptions extends TouchOptions, DeleteOptions {
   keepTtl?: boolean;
 }
 
-export interface IncrementOptions<N> {
+export interface IncrementOptions<N> extends WriteOptions {
   min?: N;
   max?: N;
   /** For a new key; any other keeps its own. */
@@ -48,21 +56,21 @@ export function get(key: Key, options: GetOptions = {}): Operation<Entry> {
 }
 
 export function put(key: Key, data: Data, options: PutOptions = {}): Operation<Written> {
-  checkOptions(options, "sort context ifVersion ttlMs keepTtl");
+  checkOptions(options, "sort context ifVersion ttlMs keepTtl idempotencyKey");
   const { bytes: value, contentType: content_type } = asValue(data);
   const more = { value, content_type, keep_ttl: options.keepTtl || undefined, ...scope(options) };
   return { fields: { ...fields("put", key, options), ...more }, result: written };
 }
 
 function remove(key: Key, options: DeleteOptions = {}): Operation<Written> {
-  checkOptions(options, "sort context ifVersion");
+  checkOptions(options, "sort context ifVersion idempotencyKey");
   const result = (reply: Reply) => written(reply, false);
   return { fields: { ...fields("delete", key, options), ...scope(options) }, result };
 }
 export { remove as delete };
 
 export function touch(key: Key, options: TouchOptions = {}): Operation<Written | undefined> {
-  checkOptions(options, "sort ifVersion ttlMs");
+  checkOptions(options, "sort ifVersion ttlMs idempotencyKey");
   const result = (reply: Reply) => (reply.status === 404 ? undefined : written(reply));
   return { fields: fields("touch", key, options), result };
 }
@@ -72,14 +80,15 @@ export function increment(
   by = 1,
   options: IncrementOptions<number> = {},
 ): Operation<number> {
-  checkOptions(options, "min max ttlMs");
+  checkOptions(options, "min max ttlMs idempotencyKey");
   // Beyond these a number would be rounded.
-  const { min = Number.MIN_SAFE_INTEGER, max = Number.MAX_SAFE_INTEGER, ttlMs } = options;
+  const { min = Number.MIN_SAFE_INTEGER, max = Number.MAX_SAFE_INTEGER } = options;
   const result = (reply: Reply) => Number(reply.value);
-  return { fields: { ...fields("increment", key, { ttlMs }), by, min, max }, result };
+  return { fields: { ...fields("increment", key, options), by, min, max }, result };
 }
 
-function fields(op: Fields["op"], key: Key, { sort, ttlMs, ifVersion }: TouchOptions): Fields {
+function fields(op: Fields["op"], key: Key, options: TouchOptions): Fields {
+  const { sort, ttlMs, ifVersion, idempotencyKey } = options;
   const version = ifVersion === undefined ? undefined : BigInt(ifVersion);
   return {
     op,
@@ -88,7 +97,15 @@ function fields(op: Fields["op"], key: Key, { sort, ttlMs, ifVersion }: TouchOpt
     ttl_ms: wireTtl(ttlMs),
     if_match: version ? `"${version}"` : undefined,
     if_none_match: version === 0n ? "*" : undefined,
+    idempotency_key: idempotencyKey === undefined ? undefined : checkedName(idempotencyKey),
   };
+}
+
+function checkedName(name: string): string {
+  if (typeof name === "string" && /^[!-~]{1,64}$/.test(name)) return name;
+
+  const rule = "a string of 1 to 64 visible ASCII characters, without spaces";
+  throw new TypeError(`idempotencyKey: "${name}", but must be ${rule}`);
 }
 
 function scope({ context, sort, ifVersion }: DeleteOptions): Partial<Fields> {

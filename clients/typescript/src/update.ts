@@ -15,13 +15,24 @@ export interface UpdateOptions extends Pick<ops.PutOptions, "sort" | "ttlMs"> {
   allowUnread?: boolean;
 }
 
+/** What the function of `update` can return in place of a value. */
+export interface Decision {
+  readonly decision: "delete" | "keep";
+}
+/** Deletes the values that the function was given. */
+export const DELETE: Decision = Object.freeze({ decision: "delete" });
+/** Writes nothing. */
+export const KEEP: Decision = Object.freeze({ decision: "keep" });
+
+export type Merge = (values: Value[]) => Data | Decision | Promise<Data | Decision>;
+
 const RACES = ["too_many_siblings", "not_found"];
 const UNUSED_KEY = "dynamokv-unused-5f0c9be27a41d683";
 
 export async function update(
   cluster: Cluster,
   key: Key,
-  merge: (values: Value[]) => Data | Promise<Data>,
+  merge: Merge,
   { allowUnread, ...options }: UpdateOptions,
 ): Promise<Entry> {
   const deadline = performance.now() + cluster.timeoutMs;
@@ -36,18 +47,16 @@ export async function update(
       read = { status: 404, degraded: true };
     }
 
-    const { values, context, degraded } = entry(read);
-    const keepTtl = options.ttlMs === undefined && values.some((value) => value.expiresMs);
+    const found = entry(read);
+    const keepTtl = options.ttlMs === undefined && found.values.some((value) => value.expiresMs);
     const obstacle = obstacleOf(cluster, read, keepTtl);
     if (obstacle) {
       // The next address may reach more replicas.
       if (performance.now() > deadline) throw obstacle;
     } else {
-      const merged = asValue(await merge([...values]));
-      const put = ops.put(key, merged, { ...options, context, keepTtl });
+      const merged = await merge([...found.values]);
       try {
-        const written = await cluster.perform(put);
-        return new Entry([merged], written.context, written.version, degraded);
+        return await write(cluster, key, found, merged, { ...options, keepTtl });
       } catch (error) {
         if (!isRace(error) || performance.now() > deadline) throw error;
       }
@@ -55,6 +64,28 @@ export async function update(
 
     await sleep(pauseMs(attempt), cluster.options.signal);
   }
+}
+
+/** Writes in place of an entry, and returns the new one. */
+async function write(
+  cluster: Cluster,
+  key: Key,
+  found: Entry,
+  merged: Data | Decision,
+  options: ops.PutOptions,
+): Promise<Entry> {
+  const { context, degraded } = found;
+  const deletesNothing = merged === DELETE && !found.values.length;
+  if (deletesNothing && degraded) throw unreadable("none of them has a value to delete: try again");
+  if (deletesNothing || merged === KEEP) return found;
+
+  const values = merged === DELETE ? [] : [asValue(merged as Data)];
+  const operation = values[0]
+    ? ops.put(key, values[0], { ...options, context })
+    : ops.delete(key, { sort: options.sort, context });
+
+  const written = await cluster.perform(operation);
+  return new Entry(values, written.context, written.version, degraded);
 }
 
 /** Returns why no write may follow a read, if that is so. */
@@ -69,7 +100,10 @@ function obstacleOf(cluster: Cluster, read: Reply, keepsTtl: boolean): Error | u
   } else {
     return undefined;
   }
+  return unreadable(advice);
+}
 
+function unreadable(advice: string): Error {
   const error = new NotAppliedError(`too few replicas have answered the read, and ${advice}`);
   error.reason = "unreadable";
   return error;

@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { BatchError, ConditionError, LockLostError, RefusedError, SiblingsError } from "dynamokv";
-import { Client, ops } from "dynamokv";
+import { Client, LockUnavailableError, ops } from "dynamokv";
 
 const [program, folder] = [process.env.DYNAMOKV!, mkdtempSync(join(tmpdir(), "dynamokv-"))];
 const [grpc, http] = [await freeAddress(), await freeAddress()];
@@ -102,6 +102,7 @@ void test("a wrong port or scheme is refused at once", async () => {
 void test("bad arguments are named", async () => {
   await assert.rejects(plain.put("a", "x", { ttlMs: 0 }), /ttlMs: /);
   await assert.rejects(plain.put("a", { milk: 1 } as never), /value: /);
+  await assert.rejects(plain.put("a", "x", { idempotencyKey: "" }), /idempotencyKey: /);
   await assert.rejects(plain.get(7 as never), /key: /);
   await assert.rejects(plain.get("🔑".slice(0, 1)), /key: /);
   await assert.rejects(plain.put("a", "x", { context: "a\r\nb: c" }), /context: /);
@@ -175,7 +176,17 @@ void test("an update keeps the ttl", async () => {
   }
 });
 
-void test("a lock waits no longer for the cluster than any call", async () => {
-  const nowhere = new Client(await freeAddress(), { timeoutMs: 200 });
-  await assert.rejects(nowhere.lock("a", () => 0), { name: "NotAppliedError", message: /REFUSED/ });
+void test("an outage ends a limited wait, and the first state of a watch", async () => {
+  const nowhere = new Client(await freeAddress(), { timeoutMs: 100 });
+  const locked = nowhere.lock("a", () => 0, { waitMs: 200 });
+  await assert.rejects(locked, LockUnavailableError);
+  await assert.rejects(locked, { name: "NotAppliedError" });
+  await assert.rejects(nowhere.watch("a").next(), { name: "NotAppliedError" });
+
+  const patient = nowhere.withOptions({ signal: AbortSignal.timeout(300) });
+  await assert.rejects(patient.lock("a", () => 0), { name: "TimeoutError" });
+});
+
+void test("a long key keeps all bits of an increment", async () => {
+  assert.equal(await exact.increment("k".repeat(10_000), 2n ** 53n + 1n), 2n ** 53n + 1n);
 });

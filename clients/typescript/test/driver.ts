@@ -4,6 +4,7 @@ import { createInterface } from "node:readline";
 import * as kv from "dynamokv";
 
 type Bytes = string | { hex: string };
+type State = kv.Entry | bigint | kv.Page<kv.Item | kv.Field | string>;
 
 interface Step {
   id: number;
@@ -29,6 +30,9 @@ interface Step {
   reverse?: boolean;
   limit?: number;
   wait_ms?: number;
+  idempotency_key?: string;
+  then?: "delete" | "keep";
+  of?: "range" | "counter" | "set" | "map";
   operations: Step[];
   call: string;
   name: Bytes;
@@ -38,6 +42,7 @@ interface Step {
 
 const clients = new Map<string, kv.Client>();
 const locks = new Map<Bytes, { lock: kv.Lock; release: () => void; done: Promise<void> }>();
+const watches = new Map<Bytes, kv.Watch<State>>();
 let unknown: kv.UnknownOutcomeError;
 
 const given = (bytes: Bytes) => (typeof bytes === "string" ? bytes : Buffer.from(bytes.hex, "hex"));
@@ -57,6 +62,10 @@ function shown(result: unknown): object {
   }
   if (result instanceof kv.ConditionError) return { error: "refused", version: result.version };
   if (result instanceof kv.RefusedError) return { error: "refused", reason: result.reason };
+  if (result instanceof kv.LockHeldError) return { error: "not_applied", cause: "held" };
+  if (result instanceof kv.LockUnavailableError) {
+    return { error: "not_applied", cause: "unavailable" };
+  }
   if (result instanceof kv.NotAppliedError) return { error: "not_applied", reason: result.reason };
   if (result instanceof kv.UnknownOutcomeError) {
     unknown = result;
@@ -73,8 +82,9 @@ function listed(key: string): Bytes {
 
 function options(step: Step): kv.ops.PutOptions {
   const ifVersion = step.if_version === undefined ? undefined : BigInt(step.if_version);
-  const { context, ttl_ms: ttlMs, keep_ttl: keepTtl } = step;
-  const all = Object.entries({ sort: maybe(step.sort), context, ifVersion, ttlMs, keepTtl });
+  const { context, ttl_ms: ttlMs, keep_ttl: keepTtl, idempotency_key: idempotencyKey } = step;
+  const sort = maybe(step.sort);
+  const all = Object.entries({ sort, context, ifVersion, ttlMs, keepTtl, idempotencyKey });
   return Object.fromEntries(all.filter(([, option]) => option !== undefined));
 }
 
@@ -83,7 +93,8 @@ function operation(step: Step): kv.ops.Operation<unknown> {
   return kv.ops[step.do as "get" | "delete"](given(step.key), options(step));
 }
 
-function element(found: string | kv.Field): object {
+function element(found: string | kv.Field | kv.Item): object {
+  if (found instanceof kv.Entry) return { ...shown(found), sort: listed(found.sort) };
   if (typeof found === "string") return { name: listed(found) };
 
   const value = found.bytes && { hex: Buffer.from(found.bytes).toString("hex") };
@@ -137,6 +148,26 @@ async function performCrdt(client: kv.Client, key: kv.Key, step: Step): Promise<
   throw new Error(`no such call: ${step.call}`);
 }
 
+function watch(client: kv.Client, key: kv.Key, step: Step): kv.Watch<State> {
+  const page = { from: maybe(step.from), limit: step.limit };
+  switch (step.of) {
+    case undefined:
+      return client.watch(key, options(step));
+    case "range":
+      return client.watchRange(key, { ...page, to: maybe(step.to), reverse: step.reverse });
+    case "counter":
+      return client.counter(key).watchBigInt();
+    default:
+      return client[step.of](key).watch(page);
+  }
+}
+
+async function nextState(name: Bytes): Promise<unknown> {
+  const { value } = await watches.get(name)!.next();
+  if (typeof value !== "object" || value instanceof kv.Entry) return value;
+  return { [value.found[0] instanceof kv.Entry ? "items" : "elements"]: value.found.map(element) };
+}
+
 async function perform(client: kv.Client, step: Step): Promise<unknown> {
   const [key, bounds] = [given(step.key ?? ""), { from: maybe(step.from), to: maybe(step.to) }];
   switch (step.do) {
@@ -150,8 +181,16 @@ async function perform(client: kv.Client, step: Step): Promise<unknown> {
     }
     case "increment":
       if (typeof step.by === "string") return client.increment(key, BigInt(step.by));
-      return client.increment(key, step.by, { min: step.min, max: step.max, ttlMs: step.ttl_ms });
+      return client.increment(key, step.by, { min: step.min, max: step.max, ...options(step) });
+    case "watch":
+      watches.set(step.name, watch(client, key, step));
+      return nextState(step.name);
+    case "next":
+      return nextState(step.name);
+    case "unwatch":
+      return watches.get(step.name)!.close();
     case "update":
+      if (step.then) return client.update(key, () => (step.then === "keep" ? kv.KEEP : kv.DELETE));
       return client.update(key, (values) => union(values, step.value as string), options(step));
     case "batch": {
       const results = await client.batch(step.operations.map(operation)).catch((error) => {
@@ -169,7 +208,7 @@ async function perform(client: kv.Client, step: Step): Promise<unknown> {
     case "range": {
       const [items, { reverse, limit }] = [[] as object[], step];
       for await (const item of client.range(key, { ...bounds, reverse, limit })) {
-        items.push({ ...shown(item), sort: listed(item.sort) });
+        items.push(element(item));
       }
       return { items };
     }

@@ -1,4 +1,4 @@
-// Deadlines, degraded reads and probes, against scripted answers.
+// Deadlines, degraded reads, probes and waits, against scripted answers.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -18,6 +18,8 @@ const TOO_LATE = { ...UNREADABLE, reason: "too_late", clock_ms: CLOCK_MS };
 const answer = (status: number, headers = {}) =>
   new Response(null, { status, headers: { "dynamokv-context": "", ...headers } });
 const problem = (body: object, status = 503) => Response.json(body, { status });
+const changed = (state: object) => Response.json({ changed: true, token: "t", ...state });
+const unknownPath = () => problem({ detail: "unknown path", outcome: "not_applied" }, 404);
 const deadline = (request: Request) => Number(request.headers.get("dynamokv-deadline-ms") ?? NaN);
 
 function scripted(script: (request: Request) => Response | Promise<Response>) {
@@ -162,7 +164,7 @@ void test("an addition takes no connection that has ended", async (context) => {
 });
 
 void test("an older node has no empty counter or set", async () => {
-  const { client } = scripted(() => problem({ detail: "", outcome: "not_applied" }, 404));
+  const { client } = scripted(unknownPath);
   const refusal = { name: "RefusedError", reason: "feature_off" };
   await assert.rejects(client.counter("k").get(), refusal);
   await assert.rejects(client.set("k").contains("m"), refusal);
@@ -189,4 +191,63 @@ void test("no read rounds a number", async () => {
   const field = await client.map("k").get("f");
   assert.throws(() => field?.number, RangeError);
   assert.equal(field?.bigint, BigInt(number));
+});
+
+void test("an address of another server is passed by", async () => {
+  const { client } = scripted(({ url }) => answer(url.includes("//a:") ? 404 : 204));
+  for (const value of "abcd") assert.equal((await client.put("k", value)).version, 0n);
+});
+
+void test("a long key reaches a node without batches", async () => {
+  const { client } = scripted(({ method }) => (method === "GET" ? answer(200) : unknownPath()));
+  assert.ok((await client.get("k".repeat(10_000))).value);
+});
+
+void test("only the refusal of a node ends a watch that has begun", async () => {
+  await assert.rejects(scripted(unknownPath).client.watch("k").next(), { reason: "feature_off" });
+
+  const failures = [answer(404), unknownPath(), answer(502), problem(UNREADABLE, 429)];
+  const count = (number: string) => changed({ crdt: { number } });
+  const answers = [count("0"), ...failures, count("1"), problem(UNREADABLE, 401)];
+  const watch = scripted(() => answers.shift()!).client.counter("k").watch();
+
+  const states = await Promise.all([watch.next(), watch.next()]);
+  assert.deepEqual(states.map(({ value }) => value), [0, 1]);
+  assert.equal(watch.error, undefined);
+  await assert.rejects(watch.next(), { name: "RefusedError" });
+});
+
+void test("watches that hang take no turn, and can be ended", { timeout: 30_000 }, async () => {
+  const { client, seen } = scripted(async ({ method, signal }) => {
+    if (method === "GET") return answer(200);
+    await once(signal, "abort");
+    throw new Error("aborted");
+  });
+  const stop = new AbortController();
+  const patient = client.withOptions({ timeoutMs: 600_000, signal: stop.signal });
+  const watches = Array.from({ length: 100 }, () => patient.watch("k"));
+  const [first, ...others] = watches.map((watch) => watch.next());
+  while (seen.length < watches.length) await setTimeout(1);
+  assert.ok((await client.get("k")).value);
+
+  watches[0]!.close();
+  assert.ok((await first!).done);
+
+  stop.abort();
+  await Promise.all(others.map((state) => assert.rejects(state, { name: "AbortError" })));
+});
+
+void test("a lock waits by a watch, and polls older nodes", async () => {
+  const methods = (...waiting: Response[]) => {
+    const taken = answer(204, { etag: '"7"' });
+    const answers = [problem(UNREADABLE, 412), ...waiting, taken, answer(204)];
+    const { client, seen } = scripted(() => answers.shift()!);
+    return client.lock("k", () => seen.map(({ method }) => method).join(" "));
+  };
+
+  const held = changed({ key: { values: [{ text: "" }] } });
+  assert.equal(await methods(held, changed({ key: { values: [] } })), "PUT POST POST PUT");
+
+  const polled = await methods(unknownPath(), unknownPath(), answer(200), answer(404));
+  assert.equal(polled, "PUT POST POST GET GET PUT");
 });
