@@ -32,6 +32,7 @@ test-console:
 # The clients for Python, TypeScript and Rust against real nodes, and the packages of the first two.
 test-clients:
 	@./scripts/setup.sh npm
+	@PATH="$$PATH:/usr/sbin" ./scripts/setup.sh nginx
 	scripts/cargo.sh lean build --bin dynamokv --example conformance-driver
 	python3 -m venv target/python && target/python/bin/pip install --quiet --editable clients/python
 	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && DYNAMOKV=../../target/debug/dynamokv npm test

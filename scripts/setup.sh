@@ -1,7 +1,8 @@
 #!/bin/sh
 # Installs a C++ compiler and libclang, which RocksDB needs to build, if they are missing.
 # `setup.sh TOOL` installs a tool instead, if its package has the same name everywhere: valgrind for
-# benches/instructions.sh, ccache for CI, chromium and npm for the console, redis-server as an oracle.
+# benches/instructions.sh, ccache for CI, chromium and npm for the console, redis-server as an oracle,
+# nginx for the clients.
 # `setup.sh ip` installs iproute2, for tests/network.py.
 set -eu
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs cases.toml with each client, against three real nodes.
+"""Runs cases.toml with each client, against three real nodes: directly, and through nginx.
 
 A driver of the client reads one step a line as JSON, runs it at once, and prints its result with
 the step's `id`. cases.toml explains the steps.
@@ -17,8 +17,8 @@ import time
 import tomllib
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager
-from itertools import count
+from contextlib import ExitStack, contextmanager
+from itertools import count, product
 from pathlib import Path
 from typing import Any
 
@@ -26,10 +26,19 @@ import lossy
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent))
+import nginx
 from processes import PATIENCE_S, Cluster, await_that, cluster, free_address
 
 Step = dict[str, Any]
 CLIENTS = HERE.parent.parent / "clients"
+DIRECT = "direct"
+# The Rust client speaks gRPC. Those for Python share their HTTP, so each takes one proxy.
+ROUTES = {
+    "blocking": [DIRECT, "nginx"],
+    "asyncio": [DIRECT, "nginx-gzip"],
+    "typescript": [DIRECT, "nginx", "nginx-gzip"],
+    "rust": [DIRECT],
+}
 
 
 class Driver:
@@ -46,13 +55,16 @@ class Driver:
             future.set_result({"error": "the driver has ended"})
 
     def ask(self, step: Step) -> Step:
+        return self.begin(step).result(PATIENCE_S)
+
+    def begin(self, step: Step) -> Future[Step]:
         assert self.process.stdin
         with self.lock:
             number = next(self.ids)
             future = self.waiting[number] = Future()
             self.process.stdin.write(json.dumps(step | {"id": number}).encode() + b"\n")
             self.process.stdin.flush()
-        return future.result(PATIENCE_S)
+        return future
 
 
 def decoded(field: Step) -> Any:
@@ -105,6 +117,7 @@ class Run:
     def __init__(self, nodes: Cluster, driver: Driver, ways: dict[str, Step]) -> None:
         self.nodes, self.driver, self.ways = nodes, driver, ways
         self.losses = lossy.Losses()
+        self.background: dict[str, Future[Step]] = {}
 
     def case(self, case: Step) -> None:
         saved: dict[str, Step] = {}
@@ -137,17 +150,27 @@ class Run:
         expected, deadline = step.pop("expect", {}), time.monotonic() + PATIENCE_S
         way = self.ways[step.get("via", "lossy" if "lose" in step else "nodes")]
         step = {"timeout_ms": 20_000, "connect": way, **step}
-        while not matches(result := self.driver.ask(step), expected):
+        while not matches(result := self.result(step), expected):
             if not step.get("eventually") or time.monotonic() > deadline:
                 shown = [str(part)[:1000] for part in (step, expected, result)]
                 raise SystemExit("FAILED: {}\nexpected {}\nfound {}".format(*shown))
             time.sleep(0.05)
         return result
 
+    def result(self, step: Step) -> Step:
+        if "background" in step:
+            self.background[step["background"]] = self.driver.begin(step)
+            return {}
+        if "join" in step:
+            return self.background.pop(step["join"]).result(PATIENCE_S)
+        return self.driver.ask(step)
+
     def fault(self, name: str, indexes: list[int]) -> None:
         for index in indexes:
             if name == "kill":
                 self.nodes.stop(index)
+            elif name == "stop":
+                self.nodes.stop(index, signal.SIGTERM)
             elif name == "restart":
                 self.nodes.restart(index)
             else:
@@ -160,7 +183,7 @@ class Run:
 
 @contextmanager
 def started(
-    program: str, command: list[str], is_grpc: bool, is_secured: bool
+    program: str, command: list[str], is_grpc: bool, is_secured: bool, route: str
 ) -> Iterator[Run]:
     with tempfile.TemporaryDirectory() as name:
         folder, http = Path(name), [free_address() for _ in range(3)]
@@ -177,9 +200,14 @@ def started(
         with (
             cluster(program, folder / "nodes", 3, options, http, certificate) as nodes,
             subprocess.Popen(command, stdin=pipe, stdout=pipe, env=env) as process,
+            ExitStack() as stack,
         ):
             nodes.run("keyspace create exact --kind linearizable")
             nodes.run("keyspace create latest --last-writer")
+            if route != DIRECT:
+                proxy = nginx.started(folder / route, http, nginx.SETTINGS[route])
+                http = [stack.enter_context(proxy)]
+
             addresses = nodes.addresses if is_grpc else http
             run = Run(nodes, Driver(process), {"nodes": {"addresses": addresses}})
             if is_secured:
@@ -211,30 +239,38 @@ def driver_commands(program: Path) -> dict[str, list[str]]:
     }
 
 
+def is_chosen(case: Step, route: str, options: argparse.Namespace) -> bool:
+    is_left_out = case.get("direct") or (case.get("slow") and not options.slow)
+    return options.case in case["name"] and (route == DIRECT or not is_left_out)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", help="the program `dynamokv`")
     parser.add_argument("--client", action="append", help="by default all")
     parser.add_argument("--case", default="", help="a part of the names of cases")
+    parser.add_argument("--route", action="append", choices=[DIRECT, *nginx.SETTINGS])
+    parser.add_argument("--slow", action="store_true", help="slow cases by nginx too")
     options = parser.parse_args()
     program = Path(options.program).resolve()
     drivers = driver_commands(program)
     cases = tomllib.loads((HERE / "cases.toml").read_text())["case"]
     for client in options.client or drivers:
-        for is_secured in (False, True):
+        routes = [r for r in ROUTES[client] if not options.route or r in options.route]
+        for route, is_secured in product(routes, (False, True)):
             chosen = [
                 case
                 for case in cases
                 if case.get("secured", False) == is_secured
-                and options.case in case["name"]
+                and is_chosen(case, route, options)
             ]
             if not chosen:
                 continue
             command, is_grpc = drivers[client], client == "rust"
-            with started(str(program), command, is_grpc, is_secured) as run:
+            with started(str(program), command, is_grpc, is_secured, route) as run:
                 for case in chosen:
                     began = time.monotonic()
-                    print(f"{client}: {case['name']}", end=" ", flush=True)
+                    print(f"{client}, {route}: {case['name']}", end=" ", flush=True)
                     run.case(case)
                     print(f"({time.monotonic() - began:.1f} s)")
     print("passed")

@@ -5,7 +5,6 @@ import json
 import sys
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
 from typing import Any
 
 import dynamokv as kv
@@ -14,7 +13,8 @@ Step = dict[str, Any]
 
 IS_BLOCKING = sys.argv[1] == "blocking"
 clients: dict[str, Any] = {}
-locks: dict[str, tuple[kv.Lock, AsyncExitStack]] = {}
+locks: dict[str, Any] = {}
+watches: dict[str, Any] = {}
 unknown: list[kv.UnknownOutcomeError] = []
 
 
@@ -43,6 +43,10 @@ def shown(result: Any) -> Step:
             return {"error": "refused", "version": result.version}
         case kv.RefusedError():
             return {"error": "refused", "reason": result.reason}
+        case kv.LockHeldError():
+            return {"error": "not_applied", "cause": "held"}
+        case kv.LockUnavailableError():
+            return {"error": "not_applied", "cause": "unavailable"}
         case kv.NotAppliedError():
             return {"error": "not_applied", "reason": result.reason}
         case kv.UnknownOutcomeError():
@@ -59,7 +63,7 @@ def shown(result: Any) -> Step:
 
 def arguments(step: Step) -> Step:
     names = ["key", "value", "sort", "context", "if_version", "keep_ttl"]
-    names += ["min", "max", "reverse", "limit"]
+    names += ["min", "max", "reverse", "limit", "idempotency_key"]
     found = {name: given(step[name]) for name in names if name in step}
     for name, own in (("from", "start"), ("to", "stop")):
         if name in step:
@@ -115,9 +119,41 @@ async def perform_crdt(handle: Any, step: Step, named: Step) -> Any:
     return result
 
 
+def item(found: kv.Item) -> Step:
+    return shown(found) | {"sort": listed(found.sort)}
+
+
+def watch(client: Any, of: str, named: Step) -> Any:
+    if of == "key":
+        return client.watch(**named)
+    if of == "range":
+        return client.watch_range(**named)
+    return getattr(client, of)(named.pop("key")).watch(**named)
+
+
+async def next_state(states: Any) -> Any:
+    match state := await call(next if IS_BLOCKING else anext, states):
+        case kv.Page(found=[kv.Item(), *_]):
+            return {"items": [*map(item, state.found)]}
+        case kv.Page():
+            return {"elements": [*map(element, state.found)]}
+    return state
+
+
 async def perform(client: Any, step: Step) -> Any:
     named = arguments(step)
     match do := step["do"]:
+        case "watch":
+            watches[step["name"]] = watch(client, step.get("of", "key"), named)
+            return await next_state(watches[step["name"]])
+        case "next":
+            return await next_state(watches[step["name"]])
+        case "unwatch":
+            states = watches.pop(step["name"])
+            return await call(states.close if IS_BLOCKING else states.aclose)
+        case "update" if "then" in step:
+            decision = kv.Decision(step["then"])
+            return await call(client.update, merge=lambda _: decision, **named)
         case "update":
             word = named.pop("value")
             return await call(client.update, merge=lambda v: union(v, word), **named)
@@ -135,7 +171,7 @@ async def perform(client: Any, step: Step) -> Any:
             return {"keys": [listed(key) for key in keys]}
         case "range":
             items = await call(client.range, **named)
-            return {"items": [shown(i) | {"sort": listed(i.sort)} for i in items]}
+            return {"items": [*map(item, items)]}
         case "counter" | "set" | "map":
             handle = getattr(client, do)(named.pop("key"))
             return await perform_crdt(handle, step, named)
@@ -146,18 +182,14 @@ async def perform(client: Any, step: Step) -> Any:
         case "settle":
             return {"applied": await call(client.settle, unknown[-1])}
         case "lock":
-            stack, block = AsyncExitStack(), client.lock(**named)
-            if IS_BLOCKING:
-                lock = await call(stack.enter_context, block)
-            else:
-                lock = await stack.enter_async_context(block)
-            locks[step["key"]] = (lock, stack)
+            lock = await call(client.lock(**named).acquire)
+            locks[step["key"]] = lock
             return {"fencing": lock.fencing_number}
         case "held":
-            return {"held": locks[step["key"]][0].held}
+            return {"held": not locks[step["key"]].lost.is_set()}
         case "unlock":
             try:
-                await locks[step["key"]][1].aclose()
+                await call(locks[step["key"]].release)
             except kv.LockLostError:
                 return {"held": False}
             return {"held": True}
@@ -183,7 +215,7 @@ async def answer(step: Step) -> None:
 
 
 async def main() -> None:
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(32))
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(128))
     async with asyncio.TaskGroup() as steps:
         while line := await asyncio.to_thread(sys.stdin.readline):
             steps.create_task(answer(json.loads(line)))

@@ -89,6 +89,7 @@ def install_typescript(to: Path, folder: Path) -> Installed:
     [package] = folder.glob("dynamokv-*.tgz")
     (folder / "package.json").write_text('{"type": "module"}')
     run("npm install --no-audit --no-fund", shutil.copy(package, to), cwd=folder)
+    check_commonjs(folder)
 
     def compile(text: str) -> str:
         (folder / "page.ts").write_text(text)
@@ -97,6 +98,16 @@ def install_typescript(to: Path, folder: Path) -> Installed:
         return "node page.js"
 
     return Installed("typescript", "ts", folder, compile)
+
+
+def check_commonjs(folder: Path) -> None:
+    # With this flag, `require` loads no ES module, as in Jest.
+    loads = 'new (require("dynamokv").Client)()'
+    run("node --no-experimental-require-module --eval", loads, cwd=folder)
+
+    # Otherwise a program that has both `require` and `import` gets each class once.
+    same = 'import("dynamokv").then((kv) => assert(kv.Client === require("dynamokv").Client))'
+    run("node --eval", f"if (process.features.require_module) {same}", cwd=folder)
 
 
 def upgrade(nodes: Cluster, program: str, examples: list[Callable[[], None]]) -> None:

@@ -13,14 +13,16 @@ import sys
 import tempfile
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from unittest.mock import patch
 
 import dynamokv as kv
 import lossy
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
-from processes import await_that, cluster, free_address
+from processes import PATIENCE_S, await_that, cluster, free_address
 
 PROGRAM = str(Path(sys.argv.pop(1)).resolve())
 # A call that waits for this has not found its cause.
@@ -191,6 +193,69 @@ class WithNode(unittest.TestCase):
         with client, self.assertRaisesRegex(kv.RefusedError, self.http):
             client.put("a", "x")
 
+    def test_a_client_in_use_survives_pickling(self):
+        self.exact.increment("sent")
+        with pickle.loads(pickle.dumps(self.exact)) as other:
+            self.assertEqual(other.increment("sent"), 2)
+
+    def test_a_lock_is_used_again_shared_and_a_decorator(self):
+        lock = self.exact.lock("shared")
+        self.assertRaisesRegex(RuntimeError, "not acquired", lock.release)
+        with lock:
+            self.assertRaisesRegex(RuntimeError, "not reentrant", lock.acquire)
+            self.assertRaises(kv.LockHeldError, lock.acquire, wait=0)
+
+        def count():
+            self.plain.put("guarded", self.plain.get("guarded").value.text + "x")
+
+        def count_in_block():
+            with lock:
+                count()
+
+        self.plain.put("guarded", "")
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(lambda call: call(), [count_in_block, lock(count)] * 6))
+        self.assertEqual(self.plain.get("guarded").value.text, "x" * 12)
+
+    def test_a_lock_for_asyncio_is_lost_and_used_again_in_another_loop(self):
+        client = kv.AsyncClient(self.http, keyspace="exact")
+        lock = client.lock("deposed", ttl=1)
+
+        @client.lock("decorated")
+        async def lose():
+            async with lock:
+                self.assertFalse(lock.lost.is_set())
+                self.assertTrue(await client.get("decorated"))
+                await client.delete("deposed")
+                await lock.lost.wait()
+
+        async def main():
+            async with client:
+                await lose()
+
+        for _ in range(2):
+            self.assertRaises(kv.LockLostError, asyncio.run, main())
+
+    def test_a_wait_that_ends_or_is_cancelled_loses_no_change(self):
+        async def follow():
+            async with kv.AsyncClient(self.http) as client, client.watch("w") as watch:
+                await anext(watch)
+                self.assertIsNone(await watch.poll(0.01))
+
+                for turns in range(30):
+                    await client.put("w", str(turns))
+                    reading = asyncio.ensure_future(anext(watch))
+                    for _ in range(turns):
+                        await asyncio.to_thread(int)
+                    reading.cancel()
+                    await asyncio.wait([reading])
+
+                    is_cut = reading.cancelled()
+                    entry = await (watch.poll(PATIENCE_S) if is_cut else reading)
+                    self.assertEqual(entry.value.text, str(turns))
+
+        asyncio.run(follow())
+
     def test_an_error_survives_pickling(self):
         version = self.exact.put("pickled", "x").version
         with self.assertRaises(kv.ConditionError) as caught:
@@ -209,6 +274,8 @@ class WithoutNode(unittest.TestCase):
             ("context", lambda: client.put("a", "x", context=7)),
             ("operations", lambda: client.batch([None])),
             ("ttl", lambda: client.lock("a", ttl=0.001).__enter__()),
+            ("idempotency_key", lambda: client.increment("a", idempotency_key="")),
+            ("wait", lambda: client.lock("a").acquire(wait=-1)),
             ("key", lambda: client.get(7)),
             ("content-type", lambda: client.put("a", kv.Value(b"", "a\r\nb: c"))),
             ("address", lambda: kv.Client("redis://localhost")),
@@ -227,9 +294,38 @@ class WithoutNode(unittest.TestCase):
                 next(iter(inspect.signature(client.range).parameters)), "key"
             )
 
-    def test_a_lock_waits_no_longer_for_the_cluster_than_any_call(self):
-        lock = kv.Client(free_address(), timeout=0.2).lock("a")
-        self.assertRaisesRegex(kv.NotAppliedError, "refused", lock.__enter__)
+    def test_an_outage_ends_a_limited_wait_and_the_first_state_of_a_watch(self):
+        client = kv.Client(free_address(), timeout=0.1)
+        lock = client.lock("a", wait=0.2)
+        self.assertRaisesRegex(kv.LockUnavailableError, "refused", lock.acquire)
+        self.assertRaisesRegex(kv.NotAppliedError, "refused", next, client.watch("a"))
+
+    def test_a_new_client_reads_no_authorities(self):
+        with patch("ssl.create_default_context") as create:
+            kv.Client()
+            kv.AsyncClient(token="secret")
+        create.assert_not_called()
+
+    def test_a_watch_is_closed_while_a_node_hangs(self):
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+
+        for scheme in ("http", "https"):
+            watch = kv.Client(f"{scheme}://{address}", timeout=NEVER_S).watch("a")
+            states = self.enterContext(ThreadPoolExecutor()).submit(list, watch)
+            with silent.accept()[0] as connection:
+                connection.recv(1)
+                watch.close()
+                self.assertEqual(states.result(PATIENCE_S), [])
+
+        async def close():
+            watch = kv.AsyncClient(address, timeout=NEVER_S).watch("a")
+            state = asyncio.ensure_future(anext(watch, "ended"))
+            with (await asyncio.to_thread(silent.accept))[0]:
+                await watch.aclose()
+                return await state
+
+        self.assertEqual(asyncio.run(asyncio.wait_for(close(), PATIENCE_S)), "ended")
 
     def test_another_server_does_not_pass_for_a_node(self):
         class Other(BaseHTTPRequestHandler):

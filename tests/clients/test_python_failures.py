@@ -1,4 +1,4 @@
-"""Deadlines, degraded reads and probes of the Python client, against scripted servers."""
+"""Deadlines, degraded reads, probes and waits of the Python client, against scripted servers."""
 
 import asyncio
 import json
@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 import unittest
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -45,6 +45,12 @@ def problem(status: int, reason: str, **more: Any) -> Answer:
 TOO_LATE = problem(503, "too_late", clock_ms=CLOCK_MS)
 UNREADABLE = problem(503, "unreadable")
 WRITTEN = Answer(204, LAST_WRITER)
+TAKEN = Answer(204, {"etag": '"7"'})
+UNKNOWN_PATH = Answer(404, body={"detail": "unknown path", "outcome": "not_applied"})
+
+
+def changed(**state: Any) -> Answer:
+    return Answer(200, body={"changed": True, "token": "t", **state})
 
 
 def deadline(request: Request) -> int:
@@ -253,8 +259,7 @@ class Failures(unittest.TestCase):
             client.counter("k").add(1)
 
     def test_an_older_node_has_no_empty_counter_or_set(self) -> None:
-        older = Answer(404, body={"detail": "unknown path", "outcome": "not_applied"})
-        client = kv.Client(self.serve(lambda _: older))
+        client = kv.Client(self.serve(lambda _: UNKNOWN_PATH))
         for read in (client.counter("k").get, client.set("k").page):
             self.assertRaisesRegex(kv.RefusedError, "upgrade", read)
 
@@ -270,6 +275,54 @@ class Failures(unittest.TestCase):
         answers = [problem(409, "keys_quota"), Answer(200, body={"count": 0})]
         members = kv.Client(self.serve(lambda _: answers.pop())).set("k")
         self.assertRaises(kv.UnknownOutcomeError, members.add, *map(str, range(1001)))
+
+    def test_an_address_of_another_server_is_passed_by(self) -> None:
+        wrong = self.serve(lambda _: Answer(404))
+        client = kv.Client([wrong, self.serve(lambda _: Answer(204))])
+        for _ in range(4):
+            self.assertEqual(client.put("k", "v").version, 0)
+
+    def test_a_long_key_reaches_a_node_without_batches(self) -> None:
+        answers = {"POST": UNKNOWN_PATH, "GET": Answer(200)}
+        client = kv.Client(self.serve(lambda sent: answers[sent.command]))
+        self.assertTrue(client.get("k" * 10_000))
+
+    def test_only_the_refusal_of_a_node_ends_a_watch_that_has_begun(self) -> None:
+        failures = [Answer(502), Answer(404), UNKNOWN_PATH, problem(429, "overloaded")]
+        answers = [UNKNOWN_PATH, changed(crdt={"number": "0"}), *failures]
+        answers += [changed(crdt={"number": "1"}), problem(401, "unauthenticated")]
+        counter = kv.Client(self.serve(lambda _: answers.pop(0))).counter("k")
+        self.assertRaisesRegex(kv.RefusedError, "upgrade", next, counter.watch())
+
+        watch = counter.watch()
+        self.assertEqual([next(watch), next(watch), watch.error], [0, 1, None])
+        self.assertRaises(kv.RefusedError, next, watch)
+
+    def test_a_lock_waits_by_a_watch_and_polls_an_older_node(self) -> None:
+        def methods(*waiting: Answer) -> str:
+            answers = [problem(412, "version_differs"), *waiting, TAKEN, Answer(204)]
+            self.seen.clear()
+            with kv.Client(self.serve(lambda _: answers.pop(0))).lock("k"):
+                return " ".join(sent.command for sent in self.seen)
+
+        held = changed(key={"values": [{"text": ""}]})
+        free = changed(key={"values": []})
+        self.assertEqual(methods(held, free), "PUT POST POST PUT")
+
+        polled = methods(UNKNOWN_PATH, Answer(200), Answer(404))
+        self.assertEqual(polled, "PUT POST GET GET PUT")
+
+    def test_a_lock_tells_of_its_loss_while_a_renewal_hangs(self) -> None:
+        lock = kv.Client(self.serve(lambda _: TAKEN)).lock("k", ttl=0.5)
+
+        def hang(_: object) -> Iterator[float]:
+            while not lock.lost.is_set():
+                yield 0.01
+
+        with patch("dynamokv._lease.Lease.renew", hang):
+            lock.acquire()
+            self.assertTrue(lock.lost.wait(PATIENCE_S))
+        self.assertRaises(kv.LockLostError, lock.release)
 
 
 if __name__ == "__main__":
