@@ -32,11 +32,11 @@ from processes import PATIENCE_S, Cluster, await_that, cluster, free_address
 Step = dict[str, Any]
 CLIENTS = HERE.parent.parent / "clients"
 DIRECT = "direct"
-# The Rust client speaks gRPC. Those for Python share their HTTP, so each takes one proxy.
+# The Rust client speaks gRPC. To save time, each of the others takes one proxy by default.
 ROUTES = {
     "blocking": [DIRECT, "nginx"],
     "asyncio": [DIRECT, "nginx-gzip"],
-    "typescript": [DIRECT, "nginx", "nginx-gzip"],
+    "typescript": [DIRECT, "nginx-gzip"],
     "rust": [DIRECT],
 }
 
@@ -160,7 +160,7 @@ class Run:
     def result(self, step: Step) -> Step:
         if "background" in step:
             self.background[step["background"]] = self.driver.begin(step)
-            return {}
+            return {"id": step["background"]}
         if "join" in step:
             return self.background.pop(step["join"]).result(PATIENCE_S)
         return self.driver.ask(step)
@@ -256,7 +256,7 @@ def main() -> None:
     drivers = driver_commands(program)
     cases = tomllib.loads((HERE / "cases.toml").read_text())["case"]
     for client in options.client or drivers:
-        routes = [r for r in ROUTES[client] if not options.route or r in options.route]
+        routes = options.route if options.route and client != "rust" else ROUTES[client]
         for route, is_secured in product(routes, (False, True)):
             chosen = [
                 case

@@ -64,6 +64,13 @@ class WithNode(unittest.TestCase):
             child.join()
             self.assertTrue(self.exact.get("parent"))
 
+    def test_a_forked_child_gets_the_lock_after_its_parent(self):
+        with self.exact.lock("inherited", wait=PATIENCE_S) as lock:
+            child = multiprocessing.get_context("fork").Process(target=lock.acquire)
+            child.start()
+        child.join()
+        self.assertEqual(child.exitcode, 0)
+
     def test_an_unknown_outcome_stays_so_until_a_key_answers(self):
         losses = lossy.Losses()
         losses.left = 1000
@@ -219,7 +226,7 @@ class WithNode(unittest.TestCase):
 
     def test_a_lock_for_asyncio_is_lost_and_used_again_in_another_loop(self):
         client = kv.AsyncClient(self.http, keyspace="exact")
-        lock = client.lock("deposed", ttl=1)
+        lock = client.lock("deposed", ttl=3)
 
         @client.lock("decorated")
         async def lose():
@@ -231,7 +238,7 @@ class WithNode(unittest.TestCase):
 
         async def main():
             async with client:
-                await lose()
+                await asyncio.wait_for(lose(), PATIENCE_S)
 
         for _ in range(2):
             self.assertRaises(kv.LockLostError, asyncio.run, main())
@@ -308,6 +315,7 @@ class WithoutNode(unittest.TestCase):
 
     def test_a_watch_is_closed_while_a_node_hangs(self):
         silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        silent.settimeout(PATIENCE_S)
         address = f"127.0.0.1:{silent.getsockname()[1]}"
 
         for scheme in ("http", "https"):

@@ -298,6 +298,18 @@ class Failures(unittest.TestCase):
         self.assertEqual([next(watch), next(watch), watch.error], [0, 1, None])
         self.assertRaises(kv.RefusedError, next, watch)
 
+    def test_a_watch_stays_at_a_node_until_that_is_quiet_for_long(self) -> None:
+        state = changed(key={"values": []})
+        quiet = Answer(200, body={"changed": False, "token": "t"})
+        answers = [state, quiet, quiet, quiet, state]
+        addresses = [self.serve(lambda _: answers.pop()) for _ in range(2)]
+        watch = kv.Client(addresses, timeout=PATIENCE_S).watch("k")
+        next(watch)
+        next(watch)
+
+        stays = [sent.server is self.seen[0].server for sent in self.seen]
+        self.assertEqual(stays, [True, True, True, True, False])
+
     def test_a_lock_waits_by_a_watch_and_polls_an_older_node(self) -> None:
         def methods(*waiting: Answer) -> str:
             answers = [problem(412, "version_differs"), *waiting, TAKEN, Answer(204)]
@@ -311,6 +323,16 @@ class Failures(unittest.TestCase):
 
         polled = methods(UNKNOWN_PATH, Answer(200), Answer(404))
         self.assertEqual(polled, "PUT POST GET GET PUT")
+
+    def test_a_lock_waits_while_a_balancer_has_no_nodes(self) -> None:
+        answers = [Answer(404), TAKEN, Answer(204)] * 2
+        lock = kv.Client(self.serve(lambda _: answers.pop(0))).lock("k")
+        self.assertRaises(kv.RefusedError, lock.acquire)
+
+        # Now the address is known to be right.
+        lock.acquire().release()
+        with self.assertLogs("dynamokv"), lock:
+            self.assertEqual(lock.fencing_number, 7)
 
     def test_a_lock_tells_of_its_loss_while_a_renewal_hangs(self) -> None:
         lock = kv.Client(self.serve(lambda _: TAKEN)).lock("k", ttl=0.5)

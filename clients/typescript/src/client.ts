@@ -212,7 +212,7 @@ export class Client {
 
   /** Runs `work` with the lock of a linearizable key, which renews itself until then. */
   async lock<T>(key: Key, work: (lock: Lock) => T, options: LockOptions = {}): Promise<Awaited<T>> {
-    checkOptions(options, "ttlMs waitMs holder");
+    checkOptions(options, "ttlMs waitMs holder onUnavailable");
     const lease = new Lease(this.#cluster, key, options);
     return await lease.hold(work, options.waitMs ?? Infinity, this.#cluster.options.signal);
   }

@@ -42,6 +42,8 @@ export interface LockOptions {
   waitMs?: number;
   /** The value of the key, for its readers. */
   holder?: Data;
+  /** Called when the wait meets an outage, and goes on. By default it warns on the console. */
+  onUnavailable?: (error: LockUnavailableError) => void;
 }
 
 export class Lease implements Lock {
@@ -50,17 +52,20 @@ export class Lease implements Lock {
   readonly signal = this.#lost.signal;
   readonly #key: Key;
   readonly #holder: Data;
+  readonly #onUnavailable: (error: LockUnavailableError) => void;
   readonly #ttlMs: number;
   readonly #timeoutMs: number;
   readonly #leastTimeoutMs: number;
   #cluster: Cluster;
   #pollsUntil = 0;
+  #isNodeOlder = false;
   #version = 0n;
   #validUntil = 0;
   #expiry?: ReturnType<typeof setTimeout>;
   #unresolved?: Call<Written>;
 
-  constructor(cluster: Cluster, key: Key, { ttlMs = 30_000, holder = "" }: LockOptions) {
+  constructor(cluster: Cluster, key: Key, options: LockOptions) {
+    const { ttlMs = 30_000, holder = "", onUnavailable = warn } = options;
     // A shorter lease would be over before its write is answered.
     if (!(ttlMs >= 100 && ttlMs <= TIMER_MS_MAX)) {
       throw new RangeError(`ttlMs: ${ttlMs}, but that of a lock must be 100 to ${TIMER_MS_MAX}`);
@@ -70,6 +75,7 @@ export class Lease implements Lock {
     this.#leastTimeoutMs = cluster.timeoutMs / 3;
     this.#cluster = cluster.with({ signal: undefined });
     [this.#key, this.#holder, this.#ttlMs] = [key, holder, ttlMs];
+    this.#onUnavailable = onUnavailable;
   }
 
   get held(): boolean {
@@ -102,7 +108,7 @@ export class Lease implements Lock {
   /** Waits for rivals and for the cluster, until the deadline. */
   async #take(deadline: number, signal?: AbortSignal): Promise<void> {
     let isFree = true;
-    let hasSeenRival = false;
+    let hasWarned = false;
 
     for (;;) {
       signal?.throwIfAborted();
@@ -113,7 +119,6 @@ export class Lease implements Lock {
         if (isFree && (await this.#claim(signal))) return;
 
         isFree = this.#version > 0n;
-        hasSeenRival ||= !isFree;
         failure = isFree
           ? new LockUnavailableError(`${NOT_TAKEN}: a write takes longer than its ttl`)
           : new LockHeldError(`${NOT_TAKEN}: another client holds it`);
@@ -121,13 +126,17 @@ export class Lease implements Lock {
         if (!(cause instanceof DynamoKVError)) throw cause;
         const { message, reason } = cause;
         // A load balancer without nodes may answer as a wrong address does.
-        const isOutage = hasSeenRival && reason === WRONG_SERVER;
+        const isOutage = this.#cluster.network.health.lastAnswer > 0 && reason === WRONG_SERVER;
         if (cause instanceof RefusedError && !isOutage) throw cause;
         failure = Object.assign(new LockUnavailableError(`${NOT_TAKEN}: ${message}`), { reason });
       }
 
       if (performance.now() >= deadline) throw failure;
-      if (failure instanceof LockUnavailableError) await sleep(pauseMs(4), signal);
+
+      const isUnavailable = failure instanceof LockUnavailableError;
+      if (isUnavailable && !hasWarned) this.#onUnavailable(failure);
+      hasWarned = isUnavailable;
+      if (isUnavailable) await sleep(pauseMs(4), signal);
     }
   }
 
@@ -159,15 +168,17 @@ export class Lease implements Lock {
         return await this.#watch(deadline, signal);
       } catch (error) {
         if (!(error instanceof DynamoKVError)) throw error;
-        const isOlder = error.reason === FEATURE_OFF;
-        this.#pollsUntil = performance.now() + (isOlder ? POLLING_OLDER_NODE_MS : POLLING_MS);
+        this.#isNodeOlder = error.reason === FEATURE_OFF;
+        const pollingMs = this.#isNodeOlder ? POLLING_OLDER_NODE_MS : POLLING_MS;
+        this.#pollsUntil = performance.now() + pollingMs;
         this.#endRequestsBy(deadline);
       } finally {
         network.watchingLeases--;
       }
     }
 
-    await sleep(pauseMs(2), signal);
+    // Any other cause of polling is a sign of load.
+    await sleep(pauseMs(this.#isNodeOlder ? 2 : 5), signal);
     const { values } = await this.#cluster.with({ signal }).perform(ops.get(this.#key));
     return !values.length;
   }
@@ -231,8 +242,23 @@ export class Lease implements Lock {
 
   async #release(): Promise<void> {
     this.#validUntil = 0;
-    if (this.#unresolved) await this.#write();
+    if (await this.#mayHaveWritten()) await this.#write();
     const ifVersion = this.#version;
     if (ifVersion) await this.#cluster.perform(ops.delete(this.#key, { ifVersion }));
   }
+
+  /** Returns whether a release must repeat the last write, to learn its version. */
+  async #mayHaveWritten(): Promise<boolean> {
+    const call = this.#unresolved;
+    if (!call) return false;
+    if (this.#version) return true;
+
+    // A repeat could take the lock for a waiter that has given up.
+    if (performance.now() > call.began + this.#ttlMs) return false;
+    return this.#cluster.one(() => call.settlement());
+  }
+}
+
+function warn({ message }: Error): void {
+  console.warn(`dynamokv: ${message}; still waiting`);
 }

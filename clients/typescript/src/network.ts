@@ -46,6 +46,10 @@ export class Network {
     return order.sort((a, b) => this.health.rank(a) - this.health.rank(b));
   }
 
+  after(address: string): string {
+    return this.#addresses[(this.#addresses.indexOf(address) + 1) % this.#addresses.length]!;
+  }
+
   /** Asks an address that has failed whether it is ready, if that is due. No call waits for it. */
   probe(address: string): void {
     if (!this.health.claimProbe(address)) return;

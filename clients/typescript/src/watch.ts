@@ -12,6 +12,9 @@ import { onAbort, pauseMs, sleep } from "./waits.js";
 const WAIT_MS_MIN = 1000;
 /** Proxies commonly give up after 30 s or 60 s. */
 const WAIT_MS_MAX = 25_000;
+/** Then the watch moves on, since a node on the small side of a partition sees no change either. */
+const QUIET_WAITS_MAX = 3;
+const FULL_PAUSE_MS = 1000;
 
 /** Makes a state of a reply, with further reads if that is incomplete. */
 type Reader<T> = (reply: Reply, cluster: Cluster) => T | Promise<T>;
@@ -20,6 +23,7 @@ type Reader<T> = (reply: Reply, cluster: Cluster) => T | Promise<T>;
 export class Watcher<T> {
   token?: string;
   #address?: string;
+  #quietWaits = 0;
 
   constructor(
     readonly cluster: Cluster,
@@ -44,7 +48,13 @@ export class Watcher<T> {
     // A watch takes no turn, or other calls would wait behind it.
     await cluster.send([call]);
     call.end();
+
     this.#address = call.address;
+    if (!call.reply.changed) this.#quietWaits++;
+    if (this.#quietWaits === QUIET_WAITS_MAX) {
+      this.#address = cluster.network.after(call.address!);
+      this.#quietWaits = 0;
+    }
 
     const state = call.reply.changed ? await this.read(call.reply, cluster) : undefined;
     this.token = call.reply.token;
@@ -122,7 +132,9 @@ export class Watch<T> implements AsyncIterableIterator<T> {
         if (!(error instanceof DynamoKVError)) throw error;
         this.#error = error;
         if (!this.#mayGoOn(error, firstDue)) throw error;
-        await sleep(pauseMs(failures++), this.#closed.signal);
+
+        const isFull = error.reason === "too_many_watches";
+        await sleep(pauseMs(failures++) + (isFull ? FULL_PAUSE_MS : 0), this.#closed.signal);
       }
     }
   }

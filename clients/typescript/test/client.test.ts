@@ -183,8 +183,10 @@ void test("an outage ends a limited wait, and the first state of a watch", async
   await assert.rejects(locked, { name: "NotAppliedError" });
   await assert.rejects(nowhere.watch("a").next(), { name: "NotAppliedError" });
 
-  const patient = nowhere.withOptions({ signal: AbortSignal.timeout(300) });
-  await assert.rejects(patient.lock("a", () => 0), { name: "TimeoutError" });
+  const stop = new AbortController();
+  const patient = nowhere.withOptions({ signal: stop.signal });
+  const onUnavailable = () => stop.abort();
+  await assert.rejects(patient.lock("a", () => 0, { onUnavailable }), { name: "AbortError" });
 });
 
 void test("a long key keeps all bits of an increment", async () => {

@@ -251,3 +251,23 @@ void test("a lock waits by a watch, and polls older nodes", async () => {
   const polled = await methods(unknownPath(), unknownPath(), answer(200), answer(404));
   assert.equal(polled, "PUT POST POST GET GET PUT");
 });
+
+void test("a watch stays at a node until that is quiet for long", async () => {
+  const changes = [true, false, false, false, true];
+  const { client, seen } = scripted(() => changed({ changed: changes.pop() }));
+  const watch = client.watch("k");
+  await watch.next();
+  await watch.next();
+
+  const hosts = seen.map(({ url }) => new URL(url).host);
+  assert.deepEqual(hosts.map((host) => host === hosts[0]), [true, true, true, true, false]);
+});
+
+void test("a waiter that gives up settles its write", async () => {
+  const unknown = problem({ detail: "", outcome: "unknown", reason: "forgotten" }, 504);
+  const answers = [unknown, Response.json({ applied: false })];
+  const { client, seen } = scripted(() => answers.shift()!);
+
+  await assert.rejects(client.lock("k", () => 0, { waitMs: 0 }), { name: "NotAppliedError" });
+  assert.deepEqual(seen.map(({ url }) => url.includes("settle")), [false, true]);
+});

@@ -46,6 +46,9 @@ class Addresses:
         turn = self._all.index(preferred) if preferred else next(self._turns) % len(self._all)
         return sorted(self._all[turn:] + self._all[:turn], key=self._health.__getitem__)
 
+    def after(self, address: Address) -> Address:
+        return self._all[(self._all.index(address) + 1) % len(self._all)]
+
     def claim_probe(self, address: Address) -> bool:
         """Returns whether the caller is to probe an address now."""
         if self._health[address] is Health.GOOD or monotonic() < self._next_probe[address]:

@@ -4,6 +4,7 @@ A conditional write takes the key. A waiter watches it until it has no value, an
 watch only says when to try, so reads take its place wherever it fails.
 """
 
+import logging
 import math
 import os
 from contextlib import suppress
@@ -48,6 +49,7 @@ class Lease:
         self._process = os.getpid()
         self._valid_until = 0.0
         self._polls_until = 0.0
+        self._is_node_older = False
         self._is_lost = False
         self._unresolved: Call | None = None
 
@@ -65,7 +67,7 @@ class Lease:
         """Waits for rivals and for the cluster, until the deadline."""
         refusal = f"the lock {self._key!r} was not taken"
         is_free = True
-        has_seen_rival = False
+        has_warned = False
 
         while True:
             self._end_requests_by(self._deadline)
@@ -80,11 +82,11 @@ class Lease:
                 if is_free:
                     failure = LockUnavailableError(f"{refusal}: a write takes longer than its ttl")
                 else:
-                    has_seen_rival = True
+                    has_warned = False
                     failure = LockHeldError(f"{refusal}: another client holds it")
             except Error as error:
                 # A load balancer without nodes may answer as a wrong address does.
-                is_outage = has_seen_rival and error.reason == WRONG_SERVER
+                is_outage = self._cluster._addresses.last_answer and error.reason == WRONG_SERVER
                 if isinstance(error, RefusedError) and not is_outage:
                     raise
                 failure = LockUnavailableError(f"{refusal}: {error}")
@@ -93,6 +95,9 @@ class Lease:
             if monotonic() >= self._deadline:
                 raise failure
             if isinstance(failure, LockUnavailableError):
+                if not has_warned:
+                    logging.getLogger("dynamokv").warning("%s; still waiting", failure)
+                has_warned = True
                 yield pause(4)
 
     def _end_requests_by(self, deadline: float) -> None:
@@ -115,13 +120,15 @@ class Lease:
                 watching.add(self)
                 return (yield from self._watch())
             except Error as error:
-                is_older = error.reason == FEATURE_OFF
-                self._polls_until = monotonic() + (POLLING_OLDER_NODE_S if is_older else POLLING_S)
+                self._is_node_older = error.reason == FEATURE_OFF
+                polling = POLLING_OLDER_NODE_S if self._is_node_older else POLLING_S
+                self._polls_until = monotonic() + polling
                 self._end_requests_by(self._deadline)
             finally:
                 watching.discard(self)
 
-        yield pause(2)
+        # Any other cause of polling is a sign of load.
+        yield pause(2 if self._is_node_older else 5)
         return not (yield from self._cluster._perform(ops.get(self._key)))
 
     def _watch(self) -> Plan[bool]:
@@ -170,7 +177,20 @@ class Lease:
         if self._process != os.getpid():
             return
         with suppress(Error):
-            if self._unresolved and self._unresolved.open_attempts:
+            if (yield from self._may_have_written()):
                 yield from self._write()
             if self.version:
                 yield from self._cluster._perform(ops.delete(self._key, if_version=self.version))
+
+    def _may_have_written(self) -> Plan[bool]:
+        """Returns whether a release must repeat the last write, to learn its version."""
+        call = self._unresolved
+        if not call or not call.open_attempts:
+            return False
+        if self.version:
+            return True
+
+        # A repeat could take the lock for a waiter that has given up.
+        if monotonic() > call.began + self._ttl:
+            return False
+        return bool((yield from self._cluster._one(call.settlement())).body["applied"])

@@ -44,6 +44,10 @@ class Lock:
         self._key = key
         self._holder = holder
         self._wait = wait
+        self._reset()
+
+    def _reset(self) -> None:
+        self._process = os.getpid()
         self._lease: Lease | None = None
         # Without turns, an owner that has lost its lease would release that of the next.
         self._turn = threading.Lock()
@@ -60,6 +64,10 @@ class Lock:
 
     def _begin_turn(self, owner: object, wait: Seconds | None) -> Plan[Lease]:
         """Waits for the other users of this object, and returns a lease that is not yet taken."""
+        # A forked child is a rival of its parent.
+        if self._process != os.getpid():
+            self._reset()
+
         deadline = deadline_after(self._wait if wait is None else wait)
         if owner is self._owner and deadline == math.inf:
             raise RuntimeError(f"the lock {self._key!r} is not reentrant: release it first")

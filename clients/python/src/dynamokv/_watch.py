@@ -24,6 +24,9 @@ T = TypeVar("T")
 WAIT_MIN_S = 1.0
 # Proxies commonly give up after 30 s or 60 s.
 WAIT_MAX_S = 25.0
+# Then the watch moves on, since a node on the small side of a partition sees no change either.
+QUIET_WAITS_MAX = 3
+FULL_PAUSE_S = 1.0
 
 
 class Watcher(Generic[T]):
@@ -34,6 +37,7 @@ class Watcher(Generic[T]):
         self._state = state
         self._token: str | None = None
         self._address: Address | None = None
+        self._quiet_waits = 0
 
     def next(self, deadline: float) -> Plan[T | None]:
         """Returns the next state, or None at the deadline. Only the first fails in an outage."""
@@ -51,7 +55,8 @@ class Watcher(Generic[T]):
                 self.error = error
                 if not self._may_go_on(error, first_due):
                     raise
-                yield pause(next(failures))
+                is_full = error.reason == "too_many_watches"
+                yield pause(next(failures)) + (FULL_PAUSE_S if is_full else 0)
 
             if self._token and monotonic() >= deadline:
                 return None
@@ -70,9 +75,14 @@ class Watcher(Generic[T]):
         yield from self._cluster._send([call])
         if error := call.end():
             raise error
-        self._address = call.address
 
         reply = call.reply
+        self._address = call.address
+        self._quiet_waits += not reply.body["changed"]
+        if self._address and self._quiet_waits == QUIET_WAITS_MAX:
+            self._address = self._cluster._addresses.after(self._address)
+            self._quiet_waits = 0
+
         state = (yield from self._state(reply)) if reply.body["changed"] else None
         self._token = reply.body["token"]
         return state
