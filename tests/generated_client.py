@@ -143,7 +143,7 @@ def conditions(api: Api) -> None:
     etag = api.put(*at, b"alice", if_none_match="*").headers["etag"]
     assert api.put(*at, b"bob", if_none_match="*").headers["etag"] == etag
     assert api.call("get_key", *at, if_none_match=f"W/{etag}").status_code == 304
-    assert api.put(*at, b"bob", if_match=f"W/{etag}").status_code == 412
+    assert api.put(*at, b"bob", if_match='W/"1"').status_code == 412
 
     def race(tags: str) -> list[int]:
         with ThreadPoolExecutor(8) as pool:

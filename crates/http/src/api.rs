@@ -6,7 +6,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use axum::{Router, middleware};
+use axum::{Extension, Router, middleware};
 
 use dynamokv_api::Store;
 use dynamokv_proto::RequestIds;
@@ -23,6 +23,7 @@ use crate::post::post_key;
 use crate::problem::Problem;
 use crate::request_ids;
 use crate::unsupported;
+use crate::watch;
 
 /// Limits of an HTTP server for keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +46,8 @@ impl Default for Limits {
 /// Returns the routes for keys, served by `store`, and `/openapi.json`, which describes them.
 ///
 /// Each request must have the [`Access`](dynamokv_security::Access) of its caller as an extension,
-/// as those of a [`Server`](crate::Server) do; any other is refused.
+/// as those of a [`Server`](crate::Server) do; any other is refused. That server also limits the
+/// connections that wait in a watch, and ends their waits at its stop and at a revocation.
 pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
     let admission = Limit::new(limits.requests_max, "requests are in progress");
     let shared = Arc::new(Shared::new(store, limits));
@@ -55,6 +57,18 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
         .post(post_key)
         .delete(delete_key);
     let items = get(range).delete(delete_range);
+
+    // A waiting watch is no request in progress: server and store have limits for waiters.
+    let watch_by_url = get(watch::url::serve);
+    let watches = Router::new()
+        .route("/v1/keyspaces/{keyspace}/watch", post(watch::json::serve))
+        .route("/v1/keyspaces/{keyspace}/watch/", watch_by_url.clone())
+        .route("/v1/keyspaces/{keyspace}/watch/{*key}", watch_by_url)
+        .route_layer(middleware::from_fn(unsupported::refuse_conditions))
+        .route_layer(middleware::from_fn(unsupported::refuse))
+        .route_layer(Extension(admission.clone()))
+        .with_state(Arc::clone(&shared));
+
     Router::new()
         .route("/v1/keyspaces/{keyspace}/keys", get(list_keys))
         .route("/v1/keyspaces/{keyspace}/batch", post(batch))
@@ -69,6 +83,7 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
         .with_state(shared)
         .layer(middleware::from_fn(unsupported::refuse))
         .layer(middleware::from_fn_with_state(admission, admit))
+        .merge(watches)
         .route(
             "/openapi.json",
             get(|| async { ([(CONTENT_TYPE, "application/json")], DESCRIPTION) }),

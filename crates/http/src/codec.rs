@@ -28,11 +28,13 @@ use crate::problem::Problem;
 use crate::repeat;
 use crate::stream::Stream;
 use crate::unread_body::UnreadBody;
+use crate::watch::waiters::{Waiters, watched_keyspace};
 use crate::{AllowedHosts, Site};
 
 pub(crate) struct Http {
     pub(crate) routes: Router,
     pub(crate) front: Front,
+    pub(crate) waiters: Waiters,
 }
 
 /// What keeps the pages of other hosts from a port.
@@ -58,8 +60,8 @@ impl Codec for Http {
             }
             let rest = request.body().clone();
             let answer = match &self.front {
-                Front::Hosts(hosts) => authorized(&session, Some(hosts), &routes, request),
-                Front::Site(site) => of_site(&session, site.as_ref(), &routes, request),
+                Front::Hosts(hosts) => self.authorized(&session, Some(hosts), &routes, request),
+                Front::Site(site) => self.of_site(&session, site.as_ref(), &routes, request),
             };
             async move {
                 let Ok(mut answer) = answer.await;
@@ -85,72 +87,88 @@ impl Codec for Http {
     }
 }
 
-fn of_site(
-    session: &Session,
-    site: &dyn Site,
-    routes: &TowerToHyperService<Router>,
-    request: Request<UnreadBody>,
-) -> BoxFuture<'static, Result<Response, Infallible>> {
-    let headers = site.headers(request.headers());
-    let answer = match site.answer(request.method(), request.uri(), request.headers()) {
-        Some(answer) => std::future::ready(Ok(answer)).boxed(),
-        None => authorized(session, None, routes, request),
-    };
-    answer
-        .map_ok(|answer| (headers, answer).into_response())
-        .boxed()
-}
-
 /// Probes and the description of the interface are open to everyone.
 const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
 
-/// Calls the routes, or refuses the caller. The request has its `Caller` and its `Access` in its
-/// extensions; keys are checked where they are served.
-fn authorized(
-    session: &Session,
-    hosts: Option<&AllowedHosts>,
-    routes: &TowerToHyperService<Router>,
-    mut request: Request<UnreadBody>,
-) -> BoxFuture<'static, Result<Response, Infallible>> {
-    let path = request.uri().path();
-    let need = if OPEN.contains(&path) {
-        Need::Nothing
-    } else {
-        Need::Identity
-    };
-    let named = || {
-        let method = format!("{} {path}", request.method());
-        (method, request_id(request.headers()))
-    };
-    if need != Need::Nothing
-        && session.guard().clients != TlsMode::Required
-        && let Some(Err(reason)) = hosts.map(|hosts| hosts.check(request.headers()))
-    {
-        let (method, id) = named();
-        let id = id.as_ref().map(RequestId::as_str);
-        audit(session.caller(), None, id, &method, reason);
-        let failure = Failure::new(ErrorKind::Denied, Reason::Denied, reason);
-        return Box::pin(std::future::ready(Ok(
-            Problem::from(failure).into_response()
-        )));
+impl Http {
+    fn of_site(
+        &self,
+        session: &Session,
+        site: &dyn Site,
+        routes: &TowerToHyperService<Router>,
+        request: Request<UnreadBody>,
+    ) -> BoxFuture<'static, Result<Response, Infallible>> {
+        let headers = site.headers(request.headers());
+        let answer = match site.answer(request.method(), request.uri(), request.headers()) {
+            Some(answer) => std::future::ready(Ok(answer)).boxed(),
+            None => self.authorized(session, None, routes, request),
+        };
+        answer
+            .map_ok(|answer| (headers, answer).into_response())
+            .boxed()
     }
-    let header = |name: &'static str| request.headers().get(name)?.to_str().ok();
-    let access = match session.authorize(need, header) {
-        Ok(access) => access,
-        Err(refusal) => {
+
+    /// Calls the routes, or refuses the caller. The request has its `Caller` and its `Access` in
+    /// its extensions; keys are checked where they are served.
+    fn authorized(
+        &self,
+        session: &Session,
+        hosts: Option<&AllowedHosts>,
+        routes: &TowerToHyperService<Router>,
+        mut request: Request<UnreadBody>,
+    ) -> BoxFuture<'static, Result<Response, Infallible>> {
+        let path = request.uri().path();
+        let need = if OPEN.contains(&path) {
+            Need::Nothing
+        } else {
+            Need::Identity
+        };
+        let named = || {
+            let method = format!("{} {path}", request.method());
+            (method, request_id(request.headers()))
+        };
+        if need != Need::Nothing
+            && session.guard().clients != TlsMode::Required
+            && let Some(Err(reason)) = hosts.map(|hosts| hosts.check(request.headers()))
+        {
             let (method, id) = named();
-            return Box::pin(async move {
-                let denied = refusal.report(&method, id).await;
-                Ok(Problem::from(Failure::from(denied)).into_response())
-            });
+            let id = id.as_ref().map(RequestId::as_str);
+            audit(session.caller(), None, id, &method, reason);
+            let failure = Failure::new(ErrorKind::Denied, Reason::Denied, reason);
+            return Box::pin(std::future::ready(Ok(
+                Problem::from(failure).into_response()
+            )));
         }
-    };
-    request.extensions_mut().insert(session.caller().clone());
-    request.extensions_mut().insert(access.clone());
-    if session.guard().is_open() {
-        routes.call(request).boxed()
-    } else {
-        access.scope(routes.call(request)).boxed()
+        let header = |name: &'static str| request.headers().get(name)?.to_str().ok();
+        let access = match session.authorize(need, header) {
+            Ok(access) => access,
+            Err(refusal) => {
+                let (method, id) = named();
+                return Box::pin(async move {
+                    let denied = refusal.report(&method, id).await;
+                    Ok(Problem::from(Failure::from(denied)).into_response())
+                });
+            }
+        };
+        let watched = watched_keyspace(request.uri());
+        let interruption = watched.is_some().then(|| session.interruption(header));
+
+        request.extensions_mut().insert(session.caller().clone());
+        request.extensions_mut().insert(access.clone());
+        let answer = if session.guard().is_open() {
+            routes.call(request).boxed()
+        } else {
+            access.scope(routes.call(request)).boxed()
+        };
+
+        match watched.zip(interruption) {
+            Some((keyspace, interruption)) => self
+                .waiters
+                .clone()
+                .wait(keyspace, answer, interruption)
+                .boxed(),
+            None => answer,
+        }
     }
 }
 

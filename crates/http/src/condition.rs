@@ -11,7 +11,7 @@ use dynamokv_api::{ErrorKind, Failure, Operation, Reason, Request, Values};
 use tokio::time::Instant;
 
 use crate::backend::Backend;
-use crate::etag::{Comparison, Tags};
+use crate::etag::Tags;
 use crate::repeat::Failed;
 
 /// The conditions of a request. All must hold.
@@ -27,18 +27,18 @@ impl Conditions {
         if_match: Option<&str>,
         if_none_match: Option<&str>,
     ) -> Result<Self, Failure> {
-        let tags = |name: HeaderName, text: Option<&str>, comparison| {
+        let tags = |name: HeaderName, text: Option<&str>| {
             let malformed = || {
                 Failure::malformed(format!(
                     "{name}: neither `*` nor a list of tags; send the etag of a linearizable key with its quotes"
                 ))
             };
-            let tags = text.map(|text| Tags::parse(text, comparison).ok_or_else(malformed));
+            let tags = text.map(|text| Tags::parse(text).ok_or_else(malformed));
             tags.transpose()
         };
         Ok(Self {
-            if_match: tags(IF_MATCH, if_match, Comparison::Strong)?,
-            if_none_match: tags(IF_NONE_MATCH, if_none_match, Comparison::Weak)?,
+            if_match: tags(IF_MATCH, if_match)?,
+            if_none_match: tags(IF_NONE_MATCH, if_none_match)?,
         })
     }
 
@@ -46,7 +46,7 @@ impl Conditions {
         let mut conditions = Self::parse(joined(headers, IF_MATCH).as_deref(), None)?;
         // The whole value is a correct answer to a cache, whatever it has sent.
         let cached = joined(headers, IF_NONE_MATCH);
-        conditions.if_none_match = cached.and_then(|text| Tags::parse(&text, Comparison::Weak));
+        conditions.if_none_match = cached.and_then(|text| Tags::parse(&text));
         Ok(conditions)
     }
 

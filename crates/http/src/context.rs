@@ -18,6 +18,21 @@ pub(crate) const AFTER_HEADER: &str = "dynamokv-after";
 /// The response header that announces more values: continue with [`AFTER_HEADER`].
 pub(crate) const MORE_HEADER: &str = "dynamokv-more";
 
+/// Longest context in a header, for a caller that prefers the body: 2,048 characters. By default,
+/// nginx has 4 KiB for all headers of a response.
+const IN_HEADER_BYTES_MAX: usize = 1_536;
+
+/// Returns whether the response to a request with these headers has this context only in its body.
+pub(crate) fn belongs_in_body(request: &HeaderMap, context: &[u8]) -> bool {
+    if context.len() <= IN_HEADER_BYTES_MAX {
+        return false;
+    }
+
+    let lists = request.get_all("prefer").iter();
+    let mut preferences = lists.flat_map(|list| list.to_str().unwrap_or_default().split(','));
+    preferences.any(|preference| preference.trim().eq_ignore_ascii_case("context-in-body"))
+}
+
 /// Returns the context of a write; empty if it has none.
 pub(crate) fn of_request(headers: &HeaderMap) -> Result<Bytes, Problem> {
     in_header(headers, CONTEXT_HEADER)

@@ -26,18 +26,12 @@ pub(crate) enum Tags {
     Versions(Vec<u64>),
 }
 
-/// How tags are compared (RFC 9110, section 8.8.3.2).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Comparison {
-    /// A weak tag matches nothing.
-    Strong,
-    /// A weak tag matches like a strong one.
-    Weak,
-}
-
 impl Tags {
     /// Returns `None` if `text` is neither `*` nor a list of tags.
-    pub(crate) fn parse(text: &str, comparison: Comparison) -> Option<Self> {
+    ///
+    /// A weak tag counts like a strong one, although RFC 9110 lets it fail `if-match`. A proxy that
+    /// compresses makes tags weak, and they still name one version exactly.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         if text.trim() == "*" {
             return Some(Self::Any);
         }
@@ -51,9 +45,7 @@ impl Tags {
             let weak = rest.strip_prefix("W/");
             // A tag may contain commas.
             let (tag, after) = weak.unwrap_or(rest).strip_prefix('"')?.split_once('"')?;
-            if weak.is_none() || comparison == Comparison::Weak {
-                versions.extend(version_in(tag));
-            }
+            versions.extend(version_in(tag));
             rest = after;
         }
     }
@@ -79,21 +71,16 @@ mod tests {
     #[test]
     fn lists_yield_the_versions_that_can_match() {
         let versions = |versions: &[u64]| Some(Tags::Versions(versions.to_vec()));
-        for (text, strong, weak) in [
-            (" * ", Some(Tags::Any), Some(Tags::Any)),
-            ("", versions(&[]), versions(&[])),
-            (
-                r#""7",, W/"8" ,"9""#,
-                versions(&[7, 9]),
-                versions(&[7, 8, 9]),
-            ),
-            (r#""a,7", "0", "07", "+7""#, versions(&[]), versions(&[])),
-            ("7", None, None),
-            (r#""7"#, None, None),
-            (r#"*, "7""#, None, None),
+        for (text, tags) in [
+            (" * ", Some(Tags::Any)),
+            ("", versions(&[])),
+            (r#""7",, W/"8" ,"9""#, versions(&[7, 8, 9])),
+            (r#""a,7", "0", "07", "+7""#, versions(&[])),
+            ("7", None),
+            (r#""7"#, None),
+            (r#"*, "7""#, None),
         ] {
-            assert_eq!(Tags::parse(text, Comparison::Strong), strong, "{text}");
-            assert_eq!(Tags::parse(text, Comparison::Weak), weak, "{text}");
+            assert_eq!(Tags::parse(text), tags, "{text}");
         }
     }
 }

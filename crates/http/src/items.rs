@@ -141,33 +141,42 @@ pub(crate) async fn range(
         older_clients::check_degraded(&uri, &headers)?;
     }
 
-    let values = page.items.iter().flat_map(|item| &item.values);
-    let bytes = values.map(|value| value.bytes.len()).sum();
-    body::encode(&backend, &uri, bytes, move || answer(page, options.reverse)).await
-}
-
-fn answer(page: Items, reverse: bool) -> Response {
-    let item = |item: dynamokv_api::Item| Item {
-        sort: path::percent_encoded(&item.sort),
-        sort_text: path::as_text(&item.sort),
-        values: item.values.into_iter().map(Sibling::from).collect(),
-        context: context::text(&item.context),
-        more: item.more,
-    };
     let notes = Notes {
         degraded: page.degraded,
         ..Notes::default()
     };
-    let page = ItemPage {
-        degraded: page.degraded,
-        items: page.items.into_iter().map(item).collect(),
-        cursor: page
-            .next
-            .as_ref()
-            .map(|next| cursor::of_range(next, reverse)),
-        next: page.next.map(|next| path::percent_encoded(&next)),
-    };
-    notes.add_to(Json(page).into_response())
+    body::encode(&backend, &uri, bytes_of(&page), move || {
+        notes.add_to(Json(ItemPage::new(page, options.reverse)).into_response())
+    })
+    .await
+}
+
+/// Returns the size of all values.
+pub(crate) fn bytes_of(page: &Items) -> usize {
+    let values = page.items.iter().flat_map(|item| &item.values);
+    values.map(|value| value.bytes.len()).sum()
+}
+
+impl ItemPage {
+    pub(crate) fn new(page: Items, reverse: bool) -> Self {
+        let item = |item: dynamokv_api::Item| Item {
+            sort: path::percent_encoded(&item.sort),
+            sort_text: path::as_text(&item.sort),
+            values: item.values.into_iter().map(Sibling::from).collect(),
+            context: context::text(&item.context),
+            more: item.more,
+        };
+
+        Self {
+            degraded: page.degraded,
+            items: page.items.into_iter().map(item).collect(),
+            cursor: page
+                .next
+                .as_ref()
+                .map(|next| cursor::of_range(next, reverse)),
+            next: page.next.map(|next| path::percent_encoded(&next)),
+        }
+    }
 }
 
 /// Delete the items of a range, or all items of a partition key.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
@@ -13,11 +14,11 @@ use dynamokv_api::{
     Values,
 };
 use dynamokv_serve::Purpose;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::accept::preferred;
+use crate::accept::{Format, preferred};
 use crate::backend::Backend;
 use crate::condition::Conditions;
 use crate::notes::Notes;
@@ -116,8 +117,15 @@ pub(crate) async fn get_key(
 
     let notes = Notes::of(&reply);
     let response = match reply.values.len() {
+        _ if context::belongs_in_body(&headers, &reply.context) => {
+            let mut response = siblings_response(&backend, &uri, Format::Json, reply).await?;
+            response.headers_mut().remove(context::CONTEXT_HEADER);
+            response
+        }
         // A page may have one of several values, so it uses the format for several values too.
-        _ if is_page || reply.more => siblings_response(&backend, &uri, &headers, reply).await?,
+        _ if is_page || reply.more => {
+            siblings_response(&backend, &uri, accepted(&headers)?, reply).await?
+        }
         0 => not_found(&reply),
         1 if conditions.is_cached(reply.version)? => etag::tagged(
             not_modified(one(reply.values.swap_remove(0), &reply.context)),
@@ -127,7 +135,7 @@ pub(crate) async fn get_key(
             one(reply.values.swap_remove(0), &reply.context),
             reply.version,
         ),
-        _ => siblings_response(&backend, &uri, &headers, reply).await?,
+        _ => siblings_response(&backend, &uri, accepted(&headers)?, reply).await?,
     };
     Ok(notes.add_to(response))
 }
@@ -142,21 +150,24 @@ fn not_found(reply: &Values) -> Response {
     response
 }
 
-/// Returns several values in the format that the request accepts.
-async fn siblings_response(
-    backend: &Backend,
-    uri: &Uri,
-    headers: &HeaderMap,
-    reply: Values,
-) -> Result<Response, Problem> {
+/// Returns the format in which a request accepts several values.
+fn accepted(headers: &HeaderMap) -> Result<Format, Problem> {
     let accept = headers.get("accept").map(HeaderValue::to_str);
     let accept = accept.and_then(Result::ok);
-    let form = preferred(accept).ok_or_else(|| {
+    preferred(accept).ok_or_else(|| {
         Problem::new(
             StatusCode::NOT_ACCEPTABLE,
             "accept: the key has several values, which need multipart/mixed or application/json",
         )
-    })?;
+    })
+}
+
+async fn siblings_response(
+    backend: &Backend,
+    uri: &Uri,
+    form: Format,
+    reply: Values,
+) -> Result<Response, Problem> {
     let size: usize = reply.values.iter().map(|value| value.bytes.len()).sum();
     body::encode(backend, uri, size, move || siblings::answer(form, reply)).await
 }
@@ -200,7 +211,7 @@ pub(crate) async fn put_key(
     // The time for the body counts towards the timeout.
     request.charge(received.elapsed())?;
     let reply = conditions.write(&backend, request).await?;
-    Ok(etag::tagged(written(&reply), reply.version))
+    Ok(etag::tagged(written(&reply, &headers), reply.version))
 }
 
 /// Renew a key.
@@ -232,7 +243,7 @@ pub(crate) async fn touch_key(
 
     let request = options.request(path, mutation);
     let reply = conditions.write(&backend, request).await?;
-    Ok(etag::tagged(written(&reply), reply.version))
+    Ok(etag::tagged(written(&reply, &headers), reply.version))
 }
 
 /// Delete a key.
@@ -262,7 +273,7 @@ pub(crate) async fn delete_key(
     let mutation = options.mutation(Action::Delete(delete), &headers)?;
     let request = options.request(path, mutation);
     match conditions.write(&backend, request).await {
-        Ok(reply) => Ok(written(&reply)),
+        Ok(reply) => Ok(written(&reply, &headers)),
         // Nodes of earlier releases name no reason.
         Err(Failed { failure, .. })
             if is_blind
@@ -316,7 +327,20 @@ fn not_modified(response: Response) -> Response {
     (StatusCode::NOT_MODIFIED, headers).into_response()
 }
 
-fn written(reply: &Values) -> Response {
+/// The response to a write whose context is too long for a header.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Written {
+    /// Send it with the next write of the key, in a batch.
+    context: String,
+}
+
+fn written(reply: &Values, request: &HeaderMap) -> Response {
+    if context::belongs_in_body(request, &reply.context) {
+        let context = context::text(&reply.context);
+        return Notes::of(reply).add_to(Json(Written { context }).into_response());
+    }
+
     let mut response = StatusCode::NO_CONTENT.into_response();
     context::add_to(response.headers_mut(), &reply.context);
     Notes::of(reply).add_to(response)

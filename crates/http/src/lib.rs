@@ -39,6 +39,7 @@ mod site;
 mod stream;
 mod unread_body;
 mod unsupported;
+mod watch;
 
 pub use admin::{AdminTarget, operators, probes};
 pub use api::{Limits, key_routes, openapi};

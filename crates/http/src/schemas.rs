@@ -6,7 +6,7 @@ use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use serde_json::{Map, Value as Json, json};
 
-use crate::{batch, crdt, items, keys, post, problem, siblings};
+use crate::{batch, crdt, items, key, keys, post, problem, siblings, watch};
 
 /// A context is base64url without padding.
 pub(crate) const CONTEXT_PATTERN: &str = "^[A-Za-z0-9_-]*$";
@@ -46,6 +46,7 @@ fn generate() -> Json {
     let mut requests = settings.clone().for_deserialize().into_generator();
     requests.subschema_for::<batch::operation::Batch>();
     requests.subschema_for::<crdt::json::CrdtRequest>();
+    requests.subschema_for::<watch::json::WatchRequest>();
 
     let mut responses = settings.for_serialize().into_generator();
     responses.subschema_for::<batch::outcome::Outcomes>();
@@ -56,6 +57,8 @@ fn generate() -> Json {
     responses.subschema_for::<post::Settled>();
     responses.subschema_for::<problem::Problem>();
     responses.subschema_for::<siblings::Siblings>();
+    responses.subschema_for::<watch::result::WatchResult>();
+    responses.subschema_for::<key::Written>();
 
     let mut schemas = requests.take_definitions(true);
     schemas.extend(responses.take_definitions(true));

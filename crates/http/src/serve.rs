@@ -10,6 +10,7 @@ use dynamokv_serve::{PauseDetector, Running};
 use tokio::net::TcpListener;
 
 use crate::codec::{Front, Http};
+use crate::watch::waiters::Waiters;
 use crate::{AllowedHosts, Site};
 
 /// A running HTTP server. Dropping it closes all connections.
@@ -78,7 +79,7 @@ impl Server {
         let server = dynamokv_serve::Server::new(connections_max).close_after_pauses(pauses);
         let listener = TcpListener::bind(address).await?;
         let front = Front::Hosts(hosts);
-        Self::spawn(server.guard(guard), listener, Http { routes, front })
+        Self::spawn(server.guard(guard), listener, routes, front)
     }
 
     /// Serves browsers on a listener. `site` sees each request first, and `guard` those for `routes`.
@@ -94,14 +95,22 @@ impl Server {
     ) -> io::Result<Self> {
         let server = dynamokv_serve::Server::new(connections_max);
         let front = Front::Site(site);
-        Self::spawn(server.guard(guard), listener, Http { routes, front })
+        Self::spawn(server.guard(guard), listener, routes, front)
     }
 
     fn spawn(
         server: dynamokv_serve::Server,
         listener: TcpListener,
-        http: Http,
+        routes: Router,
+        front: Front,
     ) -> io::Result<Self> {
+        let waiters = Waiters::new(server.connections().usage().max);
+        let http = Http {
+            routes,
+            front,
+            waiters,
+        };
+
         let address = listener.local_addr()?.to_string();
         let running = Running::spawn(|stop| server.serve(listener, http, stop));
         Ok(Self { address, running })
@@ -112,7 +121,7 @@ impl Server {
         &self.address
     }
 
-    /// Refuses new requests, and waits up to `grace` for those in progress.
+    /// Refuses new requests, ends watches, and waits up to `grace` for other requests.
     pub async fn stop(mut self, grace: Duration) {
         self.running.stop(grace).await;
     }

@@ -37,7 +37,7 @@ impl FromIterator<Outcome> for Outcomes {
 #[derive(Default, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[cfg_attr(test, schemars(rename = "OperationResult"))]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// 200, 300 or 404 for a get, 200 for an increment or settle, 204 for another write, or the
     /// status of the `problem`.
     status: u16,
@@ -87,7 +87,7 @@ impl Outcome {
         }
     }
 
-    fn read(reply: Values, is_page: bool) -> Self {
+    pub(crate) fn read(reply: Values, is_page: bool) -> Self {
         let status = match reply.values.len() {
             _ if is_page || reply.more => StatusCode::MULTIPLE_CHOICES,
             0 => StatusCode::NOT_FOUND,

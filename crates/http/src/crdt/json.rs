@@ -58,7 +58,7 @@ pub(crate) struct CrdtRequest {
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, expecting = "an object with `name`")]
-struct CrdtEntry {
+pub(crate) struct CrdtEntry {
     /// The member, or the name of the field, as plain text.
     name: Option<String>,
     /// The name in base64.
@@ -99,11 +99,6 @@ fn parse(body: &[u8], keyspace: String) -> Result<Call, Failure> {
 
     let needs_value = request.op == Op::Put && kind == Some(Kind::Map);
     let elements = request.elements.unwrap_or_default();
-    let elements = elements.within_limit("elements", "request")?;
-    let entries = elements.into_iter().enumerate().map(|(index, element)| {
-        let entry = element.decode(needs_value);
-        entry.map_err(|failure| Failure::malformed(format!("elements[{index}].{failure}")))
-    });
 
     Ok(Call {
         path: KeyPath {
@@ -113,13 +108,26 @@ fn parse(body: &[u8], keyspace: String) -> Result<Call, Failure> {
         },
         kind,
         op: request.op,
-        entries: entries.collect::<Result<_, _>>()?,
+        entries: entries(elements, needs_value)?,
         amount: post::integer("amount", request.amount.as_deref())?,
         from: bytes(request.from, ("from_base64", request.from_base64))?,
         cursor: request.cursor,
         limit: request.limit,
         ttl_ms: request.ttl_ms,
     })
+}
+
+/// Decodes the field `elements`.
+pub(crate) fn entries(
+    elements: Listed<CrdtEntry, ELEMENTS_MAX>,
+    needs_value: bool,
+) -> Result<Vec<Entry>, Failure> {
+    let elements = elements.within_limit("elements", "request")?;
+    let entries = elements.into_iter().enumerate().map(|(index, element)| {
+        let entry = element.decode(needs_value);
+        entry.map_err(|failure| Failure::malformed(format!("elements[{index}].{failure}")))
+    });
+    entries.collect()
 }
 
 impl CrdtEntry {

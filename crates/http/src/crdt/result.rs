@@ -62,6 +62,11 @@ struct CrdtElement {
 }
 
 impl CrdtResult {
+    /// Creates the result of a get or a list.
+    pub(crate) fn of_read(kind: Option<Kind>, found: Elements) -> Self {
+        Self::new(kind, Op::Get, found)
+    }
+
     pub(super) fn new(kind: Option<Kind>, op: Op, found: Elements) -> Self {
         let mut result = Self {
             cursor: found
@@ -104,7 +109,7 @@ impl From<&Element> for CrdtElement {
 }
 
 /// Returns the size of all names and values.
-pub(super) fn bytes_of(found: &Elements) -> usize {
+pub(crate) fn bytes_of(found: &Elements) -> usize {
     let size =
         |element: &Element| element.name.len() + element.bytes.as_ref().map_or(0, Bytes::len);
     found.elements.iter().map(size).sum()

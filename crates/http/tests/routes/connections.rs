@@ -21,7 +21,7 @@ async fn server(limits: Limits, connections_max: usize) -> Server {
     server.unwrap()
 }
 
-async fn connect(server: &Server) -> TcpStream {
+pub(crate) async fn connect(server: &Server) -> TcpStream {
     TcpStream::connect(server.address()).await.unwrap()
 }
 
@@ -78,7 +78,7 @@ async fn an_idle_connection_is_closed_for_a_new_one() {
 
 /// Sends the whole request before it reads, as many clients do. Returns the response up to the end
 /// of its body.
-async fn exchange(stream: &mut TcpStream, head: &str, body_bytes: usize) -> String {
+pub(crate) async fn exchange(stream: &mut TcpStream, head: &str, body_bytes: usize) -> String {
     stream.write_all(head.as_bytes()).await.unwrap();
     for _ in 0..body_bytes / PIECE.len() {
         stream.write_all(&PIECE).await.unwrap();

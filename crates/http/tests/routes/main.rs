@@ -8,6 +8,7 @@ mod batches;
 mod browsers;
 mod conditions;
 mod connections;
+mod contexts;
 mod crdts;
 mod description;
 mod limits;
@@ -15,6 +16,7 @@ mod linearizable;
 mod older_clients;
 mod register;
 mod store;
+mod watches;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};

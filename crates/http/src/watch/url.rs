@@ -1,0 +1,50 @@
+//! Watches that are spelled as a URL.
+
+use axum::extract::Query;
+use axum::http::Uri;
+use axum::response::Response;
+use serde::Deserialize;
+
+use super::{Call, OPTIONS, WatchType};
+use crate::backend::Backend;
+use crate::key::query;
+use crate::path::{self, KeyPath};
+use crate::problem::Problem;
+
+const PARAMETERS: &[&str] = &[
+    "key", "token", "wait_ms", "type", "sort", "from", "to", "reverse", "limit", "member", "field",
+];
+
+/// The parameters that are not bytes. `openapi.json` explains them.
+#[derive(Deserialize)]
+struct Parameters {
+    token: Option<String>,
+    wait_ms: Option<u64>,
+    #[serde(default, rename = "type")]
+    kind: WatchType,
+    #[serde(default, deserialize_with = "crate::flag::parse")]
+    reverse: bool,
+    limit: Option<u32>,
+}
+
+pub(crate) async fn serve(backend: Backend, uri: Uri) -> Result<Response, Problem> {
+    path::check_parameters(&uri, &[PARAMETERS, OPTIONS].concat())?;
+    let options = query(Query::try_from_uri(&uri))?;
+    let parameters: Parameters = query(Query::try_from_uri(&uri))?;
+
+    let mut names = Vec::from_iter(path::query_values(&uri, "member"));
+    names.extend(path::query_values(&uri, "field"));
+
+    let call = Call {
+        path: KeyPath::of_object(&uri)?,
+        kind: parameters.kind,
+        token: parameters.token,
+        wait_ms: parameters.wait_ms,
+        from: path::query_value(&uri, "from"),
+        to: path::query_value(&uri, "to"),
+        reverse: parameters.reverse,
+        limit: parameters.limit,
+        names: (!names.is_empty()).then_some(names),
+    };
+    call.run(&backend, &uri, options).await
+}
