@@ -6,19 +6,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_client::{
-    Client, ClientConfig, ClientSettings, Context, Done, Element, ElementPage, Error, Increment,
-    ItemRange, LastWriter, Lock, NewValue, Operation, Options, Reason, Result, Token, Value,
-    Versions, Written,
+    Change, Client, ClientConfig, ClientSettings, Context, Done, Element, ElementPage, Error,
+    Increment, Item, ItemRange, LastWriter, Lock, NewValue, Operation, Options, Reason, Result,
+    Token, Value, Versions, Written,
 };
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+type States = BoxStream<'static, Result<Json>>;
+
 #[derive(Default)]
 struct Driver {
     clients: tokio::sync::Mutex<HashMap<String, Client>>,
     locks: Mutex<HashMap<Bytes, Lock>>,
+    watches: Mutex<HashMap<String, States>>,
     /// The last step whose outcome is unknown.
     unknown: Mutex<Option<(Json, Error)>>,
 }
@@ -79,6 +83,9 @@ impl Driver {
         if let Some(ttl) = millis(&step["ttl_ms"]) {
             client = client.expiring_after(ttl);
         }
+        if let Some(name) = step["idempotency_key"].as_str() {
+            client = client.with_idempotency_key(name.to_owned());
+        }
         if step["keep_ttl"] == true {
             client = client.keeping_ttl();
         }
@@ -124,8 +131,12 @@ impl Driver {
                 json!({"number": client.increment(key, increment).await?.value})
             }
             ("update", _) => {
-                let merge = |values: &[Value]| Some(union(values, step["value"].as_str()));
-                match client.update(key, merge).await {
+                let decide = |values: &[Value]| match text(&step["then"]) {
+                    "delete" => Change::Delete,
+                    "keep" => Change::Keep,
+                    _ => Change::Put(union(values, step["value"].as_str())),
+                };
+                match client.update_with(key, decide).await {
                     // It is applied, and siblings remain, as after any update of the other clients.
                     Ok(_) | Err(Error::Contended { .. }) => json!({}),
                     Err(error) => return Err(error),
@@ -151,9 +162,7 @@ impl Driver {
             ("range", _) => {
                 let limit = step["limit"].as_u64().map_or(usize::MAX, |n| n as usize);
                 let items = client.items_of(key).range(range).take(limit);
-                let items = items
-                    .map_ok(|item| json!({"sort": hex(&item.sort), "values": all(&item.values)}));
-                json!({"items": items.try_collect::<Vec<_>>().await?})
+                json!({"items": items.map_ok(item).try_collect::<Vec<_>>().await?})
             }
             ("delete_range", _) => {
                 json!({"number": client.items_of(key).delete_range(range).await?})
@@ -163,14 +172,30 @@ impl Driver {
                 let kinds = client.types(key).await?;
                 json!({"types": Vec::from_iter(kinds.iter().map(|kind| kind.name()))})
             }
+            ("watch", _) => {
+                self.next_state(step, watch(&client, key, &range, step))
+                    .await?
+            }
+            (op @ ("next" | "unwatch"), _) => {
+                let states = self.watches.lock().remove(text(&step["name"]));
+                match states {
+                    Some(states) if op == "next" => self.next_state(step, states).await?,
+                    Some(_) => json!({}),
+                    None => json!({"error": "no such watch"}),
+                }
+            }
             ("lock", _) => {
                 let ttl = millis(&step["ttl_ms"]).unwrap_or_default();
                 let wait = millis(&step["wait_ms"]).unwrap_or(Duration::MAX);
-                let acquired = Lock::acquire(&client, key.clone(), "driver", ttl);
-                let Ok(lock) = tokio::time::timeout(wait, acquired).await else {
-                    return Ok(json!({"error": "not_applied"}));
+                let acquired = Lock::acquire_within(&client, key.clone(), "driver", ttl, wait);
+                let lock = match acquired.await {
+                    Ok(Some(lock)) => lock,
+                    Ok(None) => return Ok(json!({"error": "not_applied", "cause": "held"})),
+                    Err(Error::NotApplied(_) | Error::Overloaded(_) | Error::Unknown(_)) => {
+                        return Ok(json!({"error": "not_applied", "cause": "unavailable"}));
+                    }
+                    Err(error) => return Err(error),
                 };
-                let lock = lock?;
                 let fencing = lock.fencing_number();
                 self.locks.lock().insert(key, lock);
                 json!({"fencing": fencing})
@@ -187,6 +212,39 @@ impl Driver {
             (other, _) => json!({"error": format!("no such step: {other}")}),
         })
     }
+
+    /// Waits for a state, and keeps the watch under the name of the step.
+    async fn next_state(&self, step: &Json, mut states: States) -> Result<Json> {
+        let state = states.try_next().await;
+        self.watches
+            .lock()
+            .insert(text(&step["name"]).to_owned(), states);
+        Ok(state?.unwrap_or(json!({"error": "the watch has ended"})))
+    }
+}
+
+fn watch(client: &Client, key: Bytes, range: &ItemRange, step: &Json) -> States {
+    let from = range.from.clone();
+    let limit = step["limit"].as_u64().map_or(1_000, |limit| limit as u32);
+
+    match text(&step["of"]) {
+        "range" => {
+            let pages = client.items_of(key).watch_range(range, limit);
+            let items = pages.map_ok(|page| Vec::from_iter(page.items.into_iter().map(item)));
+            items.map_ok(|items| json!({"items": items})).boxed()
+        }
+        "counter" => {
+            let numbers = client.counter(key).watch();
+            numbers.map_ok(|number| json!({"number": number})).boxed()
+        }
+        "set" => client.set(key).watch(from, limit).map_ok(page).boxed(),
+        "map" => client.map(key).watch(from, limit).map_ok(page).boxed(),
+        _ => client.watch(key).map_ok(|found| read(&found)).boxed(),
+    }
+}
+
+fn item(item: Item) -> Json {
+    json!({"sort": hex(&item.sort), "values": all(&item.values)})
 }
 
 async fn crdt(client: &Client, key: Bytes, step: &Json) -> Result<Json> {

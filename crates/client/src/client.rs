@@ -233,6 +233,7 @@ impl<T: Transport> Client<T> {
             seen.context = page.context;
             seen.degraded |= page.degraded;
             seen.last_writer |= page.last_writer;
+            seen.is_linearizable = page.version.is_some();
             if !page.more {
                 return Ok(seen);
             }
@@ -288,6 +289,11 @@ impl<T: Transport> Client<T> {
             // The first attempt could still delete a later value. The repeat outlasts its deadline.
             Ok(seen) if seen.last_writer && self.repeats.is_some() => {
                 self.delete_with(key, &seen.context).await?
+            }
+            // The key must learn the name, or a second delivery would delete a later value.
+            Ok(seen) if seen.is_linearizable && self.names_a_first_attempt() => {
+                self.delete_with(key, &seen.context).await?;
+                return Ok(None);
             }
             Ok(_) => return self.delete_nothing(key).await,
             Err(Error::Damaged(_)) => {

@@ -61,8 +61,7 @@ impl<T: Transport> Client<T> {
 
     /// Ends the delete of a key in which a degraded read has found no value.
     pub(crate) async fn delete_unseen(&self, key: Bytes, seen: &Seen) -> Result<Written> {
-        let failure = too_few_replicas("and these have no value to delete");
-        let error = Error::NotApplied(Details::of(failure, 1));
+        let error = nothing_seen();
         if seen.last_writer {
             self.delete_unread(key, error).await
         } else if self.repeats.is_some() && !seen.context.is_empty() {
@@ -108,4 +107,10 @@ pub(crate) fn too_few_replicas(obstacle: &str) -> Failure {
     let message =
         format!("the read is degraded: too few replicas have answered, {obstacle}; retry later");
     Failure::new(ErrorKind::NotApplied, Reason::Unreadable, message)
+}
+
+/// Returns the error of a delete whose degraded read has found no value.
+pub(crate) fn nothing_seen() -> Error {
+    let failure = too_few_replicas("and these have no value to delete");
+    Error::NotApplied(Details::of(failure, 1))
 }

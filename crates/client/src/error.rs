@@ -153,6 +153,14 @@ impl Error {
         }
     }
 
+    /// Returns whether the same call may succeed later.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::NotApplied(_) | Self::Unknown(_) | Self::Overloaded(_) | Self::Internal(_)
+        )
+    }
+
     /// Returns whether a linearizable key has refused all attempts of the write.
     pub(crate) fn is_final(&self) -> bool {
         Failure::from(self.clone()).is_final()

@@ -1,6 +1,7 @@
 //! Reads and deletes ranges of items.
 
 use bytes::Bytes;
+use dynamokv_api::Items;
 use dynamokv_proto::pb;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 
@@ -103,14 +104,21 @@ impl<T: Transport> Client<T> {
             return Err(mismatched_response(completed.attempts));
         };
 
+        let mut page = Items::from(page);
+        page.degraded = completed.marks.degraded;
+        self.item_page(range, page).await
+    }
+
+    /// Completes the items of a page that have more values, and resolves their siblings.
+    pub(crate) async fn item_page(&self, range: &ItemRange, page: Items) -> Result<ItemPage> {
         let mut items = Vec::with_capacity(page.items.len());
         for item in page.items {
             let mut item = Item {
                 sort: item.sort,
-                values: item.values.into_iter().map(Value::from).collect(),
+                values: item.values,
                 context: Context::from_bytes(item.context),
                 more: item.more,
-                degraded: completed.marks.degraded,
+                degraded: page.degraded,
             };
             // The resolver must see all siblings, as for a `get`.
             if item.more {
@@ -134,9 +142,9 @@ impl<T: Transport> Client<T> {
             },
         };
         Ok(ItemPage {
-            degraded: completed.marks.degraded || items.iter().any(|item| item.degraded),
+            degraded: page.degraded || items.iter().any(|item| item.degraded),
             items,
-            rest: (!page.next.is_empty()).then(|| rest(page.next)),
+            rest: page.next.map(rest),
         })
     }
 

@@ -241,7 +241,7 @@ fn complete(waiting: &mut BTreeMap<u64, ResponseSender>, response: pb::Replies) 
 const QUEUE_MAX: usize = 4_096;
 /// Time without operations after which a stream is closed, since nodes count it as a request.
 const IDLE: Duration = Duration::from_secs(1);
-const MESSAGES_MAX: usize = 4;
-const OPERATIONS_MAX: usize = 128;
+pub(crate) const MESSAGES_MAX: usize = 4;
+pub(crate) const OPERATIONS_MAX: usize = 128;
 /// Size in bytes at which a message is sent. Nodes accept 8 MiB, and more if values may be larger.
-const MESSAGE_BYTES: usize = 256 << 10;
+pub(crate) const MESSAGE_BYTES: usize = 256 << 10;

@@ -44,6 +44,7 @@ mod topology;
 mod transport;
 mod update;
 mod value;
+mod watch;
 mod wire;
 
 pub use batch::{Done, Operation};
@@ -62,8 +63,9 @@ pub use resolver::{KeepSiblings, LastWriter, Resolver};
 pub use stats::Stats;
 pub use topology::{Node, Topology};
 pub use transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
-pub use update::Updated;
+pub use update::{Change, Updated};
 pub use value::{Context, NewValue, Seen, Versions, Written};
+pub use watch::Watch;
 
 pub use dynamokv_api::crdt::{Element, Kind as CrdtKind};
 pub use dynamokv_api::{Increment, Reason, Value};

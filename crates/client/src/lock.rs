@@ -1,16 +1,18 @@
 //! A lock on one key of a linearizable keyspace.
 
 mod lease;
+mod wait;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use self::lease::{Lease, is_transient};
-use crate::{Client, Context, Details, Error, NewValue, Result, Transport};
+use self::lease::Lease;
+use self::wait::{is_free, until_free};
+use crate::{Client, Details, Error, NewValue, Result, Transport};
 
 /// A lock on one key of a linearizable keyspace. It renews itself in the background after a third
 /// of its ttl, so the ttl only limits how long a holder that has died blocks the others.
@@ -26,8 +28,9 @@ use crate::{Client, Context, Details, Error, NewValue, Result, Transport};
 /// let locks = Client::connect(["n1:7070"]).await?.in_keyspace("locks");
 /// let lock = Lock::acquire(&locks, "printer", "ann", Duration::from_secs(5)).await?;
 /// tokio::select! {
-///     () = print(lock.fencing_number()) => {}
+///     biased;
 ///     () = lock.lost() => eprintln!("another process may have the printer"),
+///     () = print(lock.fencing_number()) => {}
 /// }
 /// lock.release().await
 /// # }
@@ -46,8 +49,8 @@ pub struct Lock {
 type Released = oneshot::Sender<Result<()>>;
 
 impl Lock {
-    /// Waits until the lock is free, and takes it. It reads the key every 20 to 40 ms, and also waits
-    /// while the cluster is unavailable; `tokio::time::timeout` limits that. Waiters have no order.
+    /// Waits until the lock is free, and takes it. It watches the key, and waits through any outage.
+    /// Waiters have no order. With nodes of an earlier release it reads the key every 20 to 40 ms.
     ///
     /// # Errors
     /// Those of [`try_acquire`](Self::try_acquire) that no retry can correct.
@@ -62,8 +65,44 @@ impl Lock {
         loop {
             match Self::try_acquire(client, key.clone(), holder.clone(), ttl).await {
                 Ok(Some(lock)) => return Ok(lock),
-                Err(error) if !is_transient(&error) => return Err(error),
+                Err(error) if !error.is_transient() => return Err(error),
                 Ok(None) | Err(_) => until_free(client, &key).await?,
+            }
+        }
+    }
+
+    /// As [`acquire`](Self::acquire), but returns `None` if a rival still has the lock after `wait`.
+    /// The requests that find this out have their own timeout.
+    ///
+    /// # Errors
+    /// Also [`Error::NotApplied`], [`Error::Overloaded`] or [`Error::Unknown`] if the cluster is
+    /// unavailable at the end of the wait.
+    pub async fn acquire_within<T: Transport>(
+        client: &Client<T>,
+        key: impl Into<Bytes>,
+        holder: impl Into<NewValue>,
+        ttl: Duration,
+        wait: Duration,
+    ) -> Result<Option<Self>> {
+        let key = key.into();
+        let holder = holder.into();
+        let began = Instant::now();
+
+        loop {
+            let tried = Self::try_acquire(client, key.clone(), holder.clone(), ttl).await;
+            let may_pass = tried
+                .as_ref()
+                .map_or_else(Error::is_transient, Option::is_none);
+            let left = wait.saturating_sub(began.elapsed());
+            if !may_pass || left.is_zero() {
+                return tried;
+            }
+
+            match timeout(left, until_free(client, &key)).await {
+                Ok(freed) => freed?,
+                // The silence of a watch does not tell a rival from an outage.
+                Err(_) if is_free(client, &key).await? => {}
+                Err(_) => return Ok(None),
             }
         }
     }
@@ -132,19 +171,6 @@ impl Lock {
     }
 }
 
-/// Waits by reads, which store nothing, until the key has no value.
-async fn until_free<T: Transport>(client: &Client<T>, key: &Bytes) -> Result<()> {
-    loop {
-        let jitter = client.shared.state.lock().random.f64();
-        sleep(POLL_PAUSE_MIN.mul_f64(1.0 + jitter)).await;
-        match client.read(key.clone(), &Context::new()).await {
-            Ok(read) if read.is_empty() => return Ok(()),
-            Err(error) if !is_transient(&error) => return Err(error),
-            Ok(_) | Err(_) => {}
-        }
-    }
-}
-
 fn interrupted() -> Error {
     let message = "the runtime of the lock has stopped; the lock is free after its ttl";
     let failure = Failure::new(ErrorKind::Unknown, Reason::Other, message);
@@ -152,4 +178,3 @@ fn interrupted() -> Error {
 }
 
 const TTL_MIN: Duration = Duration::from_millis(1);
-const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);

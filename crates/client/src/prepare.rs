@@ -158,16 +158,9 @@ pub(crate) fn versions(completed: Completed) -> Result<Versions> {
     let is_unmarked = !completed.marks.degraded && read.answers.iter().any(Answer::degrades);
 
     Ok(Versions {
-        values: read.values,
-        context: Context::from_bytes(read.context),
-        more: read.more,
-        version: read.version,
-        siblings: read.siblings,
-        answers: read.answers,
-        coordinator: read.coordinator,
         degraded: completed.marks.degraded || is_unmarked,
         last_writer: completed.marks.last_writer || is_unmarked,
-        attempts,
+        ..Versions::new(read, attempts)
     })
 }
 

@@ -9,6 +9,17 @@ use crate::prepare::{millis, written};
 use crate::{Client, Error, Idempotency, Request, Result, Transport, Written, crdt};
 
 impl<T: Transport> Client<T> {
+    /// Returns a handle for one write with the caller's own [idempotency key](Idempotency::Key),
+    /// such as the id of a job that may be delivered twice. Its other options stay.
+    ///
+    /// An [`update`](Self::update) may write several times, so it needs automatic keys.
+    #[must_use]
+    pub fn with_idempotency_key(&self, key: impl Into<Bytes>) -> Self {
+        let mut client = self.clone();
+        client.options.idempotency = Idempotency::Key(key.into());
+        client
+    }
+
     /// Returns a handle whose writes are repeats of a first attempt that was sent `age` ago. The
     /// handle keeps counting from now on. It needs the [`Idempotency::Key`] of that attempt.
     ///
@@ -30,8 +41,7 @@ impl<T: Transport> Client<T> {
     /// key.
     pub fn repeat_of(&self, error: &Error) -> Option<Self> {
         let write = error.details()?.unresolved.as_deref()?;
-        let mut client = self.clone();
-        client.options.idempotency = Idempotency::Key(write.idempotency_key.clone());
+        let mut client = self.with_idempotency_key(write.idempotency_key.clone());
         client.repeats = Some(write.age);
         Some(client)
     }
@@ -51,8 +61,7 @@ impl<T: Transport> Client<T> {
         idempotency_key: impl Into<Bytes>,
         age: Option<Duration>,
     ) -> Result<Option<Written>> {
-        let mut client = self.clone();
-        client.options.idempotency = Idempotency::Key(idempotency_key.into());
+        let mut client = self.with_idempotency_key(idempotency_key);
         client.repeats = Some(Age::new(age, Instant::now()));
         client.ttl = None;
         let prepared = client.prepare_valueless(key.into(), |put| put.settling_if(true));
@@ -94,6 +103,10 @@ impl<T: Transport> Client<T> {
             }
             settled => settled,
         }
+    }
+
+    pub(crate) fn names_a_first_attempt(&self) -> bool {
+        self.repeats.is_none() && matches!(self.options.idempotency, Idempotency::Key(_))
     }
 
     fn repeated_write(&self) -> Option<Unresolved> {

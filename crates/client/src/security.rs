@@ -11,6 +11,12 @@ pub(crate) fn is_forwarded() -> bool {
     dynamokv_security::Access::is_forwarded()
 }
 
+/// Returns how the requests of this task name the caller for whom a gateway sends them.
+#[cfg(feature = "tls")]
+pub(crate) fn forwarded_credential() -> Option<dynamokv_api::Credential> {
+    dynamokv_security::Access::current().credential()
+}
+
 /// Sends a request in the name of its caller. [`Transport`](crate::Transport) has no argument for
 /// that, so the credential goes with the task.
 pub(crate) async fn on_behalf_of<T>(
@@ -34,7 +40,7 @@ pub(crate) async fn on_behalf_of<T>(
 }
 
 #[cfg(not(feature = "tls"))]
-pub(crate) use plain::{ClientSecurity, is_forwarded};
+pub(crate) use plain::{ClientSecurity, forwarded_credential, is_forwarded};
 
 #[cfg(not(feature = "tls"))]
 mod plain {
@@ -54,5 +60,9 @@ mod plain {
 
     pub(crate) fn is_forwarded() -> bool {
         false
+    }
+
+    pub(crate) fn forwarded_credential() -> Option<dynamokv_api::Credential> {
+        None
     }
 }

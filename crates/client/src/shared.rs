@@ -16,6 +16,7 @@ use crate::latency::Percentile;
 use crate::mutex::Mutex;
 use crate::sharing::Sharing;
 use crate::stats::Attempts;
+use crate::watch::WatchLanes;
 use crate::{ClientConfig, Topology, Transport};
 
 pub(crate) struct Shared<T> {
@@ -26,6 +27,7 @@ pub(crate) struct Shared<T> {
     pub(crate) state: Mutex<State>,
     pub(crate) attempts: Attempts,
     pub(crate) sharing: Sharing,
+    pub(crate) watches: WatchLanes,
     /// Notified when the topology may have changed.
     pub(crate) stale: Arc<Notify>,
     refresher: Mutex<Option<AbortHandle>>,
@@ -77,6 +79,7 @@ impl<T: Transport> Shared<T> {
             state: Mutex::new(state),
             attempts: Attempts::default(),
             sharing: Sharing::default(),
+            watches: WatchLanes::default(),
             stale: Arc::default(),
             refresher: Mutex::default(),
             slots,

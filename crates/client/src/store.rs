@@ -47,6 +47,10 @@ impl<T: Transport> Client<T> {
     async fn forward(&self, mut request: dynamokv_api::Request) -> Outcome {
         // The client's own wait is bounded by it too, so it cannot leave the check to a node.
         request.timeout = request.method().timeout(request.timeout)?;
+        if request.is_watch() {
+            return Ok(Box::pin(self.shared.call_watch(request)).await?.into());
+        }
+
         let options = Options {
             timeout: request.timeout,
             mode: request.mode,

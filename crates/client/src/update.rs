@@ -2,17 +2,34 @@
 
 use bytes::Bytes;
 
+use crate::degraded::nothing_seen;
 use crate::prepare::mismatched_response;
 use crate::retry::Pauses;
 use crate::transport::Reply;
-use crate::{Client, Context, Error, NewValue, QuorumMode, Result, Transport, Value, Versions};
+use crate::{
+    Client, Context, Error, NewValue, QuorumMode, Result, Transport, Value, Versions, Written,
+};
+
+/// What an [update](Client::update_with) does with its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// Replaces the values that were read.
+    Put(NewValue),
+    /// Deletes the values that were read. Where siblings are kept, a concurrent write stays.
+    Delete,
+    /// Writes nothing.
+    Keep,
+}
 
 /// The result of an update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Updated {
-    /// The new value; `None` if `merge` left the key unchanged.
+    /// The new value; `None` if the key was deleted or left unchanged.
     pub value: Option<NewValue>,
+    /// Whether values were deleted.
+    pub deleted: bool,
     /// Covers everything that the update read and wrote: pass it to the next write.
     pub context: Context,
     /// The number of merges and writes.
@@ -44,6 +61,7 @@ impl Known {
     fn into_result(self, value: Option<NewValue>, rounds: u32) -> Updated {
         Updated {
             value,
+            deleted: false,
             context: self.context,
             rounds,
             degraded: self.degraded,
@@ -75,6 +93,21 @@ impl<T: Transport> Client<T> {
         key: impl Into<Bytes>,
         mut merge: impl FnMut(&[Value]) -> Option<NewValue>,
     ) -> Result<Updated> {
+        self.update_with(key, move |values| {
+            merge(values).map_or(Change::Keep, Change::Put)
+        })
+        .await
+    }
+
+    /// As [`update`](Self::update), with a function that can also delete the key.
+    ///
+    /// # Errors
+    /// As for [`update`](Self::update). A delete fails if a degraded read has found no value.
+    pub async fn update_with(
+        &self,
+        key: impl Into<Bytes>,
+        mut decide: impl FnMut(&[Value]) -> Change,
+    ) -> Result<Updated> {
         let key = key.into();
         let seed = self.shared.state.lock().random.u64(..);
         let mut pauses = Pauses::new(&self.shared.config, seed);
@@ -96,8 +129,20 @@ impl<T: Transport> Client<T> {
                 }
             }
 
-            let Some(merged) = merge(&known.values) else {
-                return Ok(known.into_result(None, rounds - 1));
+            let merged = match decide(&known.values) {
+                Change::Put(merged) => merged,
+                Change::Delete if !known.values.is_empty() => {
+                    known.context = match self.delete_known(key.clone(), &known).await {
+                        Err(Error::VersionDiffers { .. }) if rounds < rounds_max => continue,
+                        written => written?.context,
+                    };
+                    return Ok(Updated {
+                        deleted: true,
+                        ..known.into_result(None, rounds)
+                    });
+                }
+                Change::Delete if known.degraded && rounds == 1 => return Err(nothing_seen()),
+                Change::Delete | Change::Keep => return Ok(known.into_result(None, rounds - 1)),
             };
 
             if let Some(version) = known.version {
@@ -140,6 +185,13 @@ impl<T: Transport> Client<T> {
         let mut strict = self.clone();
         strict.options.mode = QuorumMode::Strict;
         strict.read(key.clone(), &Context::new()).await
+    }
+
+    async fn delete_known(&self, key: Bytes, known: &Known) -> Result<Written> {
+        match known.version {
+            Some(version) => self.compare_and_set(key, version, None).await,
+            None => self.delete_with(key, &known.context).await,
+        }
     }
 
     /// Replaces the known values, and learns which the key has then.

@@ -1,7 +1,7 @@
 //! Values, contexts and results.
 
 use bytes::Bytes;
-use dynamokv_api::Value;
+use dynamokv_api::{Value, Values};
 use dynamokv_quorum::Answer;
 use dynamokv_ring::NodeId;
 
@@ -116,6 +116,21 @@ pub struct Versions {
 }
 
 impl Versions {
+    pub(crate) fn new(read: Values, attempts: u32) -> Self {
+        Self {
+            values: read.values,
+            context: Context::from_bytes(read.context),
+            more: read.more,
+            version: read.version,
+            siblings: read.siblings,
+            answers: read.answers,
+            coordinator: read.coordinator,
+            degraded: read.degraded,
+            last_writer: read.last_writer,
+            attempts,
+        }
+    }
+
     /// Returns the value if there is exactly one.
     pub fn one(&self) -> Option<&Value> {
         match self.values.as_slice() {
@@ -161,6 +176,7 @@ pub struct Seen {
     pub degraded: bool,
     /// Whether the last writer wins in the keyspace, so that a write also replaces unseen values.
     pub(crate) last_writer: bool,
+    pub(crate) is_linearizable: bool,
 }
 
 /// The result of a write.

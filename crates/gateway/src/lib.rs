@@ -4,6 +4,7 @@ mod config;
 mod gateway;
 mod metrics;
 mod upstream;
+mod waiters;
 
 pub use config::GatewayConfig;
 pub use gateway::{Error, Gateway, serve};

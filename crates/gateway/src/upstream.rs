@@ -15,12 +15,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::GatewayConfig;
+use crate::waiters::Waiters;
 
 /// Cheap to clone; all clones share one client.
 #[derive(Clone)]
 pub(crate) struct Upstream {
     client: watch::Receiver<Option<Arc<Connected>>>,
     requests: Arc<MethodRequests>,
+    waiters: Waiters,
 }
 
 struct Connected {
@@ -65,7 +67,15 @@ impl Upstream {
             std::future::pending().await
         };
         let requests = Arc::default();
-        (Self { client, requests }, connecting)
+        let waiters = Waiters::default();
+        (
+            Self {
+                client,
+                requests,
+                waiters,
+            },
+            connecting,
+        )
     }
 
     /// Returns whether the client is connected.
@@ -121,6 +131,7 @@ impl Store for Upstream {
             let method = request.method();
             let began = Instant::now();
             let is_probe = Probe::of(&request).is_some();
+            let waiter = self.waiters.admit(&request)?;
             let is_validation = dynamokv_redis::inquiry::is_validation(&request);
             let outcome = match self.client() {
                 Ok(connected) => connected.client.send(caller, request).await,
@@ -130,7 +141,8 @@ impl Store for Upstream {
             // Each client learns the clock by such a refusal. The attempt that follows is counted.
             let tells_clock = matches!(&outcome, Err(failure) if failure.clock_ms.is_some());
             let is_counted = is_validation && outcome.is_ok();
-            if !is_probe && !tells_clock && !is_counted {
+            // The wait of a watch is no latency.
+            if !is_probe && waiter.is_none() && !tells_clock && !is_counted {
                 self.requests.note(method, &outcome, began.elapsed());
             }
             outcome

@@ -1,9 +1,10 @@
 //! A counter that merges itself.
 
 use bytes::Bytes;
+use dynamokv_api::crdt::Action;
 
 use super::Handle;
-use crate::{Grpc, Result, Transport};
+use crate::{Grpc, Result, Transport, Watch};
 
 /// The sum of all additions that no delete has seen. Made by
 /// [`Client::counter`](crate::Client::counter).
@@ -31,6 +32,14 @@ impl<T: Transport> Counter<T> {
     pub async fn get(&self) -> Result<i64> {
         let counter = self.0.get(Bytes::new()).await?;
         Ok(counter.and_then(|counter| counter.number).unwrap_or(0))
+    }
+
+    /// Follows the number. Each state sets [`degraded`](Self::degraded) of this handle anew.
+    pub fn watch(&self) -> Watch<i64> {
+        self.0.watch(Action::Get(vec![Bytes::new()]), |found| {
+            let counter = found.elements.first();
+            counter.and_then(|counter| counter.number).unwrap_or(0)
+        })
     }
 
     /// Takes away the additions that a read finds, and returns whether there were any.

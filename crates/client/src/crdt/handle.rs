@@ -11,7 +11,7 @@ use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 
 use super::ElementPage;
 use super::request::invalid;
-use crate::{Client, Details, Error, ErrorKind, Idempotency, Reason, Result, Transport};
+use crate::{Client, Details, Error, ErrorKind, Idempotency, Reason, Result, Transport, Watch};
 
 /// Bytes of names after which the next request begins.
 const REQUEST_BYTES: usize = 512 << 10;
@@ -108,11 +108,24 @@ impl<T: Transport> Handle<T> {
     }
 
     pub(super) async fn page(&self, from: Bytes, limit: Option<u32>) -> Result<ElementPage> {
-        let listed = self.call(Action::List { from, limit }).await?;
-        Ok(ElementPage {
-            elements: listed.elements,
-            next: listed.next,
-            degraded: listed.degraded,
+        self.call(Action::List { from, limit }).await.map(page_of)
+    }
+
+    pub(super) fn watch_page(&self, from: Bytes, limit: Option<u32>) -> Watch<ElementPage> {
+        self.watch(Action::List { from, limit }, page_of)
+    }
+
+    pub(super) fn watch<S: Send + 'static>(
+        &self,
+        read: Action,
+        state: fn(Elements) -> S,
+    ) -> Watch<S> {
+        let degraded = Arc::clone(&self.degraded);
+        let request = self.request(read).map_err(invalid);
+
+        Watch::new(&self.client, request, move |_, found: Elements| {
+            degraded.store(found.degraded, Relaxed);
+            std::future::ready(Ok(state(found)))
         })
     }
 
@@ -180,6 +193,14 @@ impl<T: Transport> Handle<T> {
             _ => return Ok(()),
         };
         Err(Failure::malformed(message))
+    }
+}
+
+fn page_of(listed: Elements) -> ElementPage {
+    ElementPage {
+        elements: listed.elements,
+        next: listed.next,
+        degraded: listed.degraded,
     }
 }
 

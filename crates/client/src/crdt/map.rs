@@ -5,7 +5,7 @@ use dynamokv_api::crdt::{Action, Element, Entry};
 use futures_util::Stream;
 
 use super::{ElementPage, Handle};
-use crate::{Grpc, Result, Transport};
+use crate::{Grpc, Result, Transport, Watch};
 
 /// Fields that have bytes or are counters. Made by [`Client::map`](crate::Client::map). Calls for
 /// many fields work like those of a [`Set`](crate::Set).
@@ -68,6 +68,12 @@ impl<T: Transport> Map<T> {
     /// As for [`Counter::get`](crate::Counter::get).
     pub async fn page(&self, from: impl Into<Bytes>, limit: u32) -> Result<ElementPage> {
         self.0.page(from.into(), Some(limit)).await
+    }
+
+    /// Follows one [`page`](Self::page). Fields beyond it are not watched. Each state sets
+    /// [`degraded`](Self::degraded) of this handle anew.
+    pub fn watch(&self, from: impl Into<Bytes>, limit: u32) -> Watch<ElementPage> {
+        self.0.watch_page(from.into(), Some(limit))
     }
 
     /// Removes all fields that a read finds, and returns their number. O(fields).

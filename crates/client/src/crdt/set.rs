@@ -5,7 +5,7 @@ use dynamokv_api::crdt::{Action, Entry};
 use futures_util::{Stream, TryStreamExt};
 
 use super::{ElementPage, Handle};
-use crate::{Grpc, Result, Transport};
+use crate::{Grpc, Result, Transport, Watch};
 
 /// A set in which an add wins over a concurrent remove. Made by
 /// [`Client::set`](crate::Client::set).
@@ -64,6 +64,12 @@ impl<T: Transport> Set<T> {
     /// As for [`Counter::get`](crate::Counter::get).
     pub async fn page(&self, from: impl Into<Bytes>, limit: u32) -> Result<ElementPage> {
         self.0.page(from.into(), Some(limit)).await
+    }
+
+    /// Follows one [`page`](Self::page). Members beyond it are not watched. Each state sets
+    /// [`degraded`](Self::degraded) of this handle anew.
+    pub fn watch(&self, from: impl Into<Bytes>, limit: u32) -> Watch<ElementPage> {
+        self.0.watch_page(from.into(), Some(limit))
     }
 
     /// Removes all members that a read finds, and returns their number. O(members).

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{Lock, Released};
 use crate::repeat::Unresolved;
 use crate::retry::Pauses;
-use crate::{Client, Error, Idempotency, NewValue, Result, Transport};
+use crate::{Client, Idempotency, NewValue, Result, Transport};
 
 /// The key of a lock, as its holder knows it.
 pub(super) struct Lease<T> {
@@ -86,10 +86,18 @@ impl<T: Transport> Lease<T> {
         self.persist(Step::Hold, timeout).await?;
         let taken = self.grant.map(|grant| grant.version);
         // After a slow write the key usually has most of its ttl left, but only a renewal proves it.
-        if taken.is_some() && self.valid_until() <= Instant::now() {
-            self.persist(Step::Hold, timeout).await?;
+        if taken.is_none() || Instant::now() < self.valid_until() {
+            return Ok(taken);
         }
-        Ok(taken)
+        self.persist(Step::Hold, timeout).await?;
+        if self.grant.is_some() {
+            return Ok(taken);
+        }
+
+        // The key has expired, and a rival may have it. A ttl can be too short for any write, so
+        // this attempt is the last.
+        self.persist(Step::Hold, timeout).await?;
+        Ok(self.grant.map(|grant| grant.version))
     }
 
     /// Renews the lock while it is valid. Returns when it is released, or `None` when it is dropped.
@@ -138,7 +146,7 @@ impl<T: Transport> Lease<T> {
                 Step::Release => self.release().await,
             };
             match result {
-                Err(error) if is_transient(&error) && began.elapsed() < patience => {
+                Err(error) if error.is_transient() && began.elapsed() < patience => {
                     sleep(pauses.next()).await;
                 }
                 result => return result,
@@ -197,14 +205,6 @@ impl<T: Transport> Lease<T> {
         self.unresolved = None;
         Ok(applied.is_some())
     }
-}
-
-/// Returns whether the same call may succeed later.
-pub(super) fn is_transient(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::NotApplied(_) | Error::Unknown(_) | Error::Overloaded(_)
-    )
 }
 
 /// Longest pause after a failed renewal.

@@ -8,6 +8,8 @@ mod lock;
 mod lone_calls;
 mod lossy;
 mod slow_line;
+mod updates;
+mod watches;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,0 +1,170 @@
+//! A watch as a stream of states, which outlasts the failures of nodes.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::{Request, Response};
+use futures_util::future::{BoxFuture, FutureExt, ready};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+
+use super::WAIT;
+use crate::mutex::Mutex;
+use crate::prepare::mismatched_response;
+use crate::retry::Pauses;
+use crate::{Client, Error, Reason, Result, Transport};
+
+/// The states of what is watched: first the present one, then one after each change. Quick changes
+/// may arrive as one. Made by [`Client::watch`]; dropping it ends the wait.
+///
+/// It moves to another node if its own dies, stops, freezes or is cut off, and waits through any
+/// outage. It ends only after an error that no retry corrects, such as [`Error::Denied`], or
+/// [`Reason::FeatureOff`] from nodes of an earlier release.
+#[must_use = "a watch does nothing until its next state is awaited"]
+pub struct Watch<S> {
+    states: BoxStream<'static, Result<S>>,
+    outage: Arc<Mutex<Option<Error>>>,
+}
+
+impl<S> Watch<S> {
+    /// Waits for the next state; `None` after an error. Cancelling it loses no state.
+    pub async fn next(&mut self) -> Option<Result<S>> {
+        self.states.next().await
+    }
+
+    /// Returns the last error while no node serves the watch, so that its state may be out of date.
+    pub fn outage(&self) -> Option<Error> {
+        self.outage.lock().clone()
+    }
+}
+
+impl<S: Send + 'static> Watch<S> {
+    /// Follows a read. `convert` makes a state of each of its responses.
+    pub(crate) fn new<T, R, F>(
+        client: &Client<T>,
+        read: Result<Request>,
+        convert: impl Fn(Client<T>, R) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        T: Transport,
+        R: TryFrom<Response> + Send + 'static,
+        F: Future<Output = Result<S>> + Send + 'static,
+    {
+        let outage = Arc::default();
+        let follower = Follower {
+            client: client.clone(),
+            read,
+            convert: Box::new(move |client, response| match R::try_from(response) {
+                Ok(response) => convert(client, response).boxed(),
+                Err(_) => ready(Err(mismatched_response(1))).boxed(),
+            }),
+            token: Bytes::new(),
+            outage: Arc::clone(&outage),
+        };
+
+        let states = stream::try_unfold(follower, |mut follower| async move {
+            let state = follower.next_state().await?;
+            Ok(Some((state, follower)))
+        });
+        Self {
+            states: states.boxed(),
+            outage,
+        }
+    }
+}
+
+impl<S> Stream for Watch<S> {
+    type Item = Result<S>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<S>>> {
+        self.states.poll_next_unpin(context)
+    }
+}
+
+impl<S> fmt::Debug for Watch<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").finish_non_exhaustive()
+    }
+}
+
+type Convert<T, S> = dyn Fn(Client<T>, Response) -> BoxFuture<'static, Result<S>> + Send + Sync;
+
+struct Follower<T, S> {
+    client: Client<T>,
+    read: Result<Request>,
+    convert: Box<Convert<T, S>>,
+    /// Names the last state that the caller has got.
+    token: Bytes,
+    outage: Arc<Mutex<Option<Error>>>,
+}
+
+impl<T: Transport, S> Follower<T, S> {
+    async fn next_state(&mut self) -> Result<S> {
+        loop {
+            match self.ask(WAIT).await {
+                Ok(Some(state)) => return Ok(state),
+                Ok(None) => {}
+                Err(error) => {
+                    if let Some(state) = self.reconnect(error).await? {
+                        return Ok(state);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Asks until a node answers. These requests do not wait, so the end of the outage is known.
+    async fn reconnect(&mut self, mut error: Error) -> Result<Option<S>> {
+        let seed = self.client.shared.state.lock().random.u64(..);
+        let mut pauses = Pauses::new(&self.client.shared.config, seed);
+
+        while self.may_pass(&error) {
+            tracing::debug!(%error, "watch interrupted");
+            // A node at its limit of waiters may answer each request that does not wait.
+            let is_overloaded = matches!(error, Error::Overloaded(_));
+            let least = if is_overloaded {
+                OVERLOAD_PAUSE
+            } else {
+                Duration::ZERO
+            };
+            *self.outage.lock() = Some(error);
+            tokio::time::sleep(least + pauses.next()).await;
+
+            match self.ask(Duration::ZERO).await {
+                Ok(state) => {
+                    *self.outage.lock() = None;
+                    return Ok(state);
+                }
+                Err(next) => error = next,
+            }
+        }
+        Err(error)
+    }
+
+    async fn ask(&mut self, wait: Duration) -> Result<Option<S>> {
+        let read = self.read.clone()?;
+        let watched = self
+            .client
+            .wait_for_change(read, self.token.clone(), wait)
+            .await?;
+
+        let state = match watched.changed {
+            Some(response) => Some((self.convert)(self.client.clone(), response).await?),
+            None => None,
+        };
+        // The token would otherwise keep the buffer of its whole message.
+        self.token = Bytes::copy_from_slice(&watched.token);
+        Ok(state)
+    }
+
+    /// During an upgrade, the only nodes that can watch may be away.
+    fn may_pass(&self, error: &Error) -> bool {
+        let reason = error.details().map(|details| details.reason);
+        error.is_transient() || (reason == Some(Reason::FeatureOff) && !self.token.is_empty())
+    }
+}
+
+const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
