@@ -2,7 +2,10 @@
 
 /** @import { Loaded, Name, Outcome } from "./types.js" */
 
+/** The longest wait for a console while another one can be asked. */
 const TIMEOUT_MS = 8000;
+/** The longest wait for the only console. Giving up cancels its work, so a slow one would never answer. */
+const ALONE_TIMEOUT_MS = 40_000;
 
 /** An answer that tells of a failure. */
 export class Refusal extends Error {
@@ -60,7 +63,7 @@ function send(to, path, body) {
     body: body ? JSON.stringify(body) : null,
     headers,
     credentials: "include",
-    signal: AbortSignal.timeout(TIMEOUT_MS),
+    signal: AbortSignal.timeout(hosts.length > 1 ? TIMEOUT_MS : ALONE_TIMEOUT_MS),
   });
 }
 

@@ -1,10 +1,10 @@
-// The page of membership changes, background work and backups.
+// The page of membership changes.
 
-/** @import { Change, Child, Cluster, Loaded, Member, Page, Preview, Worker } from "./types.js" */
+/** @import { Change, Child, Cluster, Loaded, Member, Page, Preview } from "./types.js" */
 import { call, load } from "./api.js";
-import { h, redraw, reload, submitted, valueOf } from "./dom.js";
-import { count, counted, quoted, size, span, time } from "./format.js";
-import { Window, badge, bar, card, choice, commands, empty, field, names, note, stateBadge, table, when } from "./parts.js";
+import { h, redraw, submitted } from "./dom.js";
+import { count, counted, quoted, size } from "./format.js";
+import { Window, badge, bar, card, choice, commands, empty, field, memberField, names, note, stateBadge, table, when } from "./parts.js";
 import { isAway, swatch } from "./ring.js";
 
 const STAGES = ["announced", "writes go to both rings", "data is moved", "reads use the new ring", "writes use the new ring", "finished"];
@@ -73,35 +73,12 @@ function progress(cluster, change, window) {
   ];
 }
 
-/** @type {(name: string, members: Member[], chosen?: string, onchange?: (event: Event) => void) => Element} */
-function memberField(name, members, chosen, onchange) {
-  const options = members.map((member) => h("option", { value: member.id, selected: member.id === chosen }, member.name));
-  return field(name, h("select", { name: "node", onchange }, options));
-}
-
-/** @param {Worker} worker */
-function workerRow({ name, state, done, total, unit, errors, last_error, last_error_ms_ago }) {
-  return [
-    name,
-    badge(state === "backoff" || state === "suspended" ? "warn" : "plain", state),
-    unit && (total === null ? `${count(done)} ${unit}` : `${count(done)} of ${count(total)} ${unit}`),
-    count(errors),
-    last_error !== null && h("span.prose", {}, last_error, " ", note(`${span(last_error_ms_ago ?? 0)} ago`)),
-  ];
-}
-
-/** @param {Cluster} cluster */
-function backup({ backup, now_ms }) {
-  if (!backup) return empty(commands("The whole cluster has no backup yet. `dynamokv backup create --to FOLDER` makes one."));
-  return h("p", {}, h("code", {}, backup.name), ` began ${span(now_ms - backup.began_ms)} ago, at ${time(backup.began_ms)}.`);
-}
-
 /** @returns {Page} */
 export function changes() {
-  /** @type {{ open: Loaded<Preview>, planned?: Loaded<Preview>, workers: Loaded<Worker[]> }} */
-  const loaded = { open: {}, workers: {} };
-  let [kind, command, previewed, node] = ["join", "", "", ""];
-  const windows = { nodes: new Window(12), open: new Window(12), planned: new Window(12), workers: new Window(8), pending: new Window(5) };
+  /** @type {{ open: Loaded<Preview>, planned?: Loaded<Preview> }} */
+  const loaded = { open: {} };
+  let [kind, command, previewed] = ["join", "", ""];
+  const windows = { nodes: new Window(12), open: new Window(12), planned: new Window(12), pending: new Window(5) };
 
   /** @param {Cluster} cluster */
   function planner(cluster) {
@@ -126,17 +103,9 @@ export function changes() {
     );
   }
 
-  /** @param {Event} event */
-  function chooseNode(event) {
-    [node, loaded.workers] = [valueOf(event), {}];
-    reload();
-  }
-
   return {
     title: "Changes",
-    async load({ members, change }) {
-      if (!members.some((member) => member.id === node)) node = (members.find((member) => member.state === "up") ?? members[0])?.id ?? "";
-      await load(loaded.workers, call(`/api/workers?node=${node}`));
+    async load({ change }) {
       const open = change ? JSON.stringify([change.number, change.joining, change.removing]) : "";
       if (open && (open !== previewed || loaded.open.error)) await load((loaded.open = {}), call("/api/preview"));
       previewed = open;
@@ -145,9 +114,6 @@ export function changes() {
       const { change, pending } = cluster;
       const wish = (/** @type {Cluster["pending"][0]} */ { node, wish, waits_for }) =>
         h("p.stale", {}, h("b", {}, `${names(cluster, [node])} asks to ${wish}. `), commands(`It waits for ${waits_for}.`));
-      const rank = (/** @type {Worker} */ worker) => Number(worker.errors > 0) * 2 + Number(worker.done > 0);
-      const workers = (/** @type {Worker[]} */ all) =>
-        windows.workers.show([...all].sort((one, other) => rank(other) - rank(one)), (some) => table("Workers", ["Worker", "State", "Progress", ">Errors", "Last error"], some.map(workerRow)));
       return [
         h("h1", {}, "Changes"),
         card(
@@ -158,8 +124,6 @@ export function changes() {
           change && pending.length === 0 && h("div", { "data-key": "moves" }, when(loaded.open, (preview) => moves(cluster, { ...preview, warnings: [] }, windows.open))),
         ),
         planner(cluster),
-        card("Last backup", null, backup(cluster)),
-        card("Workers", memberField("On node", cluster.members, node, chooseNode), when(loaded.workers, workers)),
       ];
     },
   };

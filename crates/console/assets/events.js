@@ -33,7 +33,7 @@ export function eventTable(cluster, events) {
     list(event.seen_by),
     span(cluster.now_ms - event.time_ms),
   ];
-  return table("Events", ["Time", "Event", "What", "Seen by", ">Ago"], events.map(row));
+  return table("Events", ["Time", "Event", "What", "Seen by", ">Age"], events.map(row));
 }
 
 /** @returns {Page} */

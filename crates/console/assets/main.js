@@ -9,6 +9,7 @@ import { h, patch, submitted } from "./dom.js";
 import { events } from "./events.js";
 import { time } from "./format.js";
 import { key } from "./key.js";
+import { maintenance } from "./maintenance.js";
 import { overview } from "./overview.js";
 import { badge, card, commands, empty, failure, field } from "./parts.js";
 import { loadPlayground, playground } from "./playground.js";
@@ -20,6 +21,7 @@ const PAGES = new Map([
   ["browse", [browse, "#/data"]],
   ["key", [key, "#/data"]],
   ["changes", [changes, "#/changes"]],
+  ["maintenance", [maintenance, "#/maintenance"]],
   ["events", [events, "#/events"]],
 ]);
 

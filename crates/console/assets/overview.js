@@ -4,7 +4,7 @@
 import { chart } from "./chart.js";
 import { h, redraw, valueOf } from "./dom.js";
 import { eventTable } from "./events.js";
-import { count, counted, latency, list, rate, span, time } from "./format.js";
+import { count, counted, latency, list, rate, size, span, time } from "./format.js";
 import { Window, badge, card, choice, commands, empty, note, stateBadge, table } from "./parts.js";
 import { COLOURS, isAway, ringWithLegend } from "./ring.js";
 
@@ -44,20 +44,32 @@ function problemList(problems) {
   return h("ul.problems", {}, items);
 }
 
+/** @type {(text: string | null) => Child} */
+function below(text) {
+  return text && [" ", h("span.note.below", {}, text)];
+}
+
+/** @type {(used: number | null | undefined, room: number | null | undefined, describe: (room: string) => string) => Child} */
+function usage(used, room, describe) {
+  return [typeof used === "number" ? size(used) : "–", typeof room === "number" && below(describe(size(room)))];
+}
+
 /** @type {(cluster: Cluster, members: Member[]) => Child} */
 function memberTable(cluster, members) {
   if (members.length === 0) return empty("No node has this name, zone or address.");
   const row = (/** @type {Member} */ member) => [
     h("b", { title: member.id }, member.name),
-    [stateBadge(member), " ", note(since(cluster, member) || (member.state === "down" ? "" : member.failure))],
+    [stateBadge(member), below(since(cluster, member) || (member.state === "down" ? "" : member.failure))],
     member.zone,
     member.address,
     count(member.partitions),
     member.requests === null ? "–" : rate(member.requests),
     member.hints_for > 0 ? badge("warn", count(member.hints_for)) : "0",
+    usage(member.resources?.memory, member.resources?.memory_limit, (limit) => `of ${limit}`),
+    usage(member.resources?.disk, member.resources?.disk_free, (free) => `${free} free`),
     member.uptime_ms === null ? "–" : h("span", { title: `release ${member.version ?? ""}` }, span(member.uptime_ms)),
   ];
-  const columns = ["Node", "State", "Zone", "Address", ">Partitions", ">Requests", ">Hints for it", ">Up for"];
+  const columns = ["Node", "State", "Zone", "Address", ">Partitions", ">Requests", ">Hints for it", ">Memory", ">Disk", ">Up for"];
   return table("Members", columns, members.map(row));
 }
 

@@ -56,9 +56,10 @@ export function badge(tone, text) {
  */
 export function table(name, columns, rows) {
   const kind = (/** @type {number} */ at) => (columns[at]?.startsWith(">") ? ".number" : "");
-  const head = columns.map((column, at) => h(`th${kind(at)}`, { scope: "col" }, column.replace(">", "")));
-  const body = rows.map((row) => h("tr", {}, row.map((cell, at) => h(`td${kind(at)}`, {}, cell))));
-  const content = h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body));
+  const titles = columns.map((column) => column.replace(">", ""));
+  const head = titles.map((title, at) => h(`th${kind(at)}`, { scope: "col" }, title));
+  const body = rows.map((row) => h("tr", {}, row.map((cell, at) => h(`td${kind(at)}`, { "data-label": titles[at] }, cell))));
+  const content = h(columns.length > 3 ? "table.folding" : "table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body));
   return h("div.scroll", { tabindex: 0, role: "group", "aria-label": name }, content);
 }
 
@@ -118,6 +119,12 @@ export function choice(name, options, chosen, choose) {
 /** @type {(name: string, input: Element) => Element} */
 export function field(name, input) {
   return h("label", { "data-key": name }, h("span", {}, name), input);
+}
+
+/** @type {(name: string, members: Member[], chosen?: string, onchange?: (event: Event) => void) => Element} */
+export function memberField(name, members, chosen, onchange) {
+  const options = members.map((member) => h("option", { value: member.id, selected: member.id === chosen }, member.name));
+  return field(name, h("select", { name: "node", onchange }, options));
 }
 
 /** @type {(page: string, fields: Record<string, string>) => string} */

@@ -23,6 +23,8 @@ export interface Member {
   version: string | null;
   uptime_ms: number | null;
   requests: number | null;
+  /** In bytes. A node of an earlier release reports none. */
+  resources: Record<"memory" | "memory_limit" | "disk" | "disk_free", number | null> | null;
   hints_for: number;
   partitions: number;
   transfers: { partitions: number; complete: number; bytes: number; bytes_per_second: number } | null;

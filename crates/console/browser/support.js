@@ -115,6 +115,8 @@ async function inspect(page, name, faults) {
     const { violations } = await page.evaluate("axe.run({ preload: false, resultTypes: ['violations'] })");
     assert.deepEqual(violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes[0]?.html ?? ""} ${nodes[0]?.failureSummary ?? ""}`), []);
     assert.equal(await page.evaluate("document.documentElement.scrollWidth"), width, `${name} is too wide`);
+    const clipped = "[...document.querySelectorAll('.scroll')].filter((box) => box.scrollWidth > box.clientWidth).map((box) => box.ariaLabel)";
+    if (width < 1280) assert.deepEqual(await page.evaluate(clipped), [], `${name} has tables that leave their cards`);
   }
   assert.deepEqual(faults, []);
 }

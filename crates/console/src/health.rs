@@ -49,9 +49,16 @@ impl Findings<'_> {
             let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
             let help = "check the network between the nodes; `dynamokv status --all` shows whom each one misses";
             ("bad", sentence, Some(help.to_owned()))
-        } else if let Some(first) = self.down.first() {
-            let help =
-                format!("start {first} again, or `dynamokv remove {first}` if it is gone for good");
+        } else if !self.down.is_empty() {
+            let help = match self.down.as_slice() {
+                [only] => format!(
+                    "start {only} again, or `dynamokv remove {only}` if it is gone for good"
+                ),
+                several => format!(
+                    "start {} again, or `dynamokv remove NODE` for each that is gone for good",
+                    list(several)
+                ),
+            };
             let (level, effect) = self.effect();
             (
                 level,
@@ -186,12 +193,22 @@ mod tests {
             };
             let health = findings.health();
             assert_eq!((health.level, health.sentence.as_str()), (level, sentence));
-            assert_eq!(
-                health
-                    .help
-                    .is_some_and(|help| help.contains("`dynamokv remove a`")),
-                level != "good"
-            );
+            assert_eq!(health.help.is_some(), level != "good");
+        }
+    }
+
+    #[test]
+    fn the_help_names_each_node_that_is_down() {
+        for (down, expected) in [
+            (vec!["a"], "start a again, or `dynamokv remove a`"),
+            (vec!["a", "b"], "start a and b again"),
+        ] {
+            let findings = Findings {
+                down,
+                ..Findings::default()
+            };
+            let help = findings.health().help.unwrap();
+            assert!(help.starts_with(expected), "{help}");
         }
     }
 }

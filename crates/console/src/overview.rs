@@ -6,6 +6,7 @@ use dynamokv_ring::PartitionRing;
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::kv_client::KvClient;
 use dynamokv_rpc::pb::monitor_client::MonitorClient;
+use dynamokv_rpc::pb::resources_client::ResourcesClient;
 use dynamokv_rpc::pb::{self, Member, ReadActivityResponse};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -37,6 +38,8 @@ pub(crate) struct Overview {
 struct Seen {
     /// Its last answer, without samples and events; `None` until it is asked.
     answer: Option<Result<ReadActivityResponse, Error>>,
+    /// `None` unless it has answered; a node of an earlier release does not.
+    resources: Option<pb::ReadResourcesResponse>,
     next: pb::ReadActivityRequest,
     /// Requests a second in its last sample.
     requests: f64,
@@ -78,8 +81,13 @@ impl Overview {
                 .unwrap_or_default()
         };
         let known = self.ring.as_ref().map(|(version, _)| *version);
-        let (answers, shares, topology) = tokio::join!(
+        let (answers, resources, shares, topology) = tokio::join!(
             cluster.ask_each(&asked, next, method!(MonitorClient::read_activity)),
+            cluster.ask_each(
+                &asked,
+                |_| pb::ReadResourcesRequest::default(),
+                method!(ResourcesClient::read_resources)
+            ),
             cluster.ask_any(pb::RingRequest::default(), method!(AdminClient::ring)),
             cluster.ask_any(pb::TopologyRequest { known }, method!(KvClient::topology)),
         );
@@ -94,8 +102,8 @@ impl Overview {
             self.ring = Some((version, ring.ok().flatten()));
         }
 
-        for (member, answer) in asked.iter().zip(answers) {
-            self.take(member, answer);
+        for ((member, answer), resources) in asked.iter().zip(answers).zip(resources) {
+            self.take(member, answer, resources.ok());
         }
         self.turn = self.turn.wrapping_add(asked.len());
 
@@ -107,8 +115,14 @@ impl Overview {
         Ok(self.show(&members, shares?))
     }
 
-    fn take(&mut self, member: &Member, answer: Result<ReadActivityResponse, Error>) {
+    fn take(
+        &mut self,
+        member: &Member,
+        answer: Result<ReadActivityResponse, Error>,
+        resources: Option<pb::ReadResourcesResponse>,
+    ) {
         let seen = self.nodes.entry(member.node.clone()).or_default();
+        seen.resources = resources;
         let answer = answer.and_then(|answer| match answer.node == member.node {
             true => Ok(answer),
             false => Err(Error::Unreachable(
@@ -246,6 +260,15 @@ impl Overview {
                 })
             });
 
+        let resources = answer
+            .and_then(|_| self.nodes[&member.node].resources)
+            .map(|of| {
+                json!({
+                    "memory": of.memory_bytes, "memory_limit": of.memory_limit_bytes,
+                    "disk": of.disk_bytes, "disk_free": of.disk_free_bytes,
+                })
+            });
+
         json!({
             "id": member.node, "name": member.name, "address": member.address,
             "zone": member.zone, "weight": member.weight, "state": state,
@@ -258,6 +281,7 @@ impl Overview {
             "uptime_ms": answer.map(|answer| answer.uptime_ms),
             "requests": answer.map(|_| self.nodes[&member.node].requests),
             "transfers": transfers,
+            "resources": resources,
         })
     }
 }

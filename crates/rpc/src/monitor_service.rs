@@ -1,4 +1,4 @@
-//! The trait behind the service `Monitor`.
+//! The trait behind the services `Monitor` and `Resources`.
 
 use crate::{AdminError, pb};
 
@@ -10,6 +10,11 @@ pub trait MonitorService: Send + Sync + 'static {
 
     /// Returns what causes its load and its data.
     fn read_usage(&self) -> pb::ReadUsageResponse;
+
+    /// Returns its memory and its disk; by default no figure.
+    fn read_resources(&self) -> pb::ReadResourcesResponse {
+        pb::ReadResourcesResponse::default()
+    }
 
     /// Describes its own copy of a key.
     fn read_copy(

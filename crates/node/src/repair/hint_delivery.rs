@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dynamokv_coordinator::ReplicaError;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::{Backoff, Delivered, Delivery, DeliveryJob, HintPage, PageLimits};
 use dynamokv_ring::{NodeId, Token};
@@ -31,7 +32,16 @@ use crate::repair::recipients::handover::Handover;
 const AGES_EVERY_MAX: Duration = Duration::from_secs(60);
 
 /// Stands for all hints of a target, in place of a key.
-const ALL: &str = "all hints";
+const ALL: &str = "none can be delivered";
+
+/// Returns why a delivery has failed, for a problem that names the target already.
+fn cause(error: &crate::Error) -> String {
+    match error {
+        crate::Error::Peer(ReplicaError::Unreachable(cause)) => cause.clone(),
+        crate::Error::Peer(error) => error.to_string(),
+        error => error.to_string(),
+    }
+}
 
 /// Delivers hints for as long as the node runs.
 pub(crate) async fn run(
@@ -92,7 +102,7 @@ pub(crate) async fn run(
                     Err(error) => {
                         hints.on_failed(target, &error);
                         worker.note(format_args!("{target}: {error}"));
-                        retries.lock().failed(target, ALL, &error);
+                        retries.lock().failed(target, ALL, cause(&error));
                         delivery.on_failed(target, now);
                     }
                 }

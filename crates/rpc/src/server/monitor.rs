@@ -1,4 +1,4 @@
-//! Serves `Monitor` from a [`MonitorService`].
+//! Serves `Monitor` and `Resources` from a [`MonitorService`].
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use dynamokv_security::{Access, Role};
 use tonic::{Request, Response, Status};
 
 use crate::pb::monitor_server::Monitor;
+use crate::pb::resources_server::Resources;
 use crate::{MonitorService, pb, status, status_of};
 
 pub(super) struct Handler<S>(pub(super) Arc<S>);
@@ -60,5 +61,15 @@ impl<S: MonitorService> Monitor for Handler<S> {
         let identity = access(&request)?.identity();
         let identity = identity.map(ToString::to_string).unwrap_or_default();
         Ok(Response::new(pb::IdentifyResponse { identity }))
+    }
+}
+
+#[tonic::async_trait]
+impl<S: MonitorService> Resources for Handler<S> {
+    async fn read_resources(
+        &self,
+        _: Request<pb::ReadResourcesRequest>,
+    ) -> Answer<pb::ReadResourcesResponse> {
+        Ok(Response::new(self.0.read_resources()))
     }
 }

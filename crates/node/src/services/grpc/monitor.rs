@@ -1,8 +1,10 @@
 //! Tells what this node has seen lately.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use dynamokv_rpc::{AdminError, MonitorService, pb, values};
+use dynamokv_serve::system::System;
 use tokio::time::Instant;
 
 use super::Services;
@@ -13,6 +15,17 @@ use crate::services::health;
 
 /// Bytes that are shown of a value: enough to tell values apart at a glance.
 const VALUE_START_BYTES: usize = 256;
+
+#[cfg(unix)]
+fn free_bytes(folder: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+#[cfg(not(unix))]
+fn free_bytes(_: &Path) -> Option<u64> {
+    None
+}
 
 impl MonitorService for Services {
     fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
@@ -78,6 +91,21 @@ impl MonitorService for Services {
             hottest: self.hottest(),
             largest: self.largest(),
         }
+    }
+
+    fn read_resources(&self) -> pb::ReadResourcesResponse {
+        let mut resources = pb::ReadResourcesResponse::default();
+
+        let reading = self.health.memory.get().and_then(|memory| memory.reading());
+        let counted = reading.map(|reading| reading.used);
+        resources.memory_bytes = counted.or_else(|| System::new(None).resident_bytes());
+        resources.memory_limit_bytes = reading.map(|reading| reading.limit);
+
+        if let Ok(Some(engine)) = self.core.store.engine().statistics() {
+            resources.disk_bytes = Some(engine.table_bytes);
+            resources.disk_free_bytes = free_bytes(&self.core.config.data_dir);
+        }
+        resources
     }
 
     async fn read_copy(
