@@ -92,6 +92,11 @@ impl Connect {
         }
     }
 
+    /// Sets the longest wait for a response.
+    pub(crate) fn with_wait_ms(self, wait_ms: u32) -> Self {
+        Self { wait_ms, ..self }
+    }
+
     /// The certificates and the token.
     pub(crate) fn security(&self) -> Result<ClientSecurity> {
         if let Some(loaded) = self.loaded.get() {

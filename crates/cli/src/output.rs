@@ -176,6 +176,16 @@ impl Screen {
         self.write(text.as_bytes())
     }
 
+    /// Prints one of a series of views. Its JSON takes one line.
+    pub(crate) fn show_in_series(&self, view: &impl View) -> io::Result<()> {
+        if self.format == Format::Table {
+            return self.show(view);
+        }
+
+        let line = escape::json(&serde_json::to_string(view)?) + "\n";
+        self.write(line.as_bytes())
+    }
+
     /// Prints a line of less importance that is no part of the result.
     pub(crate) fn remark(&self, line: &str) {
         print_escaped(&self.error_ink.paint(Tone::Dim, line));

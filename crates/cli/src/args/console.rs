@@ -35,7 +35,8 @@ pub(crate) struct ConsoleArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct PageArgs {
-    /// Port of the console, on this machine alone; 0 takes a free one [default: 7080, or a free one]
+    /// Port of the console, on this machine alone; 0 takes a free one, also for the nodes of a
+    /// playground [default: 7080, or a free one]
     #[arg(long)]
     pub(crate) port: Option<u16>,
     /// Only print the address, and open no browser

@@ -17,6 +17,7 @@ mod rows;
 mod security;
 mod suggest;
 mod token;
+mod watch;
 
 pub(crate) use backup::{
     BackupCommand, BackupPlace, ChosenBackup, CreateBackupArgs, PruneArgs, RestoreBackupArgs,
@@ -41,6 +42,7 @@ pub(crate) use parse::{NoCommand, command_line, parse};
 pub(crate) use rows::{ExportArgs, ImportArgs, ImportSource};
 pub(crate) use security::SecurityArgs;
 pub(crate) use token::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
+pub(crate) use watch::{WatchArgs, WatchType};
 
 use std::path::PathBuf;
 
@@ -97,6 +99,8 @@ pub(crate) enum Command {
     Keys(KeysArgs),
     /// Shows the items of a key in the order of their sort keys
     Range(RangeArgs),
+    /// Shows a key, its items, or its counter, set or map, and again after each change
+    Watch(WatchArgs),
     /// Shows the state and the problems of a node, or of all nodes
     Status(NodeOrAll),
     /// Lists the nodes, as one node knows them

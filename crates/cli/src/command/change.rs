@@ -10,7 +10,7 @@ use dynamokv_rpc::pb::{
 };
 use tokio::io::AsyncBufReadExt;
 
-use super::{order, printed, watch};
+use super::{order, printed, transfers};
 use crate::args::{
     ConfirmArgs, LeaveArgs, RemoveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs,
 };
@@ -178,7 +178,7 @@ async fn finish(
     if let Some(observer) = observer {
         let mut stop = StopSignal::new().map_err(following_failed)?;
         tokio::select! {
-            followed = watch::follow(connect, observer, screen, is_done) => {
+            followed = transfers::follow(connect, observer, screen, is_done) => {
                 followed.map_err(following_failed)?;
             }
             Ok(()) = stop.received() => {

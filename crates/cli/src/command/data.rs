@@ -340,7 +340,7 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
 }
 
 /// Returns a client for the object, and its key there.
-async fn object<'a>(
+pub(super) async fn object<'a>(
     connect: &Connect,
     quorum: &Quorum,
     key: &'a Key,
@@ -442,7 +442,7 @@ async fn connection_error(connect: &Connect, error: &dynamokv_client::Error) -> 
     }
 }
 
-fn names(client: &Client) -> NodeNames {
+pub(super) fn names(client: &Client) -> NodeNames {
     client.topology().names().clone()
 }
 
@@ -590,8 +590,8 @@ fn value(args: &PutArgs) -> Result<NewValue> {
 }
 
 /// Most items that a node returns at once.
-const PAGE_ITEMS: u32 = 1_000;
-const DEGRADED_READ: &str = "warning: the read is degraded: too few replicas have answered, \
+pub(super) const PAGE_ITEMS: u32 = 1_000;
+pub(super) const DEGRADED_READ: &str = "warning: the read is degraded: too few replicas have answered, \
     so values may be missing or out of date";
 const DEGRADED_WRITE: &str = "warning: the read before the write was degraded: too few replicas \
     have answered, so other values may remain as siblings";

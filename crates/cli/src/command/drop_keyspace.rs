@@ -7,7 +7,7 @@ use dynamokv_rpc::pb::Member;
 
 use super::change::ask;
 use super::keyspace::{CHECK, COUNT_MAX, settings_of, size};
-use super::watch::POLL;
+use super::transfers::POLL;
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};

@@ -8,13 +8,13 @@ use dynamokv::storage::Keyspace;
 use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsResponse};
 
 use super::order;
-use super::watch::POLL;
+use super::transfers::POLL;
 use super::{drop_keyspace, late_keys, printed};
 use crate::args::{
     KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs, UpdateKeyspaceArgs,
 };
 use crate::error::{Error, Result};
-use crate::node::{Admin, Client};
+use crate::node::{Admin, Client, Connect};
 use crate::output::{Format, Screen, note};
 use crate::view::{Keyspaces, names_of};
 
@@ -192,7 +192,7 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     }
 
     if after.pending {
-        answer = created(&admin, args, began).await?;
+        answer = created(&admin, &args.name, args.connect.timeout(), began).await?;
     }
     if before.is_none() && after.needs_new_keyspace() {
         if late_keys::of(&answer, &args.name).is_some() {
@@ -204,6 +204,19 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
         }
     }
     Ok(Keyspaces::new(answer, &members))
+}
+
+/// Creates a linearizable keyspace, and waits until it is open.
+pub(super) async fn create_linearizable(connect: &Connect, keyspace: &str) -> Result<()> {
+    let admin = connect.admin().await?;
+    let mut settings = KeyspaceSettings::default();
+    settings.linearizable = true;
+
+    let name = KeyspaceSettings::name_of(keyspace);
+    let began = Instant::now();
+    order::change_setting(&admin, name, Some(settings.to_string()), CHECK).await?;
+    created(&admin, keyspace, connect.timeout(), began).await?;
+    Ok(())
 }
 
 /// Returns the settings that are set only before a change, with their values.
@@ -219,8 +232,12 @@ fn taken_away(before: &KeyspaceSettings, after: &KeyspaceSettings) -> Vec<String
 }
 
 /// Waits until a pending keyspace is open on all live members. Its order was sent at `began`.
-async fn created(admin: &Admin, args: &KeyspaceArgs, began: Instant) -> Result<SettingsResponse> {
-    let keyspace = &args.name;
+async fn created(
+    admin: &Admin,
+    keyspace: &str,
+    timeout: Duration,
+    began: Instant,
+) -> Result<SettingsResponse> {
     let mut told = String::new();
 
     loop {
@@ -228,7 +245,14 @@ async fn created(admin: &Admin, args: &KeyspaceArgs, began: Instant) -> Result<S
         let members = admin.members().await?;
         let mut records = drop_keyspace::records(&members);
         let is_pending = settings_of(&answer, keyspace).is_some_and(|settings| settings.pending);
-        if !is_pending && !records.any(|record| record.pending_keyspaces().contains(keyspace)) {
+        if !is_pending
+            && !records.any(|record| {
+                record
+                    .pending_keyspaces()
+                    .iter()
+                    .any(|name| name == keyspace)
+            })
+        {
             if settings_of(&answer, keyspace).is_some_and(|settings| settings.needs_new_keyspace())
             {
                 return Ok(answer);
@@ -258,9 +282,9 @@ async fn created(admin: &Admin, args: &KeyspaceArgs, began: Instant) -> Result<S
 
         if began.elapsed()
             > if down.is_empty() {
-                args.connect.timeout() + CREATION_MAX
+                timeout + CREATION_MAX
             } else {
-                args.connect.timeout()
+                timeout
             }
         {
             let message = format!("keyspace {keyspace:?} still waits for members");

@@ -23,6 +23,7 @@ mod serve;
 mod shell;
 mod snapshot;
 mod token;
+mod transfers;
 mod watch;
 
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -42,6 +43,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Linearizable(command) => linearizable::run(&command, screen).await,
         Command::Keys(args) => data::keys(&args, screen).await,
         Command::Range(args) => data::range(&args, screen).await,
+        Command::Watch(args) => watch::watch(&args, screen).await,
         Command::Certs(command) => certs::certs(&command, screen).await,
         Command::Token(command) => token::token(&command, screen).await,
         Command::Bench(args) => bench::bench(&args, screen).await,
@@ -60,7 +62,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Events(args) => console::events(&args, screen).await,
         Command::Console(args) => console::console(&args).await,
         Command::Playground(args) => playground::playground(&args).await,
-        Command::Transfers(args) => watch::transfers(&args, screen).await,
+        Command::Transfers(args) => transfers::transfers(&args, screen).await,
         Command::Snapshot(args) => snapshot::snapshot(&args, screen).await,
         Command::Backup(command) => backup::backup(&command, screen).await,
         Command::Export(args) => export::export(&args, screen).await,

@@ -1,181 +1,188 @@
-//! Shows data transfers, once or until the change is finished.
+//! Prints the state of a key, and again after each change.
 
-use std::collections::BTreeMap;
-use std::slice;
-use std::time::{Duration, Instant};
+use std::sync::Once;
+use std::time::Duration;
 
-use dynamokv_rpc::pb::{Member, NodeStatus, RingResponse, TransfersRequest};
-use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use bytes::Bytes;
+use dynamokv_client::{Client, ElementPage, ItemPage, ItemRange, Reason, Versions, Watch};
+use tokio::time::timeout;
 
-use super::printed;
-use crate::args::TransfersArgs;
-use crate::bulk::QUIET;
-use crate::error::Result;
-use crate::escape;
-use crate::node::{Admin, Client, Connect, query_each};
+use super::data::{DEGRADED_READ, PAGE_ITEMS, failure, names, object};
+use super::{crdt, printed};
+use crate::args::{WatchArgs, WatchType};
+use crate::content::Content;
+use crate::error::{Error, Result};
 use crate::output::{Format, Screen, note};
-use crate::view::{Transfer, Transfers, names_of};
+use crate::view::crdt::{Answer, Answered, ShownElement};
+use crate::view::watch::State;
+use crate::view::{Item, Items, Read};
 
-pub(super) async fn transfers(args: &TransfersArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin().await?;
-    if args.watch {
-        follow(&args.connect, &admin, screen, no_change_open).await?;
-    }
-    let members = admin.members().await?;
-    printed(screen.show(&query_transfers(&args.connect, &members).await))
-}
+/// Interval at which a silent watch is checked for an outage.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-async fn no_change_open(admin: &Admin) -> Result<bool> {
-    let ring = admin.ring(None).await?;
-    Ok(ring.open.is_none() && ring.pending.is_empty())
-}
-
-/// Shows progress until `is_done` returns `true`. Nodes that do not answer are skipped, because
-/// they may be leaving.
-pub(super) async fn follow(
-    connect: &Connect,
-    admin: &Admin,
-    screen: &Screen,
-    is_done: impl AsyncFn(&Admin) -> Result<bool>,
-) -> Result<()> {
-    let mut bars = Bars::new(screen);
-    loop {
-        let members = admin.members().await?;
-        let mut live = members.clone();
-        live.retain(|member| member.live);
-        let transfers = query_transfers(connect, &live).await;
-        bars.show(&transfers);
-        if !transfers.running() && is_done(admin).await? {
-            return Ok(());
-        }
-
-        bars.tell(&cause(&admin.ring(None).await?, &members));
-        tokio::time::sleep(POLL).await;
-    }
-}
-
-/// Says what the cluster waits for: the open change, or else the handovers and requests.
-fn cause(ring: &RingResponse, members: &[Member]) -> String {
-    let mut causes = Vec::new();
-    if let Some(open) = &ring.open {
-        causes.push(format!("change {} is at stage {}", open.number, open.stage));
-        if !open.blocked_by.is_empty() {
-            causes.push(format!("it needs {}", names_of(members, &open.blocked_by)));
-        }
-    } else {
-        for member in members {
-            if member.status() == NodeStatus::Leaving && !member.in_ring {
-                causes.push(format!("{} has data to hand over", member.name));
-            }
-        }
-        for pending in &ring.pending {
-            let name = names_of(members, slice::from_ref(&pending.node));
-            causes.push(format!(
-                "{name} will {}: {}",
-                pending.wish, pending.waits_for
-            ));
-        }
-    }
-    if causes.is_empty() {
-        causes.push("no change is open yet".to_owned());
+pub(super) async fn watch(args: &WatchArgs, screen: &Screen) -> Result<()> {
+    args.check()?;
+    let (client, key) = object(&args.connect, &args.quorum, &args.key).await?;
+    if args.kind == WatchType::Key
+        && args.key.sort.is_none()
+        && let Some((kind, _)) = crdt::advice(&client, key).await
+    {
+        note(&format!("the key has a {kind}: `--type {kind}` watches it"));
     }
 
-    let down = members.iter().filter(|member| !member.live);
-    let down: Vec<&str> = down.map(|member| member.name.as_str()).collect();
-    if !down.is_empty() {
-        causes.push(format!("down: {}", down.join(", ")));
-    }
-    causes.join("; ")
-}
-
-async fn query_transfers(connect: &Connect, members: &[Member]) -> Transfers {
-    let query = async |admin: Admin| {
-        let call = async |mut client: Client, request| client.transfers(request).await;
-        admin.query(TransfersRequest {}, call).await
+    let key = Bytes::from(key.clone());
+    let from = Bytes::from(args.from.clone().unwrap_or_default());
+    let limit = args.limit.unwrap_or(PAGE_ITEMS);
+    let run = Run {
+        client: &client,
+        args,
+        screen,
+        told_of_rest: Once::new(),
     };
-    Transfers::new(members, query_each(connect, members, query).await)
+
+    match args.kind {
+        WatchType::Key => run.print(client.watch(key), |read| run.values(read)).await,
+        WatchType::Range => {
+            let range = ItemRange {
+                from,
+                to: args.to.clone().unwrap_or_default().into(),
+                reverse: args.reverse,
+            };
+            let pages = client.items_of(key).watch_range(&range, limit);
+            run.print(pages, |page| run.items(page)).await
+        }
+        WatchType::Counter => {
+            let counter = client.counter(key);
+            let state =
+                |number| State::Number(run.answered(Answer::Number(number), counter.degraded()));
+            run.print(counter.watch(), state).await
+        }
+        WatchType::Set => {
+            let pages = client.set(key).watch(from, limit);
+            run.print(pages, |page| run.elements(page, Answer::Members))
+                .await
+        }
+        WatchType::Map => {
+            let pages = client.map(key).watch(from, limit);
+            run.print(pages, |page| run.elements(page, Answer::Fields))
+                .await
+        }
+    }
 }
 
-/// A progress bar for each node that receives data, and a line on the wait.
-struct Bars {
-    all: MultiProgress,
-    of: BTreeMap<String, ProgressBar>,
-    waiting: ProgressBar,
-    /// Whether people read the output, but not on a terminal.
-    prints_lines: bool,
-    /// Since when the present cause has lasted, until it is printed.
-    untold_since: Option<Instant>,
+/// One command in progress.
+struct Run<'a> {
+    client: &'a Client,
+    args: &'a WatchArgs,
+    screen: &'a Screen,
+    told_of_rest: Once,
 }
 
-impl Bars {
-    fn new(screen: &Screen) -> Self {
-        let target = if screen.interactive {
-            ProgressDrawTarget::stderr()
-        } else {
-            ProgressDrawTarget::hidden()
+impl Run<'_> {
+    async fn print<S>(&self, mut watch: Watch<S>, view: impl Fn(S) -> State) -> Result<()> {
+        for _ in 0..self.args.count.unwrap_or(u64::MAX) {
+            let Some(state) = next_telling_outages(&mut watch).await else {
+                break;
+            };
+            let state = state.map_err(|error| self.failure(&error))?;
+            printed(self.screen.show_in_series(&view(state)))?;
+        }
+        Ok(())
+    }
+
+    fn failure(&self, error: &dynamokv_client::Error) -> Error {
+        let key = self.args.key.key.to_string();
+        let hint = match error.details().map(|details| details.reason) {
+            Some(Reason::FeatureOff) => "`dynamokv status --all` shows the release of each node",
+            Some(Reason::WrongType) => "name the type of the key with --type",
+            _ => return failure(&key, error),
         };
-        let all = MultiProgress::with_draw_target(target);
-        let waiting = all.add(ProgressBar::new_spinner());
-        waiting.set_message("waiting for transfers");
-        waiting.enable_steady_tick(POLL / 2);
-        Self {
-            all,
-            of: BTreeMap::new(),
-            prints_lines: waiting.is_hidden() && screen.format == Format::Table,
-            waiting,
-            untold_since: None,
+        Error::Refused(format!("{key}: {error}")).with_hint(hint)
+    }
+
+    fn values(&self, read: Versions) -> State {
+        self.warn_if_degraded(read.degraded);
+
+        let state = if read.is_empty() {
+            State::Absent
+        } else {
+            State::Values
+        };
+        let keyspace = self.client.keyspace();
+        state(Read::new(
+            keyspace,
+            &self.args.key,
+            read,
+            names(self.client),
+        ))
+    }
+
+    fn items(&self, page: ItemPage) -> State {
+        self.warn_if_degraded(page.degraded);
+        self.warn_of_rest(page.rest.is_some());
+
+        let key = self.args.key.key.as_bytes();
+        let items = page.items.into_iter().map(Item::from).collect();
+        State::Items(Items::new(
+            self.client.keyspace(),
+            key,
+            items,
+            page.degraded,
+        ))
+    }
+
+    fn elements(&self, page: ElementPage, answer: fn(Vec<ShownElement>) -> Answer) -> State {
+        self.warn_of_rest(page.next.is_some());
+
+        let elements = page.elements.into_iter().map(ShownElement::from).collect();
+        State::Elements(self.answered(answer(elements), page.degraded))
+    }
+
+    fn answered(&self, answer: Answer, degraded: bool) -> Answered {
+        self.warn_if_degraded(degraded);
+
+        Answered {
+            keyspace: self.client.keyspace().to_owned(),
+            key: Content::of(self.args.key.key.as_bytes()),
+            answer,
+            degraded,
         }
     }
 
-    /// Shows the cause of the wait. Without a terminal, each cause that lasts is printed once.
-    fn tell(&mut self, cause: &str) {
-        let line = format!("waiting: {cause}");
-        let message = escape::line(&line);
-        if self.waiting.message() != message {
-            self.waiting.set_message(message);
-            self.untold_since = Some(Instant::now());
-        }
-
-        let lasting = self.untold_since.take_if(|since| since.elapsed() >= QUIET);
-        if lasting.is_some() && self.prints_lines {
-            note(&line);
+    fn warn_if_degraded(&self, is_degraded: bool) {
+        if is_degraded && self.screen.format == Format::Table {
+            note(DEGRADED_READ);
         }
     }
 
-    fn show(&mut self, transfers: &Transfers) {
-        for node in &transfers.nodes {
-            if node.running || self.of.contains_key(&node.node) {
-                let all = &self.all;
-                let bar = self.of.entry(node.node.clone());
-                advance(bar.or_insert_with(|| all.add(bar_of(node))), node);
+    fn warn_of_rest(&self, has_rest: bool) {
+        if has_rest && self.args.limit.is_none() {
+            let warning = "warning: only the first page is watched; choose another with --from";
+            self.told_of_rest.call_once(|| note(warning));
+        }
+    }
+}
+
+/// Waits for the next state. An outage would otherwise look like a key that does not change.
+async fn next_telling_outages<S>(watch: &mut Watch<S>) -> Option<dynamokv_client::Result<S>> {
+    let mut has_warned = false;
+    loop {
+        let next = timeout(CHECK_EVERY, watch.next()).await;
+
+        let outage = watch.outage();
+        match &outage {
+            Some(error) if !has_warned => {
+                note(&format!(
+                    "warning: the watch is interrupted, and keeps trying: {error}"
+                ));
             }
+            None if has_warned => note("the watch goes on"),
+            _ => {}
+        }
+        has_warned = outage.is_some();
+
+        if let Ok(next) = next {
+            return next;
         }
     }
 }
-
-impl Drop for Bars {
-    fn drop(&mut self) {
-        self.waiting.finish_and_clear();
-        // Errors are ignored: the terminal may be gone.
-        let _ = self.all.clear();
-    }
-}
-
-fn bar_of(node: &Transfer) -> ProgressBar {
-    let bar = ProgressBar::new(node.partitions.into());
-    // The template is a constant; the default style is the fallback.
-    if let Ok(style) = ProgressStyle::with_template(TEMPLATE) {
-        bar.set_style(style);
-    }
-    bar.set_prefix(escape::line(&node.name));
-    bar
-}
-
-fn advance(bar: &ProgressBar, node: &Transfer) {
-    bar.set_length(node.partitions.into());
-    bar.set_position(node.partitions_complete.into());
-    bar.set_message(node.speed());
-}
-
-const TEMPLATE: &str = "{prefix:>12} [{bar:40}] {pos}/{len} partitions, {msg}";
-pub(super) const POLL: Duration = Duration::from_millis(300);

@@ -23,6 +23,7 @@ mod status;
 mod tests;
 mod transfers;
 mod value;
+pub(crate) mod watch;
 mod workers;
 
 pub(crate) use activity::{ShownEvents, ShownTop};

@@ -33,6 +33,7 @@ mod scripts;
 mod security;
 mod users;
 mod waits;
+mod watches;
 mod zones;
 
 use dynamokv_testkit as support;

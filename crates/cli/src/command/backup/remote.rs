@@ -13,7 +13,7 @@ use tonic::{Code, Request, Response};
 
 use super::restore::REPEAT;
 use crate::bulk::{CHECKPOINT, Loader, Method, Nodes, Pace, Pages, Progress, Services, key_of};
-use crate::command::watch::POLL;
+use crate::command::transfers::POLL;
 use crate::command::{now_ms, order};
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};

@@ -15,6 +15,7 @@ use crate::command::console::failed;
 use crate::error::Result;
 
 const EVERY: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 const IN_FLIGHT_MAX: usize = 16;
 const PRODUCTS: [&str; 6] = ["tea", "milk", "eggs", "bread", "honey", "rice"];
 /// So many that the hints for them pile up for minutes.
@@ -73,7 +74,7 @@ async fn add_to_cart(store: &impl Store, product: &'static str) -> Result<(), Fa
     Ok(())
 }
 
-/// Sends 50 requests a second, until it is dropped. Tea is in demand.
+/// Sends 50 requests a second, or fewer on a busy machine, until it is dropped. Tea is in demand.
 pub(super) async fn run(client: &Client) {
     let mut ticks = interval(EVERY);
     let mut sent = FuturesUnordered::new();
@@ -82,7 +83,16 @@ pub(super) async fn run(client: &Client) {
     for number in 0_usize.. {
         loop {
             tokio::select! {
-                _ = ticks.tick(), if sent.len() < IN_FLIGHT_MAX => break,
+                due = ticks.tick() => {
+                    // A late tick shows a lack of CPU time, which the nodes and the console need.
+                    let late = due.elapsed();
+                    if late > EVERY {
+                        ticks.reset_after((late * 10).min(PAUSE_MAX));
+                    }
+                    if sent.len() < IN_FLIGHT_MAX {
+                        break;
+                    }
+                }
                 // The nodes count the failures.
                 Some(_) = sent.next() => {}
             }

@@ -3,6 +3,8 @@
 mod load;
 mod network;
 mod nodes;
+mod ports;
+mod running;
 
 use std::sync::Arc;
 
@@ -18,10 +20,16 @@ use self::load::CART;
 use self::nodes::Nodes;
 use super::connected;
 use super::console::{failed, listen, of_client, open, stop_signal};
+use super::keyspace::create_linearizable;
 use super::serve::print_line;
 use crate::args::PageArgs;
 use crate::error::{Error, Result};
 use crate::node::Connect;
+
+/// The linearizable keyspace of the examples on the front pages of the clients.
+const EXACT: &str = "exact";
+/// A killed node refuses connections at once, so a silent one is only short of CPU time.
+const WAIT_MS: u32 = 30_000;
 
 pub(super) async fn playground(args: &PageArgs) -> Result<()> {
     let mut stop = stop_signal()?;
@@ -30,7 +38,7 @@ pub(super) async fn playground(args: &PageArgs) -> Result<()> {
         .prefix("dynamokv-playground-")
         .tempdir();
     let folder = folder.map_err(Error::io("a temporary folder"))?;
-    let nodes = Arc::new(Nodes::new(folder.path()));
+    let nodes = Arc::new(Nodes::new(folder.path(), args.port != Some(0)));
     let ended = tokio::select! {
         asked = stop.received() => asked.map_err(failed),
         ended = play(args, &nodes) => ended,
@@ -46,8 +54,8 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
     let started = nodes.found().await?;
     for node in &started {
         print_line(&format!(
-            "node {} listens on {} (zone {}), for Redis clients on {}",
-            node.name, node.address, node.zone, node.redis
+            "node {} listens on {} (zone {}), for Redis clients on {}, for HTTP on {}",
+            node.name, node.address, node.zone, node.redis, node.http
         ));
     }
     if let [first, .., last] = &started[..] {
@@ -63,14 +71,19 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
         "for other terminals: export DYNAMOKV_NODES={}",
         addresses.join(",")
     ));
-    let client = connected(&Connect::to(addresses.clone(), ClientSecurity::default())).await?;
+
+    let connect = Connect::to(addresses.clone(), ClientSecurity::default()).with_wait_ms(WAIT_MS);
+    create_linearizable(&connect, EXACT).await?;
+    print_line(&format!("the keyspace {EXACT} is linearizable, for locks"));
+    let client = connected(&connect).await?;
     load::fill(&client).await?;
+
     let routes = Router::new()
         .route("/playground", get(state))
         .route("/playground/{*action}", post(act))
         .with_state(Arc::clone(nodes));
     let console = of_client(
-        Cluster::new(addresses, ClientSecurity::default()),
+        Cluster::new(addresses, ClientSecurity::default()).with_timeout(connect.timeout()),
         client.clone(),
     );
     let _server = open(console.with_playground(routes), listener, args, "")?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dynamokv::rpc::Peers;
 use dynamokv::storage::{Error as StorageError, ObjectKey};
-use dynamokv::{EngineKind, Node, NodeConfig, Service};
+use dynamokv::{EngineKind, NodeConfig, Service};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep};
 
 use super::load::CART;
 use super::network::{CutOff, Plug};
+use super::ports;
+use super::running::Running;
 use crate::command::console::failed;
 use crate::error::{Error, Result};
 
@@ -32,7 +34,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Nodes {
     folder: PathBuf,
-    slots: Mutex<Vec<(Shown, Option<Node>)>>,
+    prefers_usual_ports: bool,
+    slots: Mutex<Vec<(Shown, Option<Running>)>>,
     cut_off: CutOff,
     /// Held while a node starts. True once the playground ends.
     has_ended: tokio::sync::Mutex<bool>,
@@ -43,6 +46,8 @@ pub(super) struct Nodes {
 pub(super) struct Shown {
     pub(super) name: String,
     pub(super) address: String,
+    #[serde(skip)]
+    pub(super) http: String,
     #[serde(skip)]
     pub(super) redis: String,
     pub(super) zone: &'static str,
@@ -59,9 +64,10 @@ impl Shown {
 }
 
 impl Nodes {
-    pub(super) fn new(folder: &Path) -> Self {
+    pub(super) fn new(folder: &Path, prefers_usual_ports: bool) -> Self {
         Self {
             folder: folder.to_owned(),
+            prefers_usual_ports,
             slots: Mutex::default(),
             cut_off: CutOff::default(),
             has_ended: tokio::sync::Mutex::default(),
@@ -73,7 +79,7 @@ impl Nodes {
         for _ in 0..FIRST {
             self.add().await?;
         }
-        let is_settled = |node: &Node| {
+        let is_settled = |node: &Running| {
             let view = node.parts().view();
             view.current.members().len() == FIRST && view.next.is_none() && node.parts().is_ready()
         };
@@ -97,7 +103,7 @@ impl Nodes {
 
     pub(super) fn all(&self) -> Vec<Shown> {
         let mut slots = self.slots.lock();
-        let show = |(shown, node): &mut (Shown, Option<Node>)| {
+        let show = |(shown, node): &mut (Shown, Option<Running>)| {
             // It has left or was removed, by an order from a terminal.
             node.take_if(|node| node.ended().now_or_never().is_some());
             Shown {
@@ -131,13 +137,14 @@ impl Nodes {
                 "the playground has at most {NODES_MAX} nodes"
             )));
         }
-        // Both are held until both are chosen.
-        let ports = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0"));
-        let [address, redis] = ports.map(|port| port?.local_addr().map(|free| free.to_string()));
+
+        let offset = self.prefers_usual_ports.then_some(number as u16);
+        let addresses = ports::choose(offset).map_err(Error::io("a free port"))?;
         let shown = Shown {
             name: format!("n{}", number + 1),
-            address: address.map_err(Error::io("a free port"))?,
-            redis: redis.map_err(Error::io("a free port"))?,
+            address: addresses.grpc,
+            http: addresses.http,
+            redis: addresses.redis,
             zone: ZONES[number % ZONES.len()],
             is_running: true,
             is_cut_off: false,
@@ -245,7 +252,7 @@ impl Nodes {
         at.ok_or_else(|| Error::NotFound(format!("there is no node {name:?}")))
     }
 
-    async fn start(&self, shown: &Shown) -> Result<Node> {
+    async fn start(&self, shown: &Shown) -> Result<Running> {
         let mut config = NodeConfig::default();
         let others = self.all().into_iter().filter(|other| other.is_running);
         config.seeds = others.map(|other| other.address).collect();
@@ -268,7 +275,7 @@ impl Nodes {
 
         let began = Instant::now();
         loop {
-            match Node::builder(config.clone()).start_over(plug.clone()).await {
+            match Running::start(config.clone(), plug.clone(), &shown.http).await {
                 // The tasks of a killed node take a moment to end.
                 Err(
                     dynamokv::Error::Listen { .. }

@@ -1,0 +1,181 @@
+//! Shows data transfers, once or until the change is finished.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::{Duration, Instant};
+
+use dynamokv_rpc::pb::{Member, NodeStatus, RingResponse, TransfersRequest};
+use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use super::printed;
+use crate::args::TransfersArgs;
+use crate::bulk::QUIET;
+use crate::error::Result;
+use crate::escape;
+use crate::node::{Admin, Client, Connect, query_each};
+use crate::output::{Format, Screen, note};
+use crate::view::{Transfer, Transfers, names_of};
+
+pub(super) async fn transfers(args: &TransfersArgs, screen: &Screen) -> Result<()> {
+    let admin = args.connect.admin().await?;
+    if args.watch {
+        follow(&args.connect, &admin, screen, no_change_open).await?;
+    }
+    let members = admin.members().await?;
+    printed(screen.show(&query_transfers(&args.connect, &members).await))
+}
+
+async fn no_change_open(admin: &Admin) -> Result<bool> {
+    let ring = admin.ring(None).await?;
+    Ok(ring.open.is_none() && ring.pending.is_empty())
+}
+
+/// Shows progress until `is_done` returns `true`. Nodes that do not answer are skipped, because
+/// they may be leaving.
+pub(super) async fn follow(
+    connect: &Connect,
+    admin: &Admin,
+    screen: &Screen,
+    is_done: impl AsyncFn(&Admin) -> Result<bool>,
+) -> Result<()> {
+    let mut bars = Bars::new(screen);
+    loop {
+        let members = admin.members().await?;
+        let mut live = members.clone();
+        live.retain(|member| member.live);
+        let transfers = query_transfers(connect, &live).await;
+        bars.show(&transfers);
+        if !transfers.running() && is_done(admin).await? {
+            return Ok(());
+        }
+
+        bars.tell(&cause(&admin.ring(None).await?, &members));
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Says what the cluster waits for: the open change, or else the handovers and requests.
+fn cause(ring: &RingResponse, members: &[Member]) -> String {
+    let mut causes = Vec::new();
+    if let Some(open) = &ring.open {
+        causes.push(format!("change {} is at stage {}", open.number, open.stage));
+        if !open.blocked_by.is_empty() {
+            causes.push(format!("it needs {}", names_of(members, &open.blocked_by)));
+        }
+    } else {
+        for member in members {
+            if member.status() == NodeStatus::Leaving && !member.in_ring {
+                causes.push(format!("{} has data to hand over", member.name));
+            }
+        }
+        for pending in &ring.pending {
+            let name = names_of(members, slice::from_ref(&pending.node));
+            causes.push(format!(
+                "{name} will {}: {}",
+                pending.wish, pending.waits_for
+            ));
+        }
+    }
+    if causes.is_empty() {
+        causes.push("no change is open yet".to_owned());
+    }
+
+    let down = members.iter().filter(|member| !member.live);
+    let down: Vec<&str> = down.map(|member| member.name.as_str()).collect();
+    if !down.is_empty() {
+        causes.push(format!("down: {}", down.join(", ")));
+    }
+    causes.join("; ")
+}
+
+async fn query_transfers(connect: &Connect, members: &[Member]) -> Transfers {
+    let query = async |admin: Admin| {
+        let call = async |mut client: Client, request| client.transfers(request).await;
+        admin.query(TransfersRequest {}, call).await
+    };
+    Transfers::new(members, query_each(connect, members, query).await)
+}
+
+/// A progress bar for each node that receives data, and a line on the wait.
+struct Bars {
+    all: MultiProgress,
+    of: BTreeMap<String, ProgressBar>,
+    waiting: ProgressBar,
+    /// Whether people read the output, but not on a terminal.
+    prints_lines: bool,
+    /// Since when the present cause has lasted, until it is printed.
+    untold_since: Option<Instant>,
+}
+
+impl Bars {
+    fn new(screen: &Screen) -> Self {
+        let target = if screen.interactive {
+            ProgressDrawTarget::stderr()
+        } else {
+            ProgressDrawTarget::hidden()
+        };
+        let all = MultiProgress::with_draw_target(target);
+        let waiting = all.add(ProgressBar::new_spinner());
+        waiting.set_message("waiting for transfers");
+        waiting.enable_steady_tick(POLL / 2);
+        Self {
+            all,
+            of: BTreeMap::new(),
+            prints_lines: waiting.is_hidden() && screen.format == Format::Table,
+            waiting,
+            untold_since: None,
+        }
+    }
+
+    /// Shows the cause of the wait. Without a terminal, each cause that lasts is printed once.
+    fn tell(&mut self, cause: &str) {
+        let line = format!("waiting: {cause}");
+        let message = escape::line(&line);
+        if self.waiting.message() != message {
+            self.waiting.set_message(message);
+            self.untold_since = Some(Instant::now());
+        }
+
+        let lasting = self.untold_since.take_if(|since| since.elapsed() >= QUIET);
+        if lasting.is_some() && self.prints_lines {
+            note(&line);
+        }
+    }
+
+    fn show(&mut self, transfers: &Transfers) {
+        for node in &transfers.nodes {
+            if node.running || self.of.contains_key(&node.node) {
+                let all = &self.all;
+                let bar = self.of.entry(node.node.clone());
+                advance(bar.or_insert_with(|| all.add(bar_of(node))), node);
+            }
+        }
+    }
+}
+
+impl Drop for Bars {
+    fn drop(&mut self) {
+        self.waiting.finish_and_clear();
+        // Errors are ignored: the terminal may be gone.
+        let _ = self.all.clear();
+    }
+}
+
+fn bar_of(node: &Transfer) -> ProgressBar {
+    let bar = ProgressBar::new(node.partitions.into());
+    // The template is a constant; the default style is the fallback.
+    if let Ok(style) = ProgressStyle::with_template(TEMPLATE) {
+        bar.set_style(style);
+    }
+    bar.set_prefix(escape::line(&node.name));
+    bar
+}
+
+fn advance(bar: &ProgressBar, node: &Transfer) {
+    bar.set_length(node.partitions.into());
+    bar.set_position(node.partitions_complete.into());
+    bar.set_message(node.speed());
+}
+
+const TEMPLATE: &str = "{prefix:>12} [{bar:40}] {pos}/{len} partitions, {msg}";
+pub(super) const POLL: Duration = Duration::from_millis(300);
