@@ -17,7 +17,7 @@ const CLIENTS: [&str; 5] = [
     "dynamokv/v1/store.proto",
 ];
 /// What only nodes and their command line use, in `dynamokv-rpc`.
-const NODES: [&str; 9] = [
+const NODES: [&str; 10] = [
     "dynamokv/v1/backups.proto",
     "dynamokv/v1/gossip.proto",
     "dynamokv/v1/keyspaces.proto",
@@ -26,13 +26,15 @@ const NODES: [&str; 9] = [
     "dynamokv/v1/peer_call.proto",
     "dynamokv/v1/raw.proto",
     "dynamokv/v1/recovery.proto",
+    "dynamokv/v1/resources.proto",
     "dynamokv/v1/workers.proto",
 ];
 /// Files whose messages and oneofs may grow after their release.
-const EXTENSIBLE: [&str; 4] = [
+const EXTENSIBLE: [&str; 5] = [
     "dynamokv/v1/crdt.proto",
     "dynamokv/v1/peer_call.proto",
     "dynamokv/v1/recovery.proto",
+    "dynamokv/v1/resources.proto",
     "dynamokv/v1/store.proto",
 ];
 
@@ -81,6 +83,8 @@ fn generate(mut code: tonic_prost_build::Builder, file: Vec<FileDescriptorProto>
     // Rare fields must not make every put larger.
     let code = code.boxed(".dynamokv.v1.PutRequest.increment");
     let code = code.boxed(".dynamokv.v1.PutRequest.settle");
+    let code = code.boxed(".dynamokv.v1.Call.operation.watch");
+    let code = code.boxed(".dynamokv.v1.Reply.outcome.watch");
     let code = code.bytes(".").emit_rerun_if_changed(false).out_dir(folder);
     code.compile_fds(FileDescriptorSet { file }).unwrap();
     fs::read(folder.join("dynamokv.v1.rs")).unwrap()

@@ -127,6 +127,8 @@ reasons! {
     MemoryFull "memory_full"
     /// The key has another type than the counter, set or map that the request is for.
     WrongType "wrong_type"
+    /// Too many watches wait at the node. Limit: watches.
+    TooManyWatches "too_many_watches"
 }
 
 impl Reason {

@@ -12,6 +12,7 @@ mod request;
 mod response;
 mod slots;
 mod store;
+mod watch;
 
 pub use adapter::{adapt_caller, adapt_store};
 pub use caller::{Caller, Credential, Trusted};
@@ -24,6 +25,7 @@ pub use request::{DeleteRange, Get, ListKeys, Method, Operation, Range, Request}
 pub use response::{Deleted, Item, Items, Keys, Response, Value, Values};
 pub use slots::{Slots, Ticket};
 pub use store::{Outcome, Outcomes, Store, concurrently};
+pub use watch::{Watch, Watched};
 
 pub use dynamokv_quorum::{Answer, AnswerKind, ErrorKind, QuorumMode, RequestId};
 pub use dynamokv_ring::NodeId;

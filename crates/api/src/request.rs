@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynamokv_quorum::{Error, QuorumMode};
 
 use crate::crdt::Crdt;
-use crate::{Action, Attempt, Failure, Mutation, Write};
+use crate::{Action, Attempt, Failure, Mutation, Watch, Write};
 
 /// A request: what all operations have in common, and the operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +47,8 @@ pub enum Operation {
     Mutation(Mutation),
     /// Reads or changes a counter, set or map; answered by [`Elements`](crate::crdt::Elements).
     Crdt(Crdt),
+    /// Waits until the result of a read changes; answered by [`Watched`](crate::Watched).
+    Watch(Box<Watch>),
 }
 
 /// A read of the concurrent values of a key.
@@ -142,7 +144,7 @@ impl Request {
         }
     }
 
-    /// The kind of the request.
+    /// The kind of the request. A watch has that of its read.
     pub fn method(&self) -> Method {
         match &self.operation {
             Operation::Get(_) => Method::Get,
@@ -156,7 +158,18 @@ impl Request {
             Operation::ListKeys(_) => Method::ListKeys,
             Operation::DeleteRange(_) => Method::DeleteRange,
             Operation::Crdt(crdt) => crdt.action.method(),
+            Operation::Watch(watch) => match &watch.read {
+                Operation::Get(_) => Method::Get,
+                Operation::Crdt(crdt) => crdt.action.method(),
+                _ => Method::Range,
+            },
         }
+    }
+
+    /// Returns whether the request is a [`Watch`].
+    #[inline]
+    pub fn is_watch(&self) -> bool {
+        matches!(self.operation, Operation::Watch(_))
     }
 
     /// Returns the program of a request that has one and no key. Such a request is about its

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::crdt::Elements;
-use crate::{Answer, Failure, HybridTime, NodeId};
+use crate::{Answer, Failure, HybridTime, NodeId, Watched};
 
 /// The response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub enum Response {
     Deleted(Deleted),
     /// Of a request for a counter, set or map.
     Elements(Elements),
+    /// Of a watch.
+    Watched(Box<Watched>),
 }
 
 /// The values of a key that a read has found or a write has left.

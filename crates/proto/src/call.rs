@@ -45,6 +45,10 @@ impl TryFrom<pb::Call> for Request {
                 Ok(request)
             }
             Some(Operation::Crdt(crdt)) => crdt.try_into(),
+            Some(Operation::Watch(watch)) => (*watch).try_into(),
+            Some(Operation::CancelWatch(_)) => Err(Failure::malformed(
+                "cancel_watch: only a pipeline takes it; cancel the gRPC call of the watch",
+            )),
             None => Err(Failure::malformed(
                 "operation: missing, or unknown to this node; set one, or upgrade the node",
             )),
@@ -77,6 +81,7 @@ impl pb::Reply {
                 degraded: elements.degraded,
                 ..Self::plain(id, Outcome::Crdt(elements.into()))
             },
+            Ok(Response::Watched(watched)) => crate::watch::reply(id, *watched),
             Ok(_) => Self::failed(id, Failure::mismatch()),
             Err(failure) => Self::failed(id, failure),
         }

@@ -5124,7 +5124,7 @@ pub struct Call {
     #[prost(uint64, optional, tag = "2")]
     pub deadline_ms: ::core::option::Option<u64>,
     /// A node refuses an operation that it does not know, with `ERROR_KIND_INVALID`.
-    #[prost(oneof = "call::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "call::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub operation: ::core::option::Option<call::Operation>,
 }
 /// Nested message and enum types in `Call`.
@@ -5157,6 +5157,12 @@ pub mod call {
         /// Reads or changes a counter, set or map.
         #[prost(message, tag = "10")]
         Crdt(super::CrdtRequest),
+        /// Waits until the result of a read changes. In `Batch` it must be the only call.
+        #[prost(message, tag = "11")]
+        Watch(::prost::alloc::boxed::Box<super::WatchRequest>),
+        /// Ends the watch with the same id in this pipeline.
+        #[prost(message, tag = "12")]
+        CancelWatch(super::CancelWatch),
     }
 }
 /// The replies of one message.
@@ -5190,7 +5196,7 @@ pub struct Reply {
     #[prost(uint64, optional, tag = "4")]
     pub clock_ms: ::core::option::Option<u64>,
     /// A failure, or the response that matches the operation.
-    #[prost(oneof = "reply::Outcome", tags = "5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "reply::Outcome", tags = "5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub outcome: ::core::option::Option<reply::Outcome>,
 }
 /// Nested message and enum types in `Reply`.
@@ -5223,8 +5229,76 @@ pub mod reply {
         /// What the counter, set or map has answered.
         #[prost(message, tag = "12")]
         Crdt(super::CrdtResponse),
+        /// The change, or the end of the wait.
+        #[prost(message, tag = "13")]
+        Watch(::prost::alloc::boxed::Box<super::WatchResponse>),
     }
 }
+/// A read that waits until its result differs from what the caller has seen. It follows state, so
+/// quick changes may arrive as one. After a failure, send it again with the same token.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchRequest {
+    /// The token of the last response; empty to get the present state at once.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub token: ::prost::bytes::Bytes,
+    /// Longest wait for a change; 30,000 by default. It is shortened to 60,000, and to fit the deadline
+    /// of the gRPC call. The reply comes within the wait plus the timeout of the read.
+    #[prost(uint64, optional, tag = "2")]
+    pub wait_ms: ::core::option::Option<u64>,
+    /// What is watched.
+    #[prost(oneof = "watch_request::Read", tags = "3, 4, 5")]
+    pub read: ::core::option::Option<watch_request::Read>,
+}
+/// Nested message and enum types in `WatchRequest`.
+pub mod watch_request {
+    /// What is watched.
+    #[non_exhaustive]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Read {
+        /// A key or an item; without `after` and `program`.
+        #[prost(message, tag = "3")]
+        Get(super::GetRequest),
+        /// One page of items.
+        #[prost(message, tag = "4")]
+        Range(super::RangeRequest),
+        /// A `get` or `list` of a counter, set or map.
+        #[prost(message, tag = "5")]
+        Crdt(super::CrdtRequest),
+    }
+}
+/// The end of a watch.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchResponse {
+    /// What the caller has seen now, for its next watch of the same key at any node. Opaque.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub token: ::prost::bytes::Bytes,
+    /// The response of the read; unset if the wait has ended without a change.
+    #[prost(oneof = "watch_response::Changed", tags = "2, 3, 4")]
+    pub changed: ::core::option::Option<watch_response::Changed>,
+}
+/// Nested message and enum types in `WatchResponse`.
+pub mod watch_response {
+    /// The response of the read; unset if the wait has ended without a change.
+    #[non_exhaustive]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Changed {
+        /// The values; none if the key does not exist.
+        #[prost(message, tag = "2")]
+        Get(super::GetResponse),
+        /// The items.
+        #[prost(message, tag = "3")]
+        Range(super::RangeResponse),
+        /// What the counter, set or map has answered.
+        #[prost(message, tag = "4")]
+        Crdt(super::CrdtResponse),
+    }
+}
+/// Has no reply of its own. The watch fails with `ERROR_KIND_NOT_APPLIED`, unless it has ended already.
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelWatch {}
 /// Generated client implementations.
 pub mod store_client {
     #![allow(

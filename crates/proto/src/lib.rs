@@ -17,6 +17,7 @@ mod response;
 mod status;
 mod topology;
 mod trace;
+mod watch;
 
 #[doc(hidden)]
 pub use adapter::too_degraded_for_kv;

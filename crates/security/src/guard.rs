@@ -199,6 +199,35 @@ impl Guard {
         Some(Box::pin(tokens.ended(token)))
     }
 
+    /// Returns a future that completes when the caller of a client's request, which was
+    /// [checked](Self::check), loses its access: its token ends, or the certificate that a gateway
+    /// has named is denied. [`certificate_ended`](Self::certificate_ended) follows that of the
+    /// connection itself.
+    pub fn revoked<'a>(
+        &self,
+        header: impl Fn(&'static str) -> Option<&'a str>,
+    ) -> Pin<Box<dyn Future<Output = Denied> + Send>> {
+        let tokens = self.tokens.clone().filter(|_| self.clients != TlsMode::Off);
+        let token = header(TOKEN_HEADER).and_then(token_in).map(str::to_owned);
+        let serials = header(SERIALS_HEADER).map(str::to_owned);
+
+        Box::pin(async move {
+            match (tokens, token, serials) {
+                (Some(tokens), Some(token), _) => {
+                    tokens.ended(token).await;
+                    unknown("the token is not valid any more")
+                }
+                (Some(tokens), None, Some(serials)) => {
+                    let is_denied = || serials.split(',').any(|serial| tokens.denies(serial));
+                    let mut denials = tokens.denials.subscribe();
+                    while !is_denied() && denials.changed().await.is_ok() {}
+                    unknown(DENIED)
+                }
+                _ => std::future::pending().await,
+            }
+        })
+    }
+
     /// Returns the name of the caller that a request claims to come from, if that is not the one of
     /// the connection's certificate. It is for the audit event of a refusal.
     pub fn claimed_name<'a>(
@@ -429,6 +458,32 @@ mod tests {
         assert!(early.is_err());
         tokens.replace(7, [TokenRecord { hash: None, ..far }]);
         ended.await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn access_lasts_until_a_restored_token_is_revoked_or_a_named_certificate_is_denied() {
+        let guard = guard(TlsMode::Required);
+        let tokens = guard.tokens.clone().unwrap();
+        let token = Token::create(7).unwrap();
+        let restored = TokenRecord {
+            id: token.id(),
+            identity: "shop read".parse().unwrap(),
+            expires_s: 9_999_999_999,
+            hash: Some(token.hash()),
+        };
+
+        let bearer = format!("Bearer {}", token.secret());
+        for (header, value) in [(TOKEN_HEADER, bearer.as_str()), (SERIALS_HEADER, "a1,b2")] {
+            tokens.replace(8, [restored.clone()]);
+            tokens.deny(["c3".to_owned()]);
+            let mut revoked = guard.revoked(|name| (name == header).then_some(value));
+            let early = tokio::time::timeout(Duration::from_secs(1), &mut revoked).await;
+            assert!(early.is_err(), "{header}");
+
+            tokens.replace(8, []);
+            tokens.deny(["b2".to_owned()]);
+            assert!(!revoked.await.is_known);
+        }
     }
 
     #[test]

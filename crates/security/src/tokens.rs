@@ -162,7 +162,7 @@ impl Tokens {
             let record = shard.records.load().get(&token.id()).cloned();
             let record = record.filter(|record| record.hash == hash);
             let left = record.as_deref().map(remaining).unwrap_or_default();
-            if left.is_zero() || token.cluster() != self.cluster() {
+            if left.is_zero() {
                 return;
             }
             tokio::select! {

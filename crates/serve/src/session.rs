@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use dynamokv_api::RequestId;
+use dynamokv_api::{ErrorKind, Failure, Reason, RequestId};
 use dynamokv_security::{Access, Attempts, Caller, Denied, Guard, Need, audit};
 use tokio::sync::watch;
 
@@ -96,6 +96,26 @@ impl Session {
             // A dropped sender means the same as a change.
             let _ = stopping.changed().await;
         }
+    }
+
+    /// Completes when a request that waits must end, with the failure for its caller: the session
+    /// is [stopping](Self::stopping), or the caller has lost its access. `header` is as for
+    /// [`authorize`](Self::authorize).
+    pub fn interruption<'a>(
+        &self,
+        header: impl Fn(&'static str) -> Option<&'a str>,
+    ) -> Pin<Box<dyn Future<Output = Failure> + Send>> {
+        let revoked = self.guard.revoked(header);
+        let stopping = self.stopping();
+        let message = "the server is closing this connection; watch again with the same token";
+
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                denied = revoked => denied.into(),
+                () = stopping => Failure::new(ErrorKind::NotApplied, Reason::NotMember, message),
+            }
+        })
     }
 
     /// Runs `connection` to its end, and calls `finish` on it when it is

@@ -244,7 +244,7 @@ fn name(key: usize) -> Bytes {
     format!("last-{key}").into()
 }
 
-const KEYSPACE: &str = "last";
+pub(crate) const KEYSPACE: &str = "last";
 const FORWARDS: &str = "forwards of the last writer";
 const CLIENT: u32 = 960;
 const KEYS: usize = 3;

@@ -54,6 +54,7 @@ mod size;
 mod standstill;
 pub mod trace;
 mod transport;
+mod watchers;
 pub mod wire;
 pub mod workload;
 mod world;

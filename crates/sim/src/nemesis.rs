@@ -275,6 +275,7 @@ impl Nemesis {
             | Fault::Expiry
             | Fault::Ranges
             | Fault::Crdts
+            | Fault::Watches
             | Fault::Backups
             | Fault::Redis
             | Fault::Applications

@@ -364,7 +364,8 @@ const BEAT_MS: u64 = 700;
 const CENTURY_S: u64 = 36_500 * 24 * 3_600;
 const COUNTING_MAX: Duration = Duration::from_secs(20);
 /// Faults that keep no member from answering.
-const HARMLESS: [Fault; 9] = [
+const HARMLESS: [Fault; 10] = [
+    Fault::Watches,
     Fault::Crdts,
     Fault::Redis,
     Fault::Backups,

@@ -139,6 +139,8 @@ pub enum Fault {
     AbsentMember,
     /// Further clients share counters, sets and maps.
     Crdts,
+    /// Further clients watch keys while others write them.
+    Watches,
 }
 
 impl Fault {
@@ -255,6 +257,7 @@ impl Fault {
                 Self::Orders,
                 Self::Ranges,
                 Self::Crdts,
+                Self::Watches,
                 Self::LastWriter,
                 Self::Backups,
                 Self::Applications,

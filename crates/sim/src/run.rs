@@ -30,6 +30,7 @@ use crate::plan::{Fault, Plan};
 use crate::ranges::Ranges;
 use crate::record::Record;
 use crate::registers::{self, Registers};
+use crate::watchers::Watchers;
 use crate::workload::Client;
 use crate::world::World;
 
@@ -86,6 +87,7 @@ struct Beside {
     orders: Orders,
     ranges: Ranges,
     registers: Registers,
+    watchers: Watchers,
 }
 
 async fn play(world: &Arc<World>) -> Report {
@@ -105,6 +107,7 @@ async fn play(world: &Arc<World>) -> Report {
                 registers: Registers::new(world.record(), Arc::clone(world) as _, create).await,
                 last_writer: LastWriter::new(world).await,
                 applications: Applications::new(world).await,
+                watchers: Watchers::new(world),
             };
             work(world, &mut nemesis, &mut beside).await;
             settle(world, &mut nemesis, &mut beside).await
@@ -202,6 +205,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.crdts.work(Phone::new(Arc::clone(world), crdts::CLIENT)) => {}
         () = beside.last_writer.work() => {}
         () = beside.applications.work() => {}
+        () = beside.watchers.work() => {}
         () = crate::backups::work(world) => {}
         () = gauge => {}
     }
@@ -236,6 +240,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     if rested.is_ok() {
         let phone = Phone::new(Arc::clone(world), crdts::CLIENT);
         beside.crdts.end(phone, &world.occupied()).await;
+        beside.watchers.end().await;
     }
     beside.ranges.end().await;
     beside.last_writer.end().await;
@@ -384,13 +389,16 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let writes = (plan.operations + plan.cut_off_operations()) as u64;
     let of_ranges = u64::from(plan.has(Fault::Ranges)) * (OPERATIONS_A_CLIENT + RANGE_DELETES);
     let crdts = u64::from(plan.has(Fault::Crdts)) * crdts::CLIENTS as u64;
+    let watchers = u64::from(plan.has(Fault::Watches));
     let of_backups = u64::from(plan.has(Fault::Backups));
     let applications = u64::from(plan.has(Fault::Applications)) * u64::from(APPLICATIONS);
     vec![
         // Each attempt of a request may leave repairs or late copies running until its deadline.
         of(
             OPERATIONS,
-            (clients + applications + crdts) * OPERATIONS_A_CLIENT + of_ranges + of_backups,
+            (clients + applications + crdts + watchers) * OPERATIONS_A_CLIENT
+                + of_ranges
+                + of_backups,
         ),
         // Markers fold by key: one for each target at most, removed nodes among them.
         of(HINTS, (keys + further_keys) * places * 2),

@@ -70,6 +70,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::TotalsByNode, [1, 3, 5]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
     (Bug::PresentMemberSkipped, [3, 5, 6]),
+    (Bug::WakeUpLost, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -180,6 +181,7 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],
+        Bug::WakeUpLost => &[Fault::Watches],
         Bug::TotalsByNode => &[Fault::Crdts, Fault::EmptiedDisk],
         Bug::AdditionSentTwice => &[Fault::Crdts, Fault::Partition, Fault::Loss],
         Bug::HintsNotScanned => &[Fault::Backups, Fault::Partition, Fault::Delay],
@@ -212,6 +214,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::Upgrade,
             Fault::Backups,
             Fault::Crdts,
+            Fault::Watches,
             Fault::AbsentMember,
         ])
         .without(&Fault::FILES);

@@ -79,6 +79,8 @@ bugs! {
     AdditionSentTwice = "addition-sent-twice",
     /// Adding a member that is present writes nothing.
     PresentMemberSkipped = "present-member-skipped",
+    /// A replica does not tell its subscribers of a change.
+    WakeUpLost = "wake-up-lost",
     /// A node that gains a partition skips the last key of each page.
     MoveSkipsKey = "move-skips-key",
     /// A node that gains a partition considers it complete when its first page was requested.

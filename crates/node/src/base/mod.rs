@@ -7,6 +7,7 @@ pub(crate) mod lost; // keys of which no replica has a readable copy
 pub(crate) mod merged_page; // one page of a scan, merged from those of several nodes
 pub(crate) mod relayed; // failures that pass from node to node
 pub(crate) mod saved_state; // what a node knows of the cluster across restarts
+pub(crate) mod subscribers; // the nodes that wait for changes of this replica
 pub(crate) mod transport; // calls to other nodes, and the network below them
 pub(crate) mod view; // the current view of the cluster
 

@@ -13,6 +13,7 @@ use futures_util::future::OptionFuture;
 use crate::NodeConfig;
 use crate::base::hints::Hints;
 use crate::base::keyspaces::Keyspaces;
+use crate::base::subscribers::Subscribers;
 use crate::base::transport::DynTransport;
 use crate::base::view::ViewPublisher;
 use crate::local::blocking::Blocking;
@@ -32,6 +33,7 @@ pub(crate) struct Base {
     pub(crate) coordinator: Coordinator<ViewPublisher, DynTransport, Hints>,
     pub(crate) blocking: Blocking,
     pub(crate) prefetcher: Prefetcher,
+    pub(crate) subscribers: Arc<Subscribers>,
     /// What does not work now.
     pub(crate) problems: Arc<Problems>,
 }

@@ -62,6 +62,7 @@ pub(super) fn assemble(
         trees,
         quotas,
         agenda,
+        subscribers,
     } = observers;
     crate::local::blocking::hook_storage();
 
@@ -107,6 +108,7 @@ pub(super) fn assemble(
         clock,
         transport,
         coordinator,
+        subscribers,
         problems: Arc::new(problems),
     });
     let metadata = Arc::new(Metadata::open(&base, quotas)?);

@@ -111,7 +111,7 @@ pub(super) fn spawn(
             hash_trees::maintain(&n.core, &n.anti_entropy.trees, &n.core.registers.acceptor, &w);
         "pause detector", TIMER: endless(n.core.pauses.run(), &w);
         "store probe", LOCAL: n.health.probe.run(&n.core.store, &w);
-        "peer probes", TIMER: probes::run(&n.core, &w);
+        "peer probes", TIMER: follow_peers(&n, &w);
         "health checks", LOCAL: health::run(&n.health, &w);
         "cluster settings", LOCAL:
             settings::run(&n.core, &n.core.metadata, &w);
@@ -172,6 +172,16 @@ const TIMER: Rules = Rules {
     may_block: false,
     ..CRITICAL
 };
+
+/// Probes peers, and keeps the subscriptions of watches with them. Neither sends anything while all
+/// peers are healthy and no key is watched.
+async fn follow_peers(node: &Services, worker: &Worker) -> Ended {
+    tokio::select! {
+        biased;
+        ended = probes::run(&node.core, worker) => ended,
+        never = node.gate.watches.subscriptions.run() => match never {},
+    }
+}
 
 async fn publish_clock(base: &Base, worker: &Worker) -> Ended {
     loop {

@@ -181,8 +181,11 @@ pub(super) fn vote(
 
     let usage = |slot: &Slot| Usage::of_values(key, slot.register.value());
     let mut before = Usage::default();
+    let content = |slot: &Slot| (slot.register.version, slot.register.expires_ms);
+    let mut content_before = None;
     let (mut response, written) = registers.acceptor.update(partition, key, |slot| {
         before = usage(slot);
+        content_before = Some(content(slot));
         admit_vote(registers, fence, senders_epoch, partition, key)?;
 
         Ok::<_, ReplicaError>(match action {
@@ -197,6 +200,11 @@ pub(super) fn vote(
         .quotas
         .resized(key, before, usage(&response.slot));
     registers.ballots.see(response.slot.promised);
+
+    // The round of a read accepts the same content again. A wake-up for it would cause the next read.
+    if content_before != Some(content(&response.slot)) {
+        registers.subscribers.changed(key.token());
+    }
 
     // The proposer needs no value if it is outbid, or has named the ballot of that value. A
     // refusal promises nothing, so it needs no sync.

@@ -6,6 +6,7 @@ use dynamokv_antientropy::HashTrees;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
 
+use crate::base::subscribers::Subscribers;
 use crate::cluster::quotas::Quotas;
 use crate::repair::agenda::Agenda;
 
@@ -14,6 +15,7 @@ pub(crate) struct Observers {
     pub(crate) trees: Arc<HashTrees>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) agenda: Arc<Agenda>,
+    pub(crate) subscribers: Arc<Subscribers>,
 }
 
 impl Observers {
@@ -22,6 +24,7 @@ impl Observers {
             trees,
             quotas: Arc::default(),
             agenda: Arc::new(agenda),
+            subscribers: Arc::default(),
         }
     }
 }
@@ -31,6 +34,7 @@ impl Observer for Observers {
         let hash = |state: Option<StateHash>| state.map(|state| state.0);
         self.trees
             .change(change.token, hash(change.old), hash(change.new));
+        self.subscribers.changed(change.token);
     }
 
     fn damaged(&self, key: &ObjectKey) {

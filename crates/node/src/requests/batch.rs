@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request, Response};
+use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_objects::{Call, Reply, Responder, parse};
@@ -63,6 +63,12 @@ impl Sorter<'_> {
     /// Sorts a request that so many `further` ones follow.
     fn sort(&mut self, index: usize, request: Request, further: usize) {
         let gate = self.gate;
+        if request.is_watch() {
+            let watched = gate.watch(self.caller, request);
+            self.others.push(Progress::alone(index, watched));
+            return;
+        }
+
         let authorized = self.caller.authorize(&request);
         if authorized.is_ok()
             && let Some(probe) = Probe::of(&request)
@@ -154,10 +160,9 @@ impl Open {
     pub(super) fn close(self, gate: &Gate, reply: Result<Reply, Error>) -> (usize, Outcome) {
         let mut outcome = reply.map(|reply| self.responder.respond(reply));
         if self.last_writer
-            && let Ok(Response::Values(values)) = &mut outcome
+            && let Ok(response) = &mut outcome
         {
-            values.last_writer = true;
-            values.clock_ms = Some(gate.core.clock.now_ms());
+            gate.mark_last_writer(response);
         }
 
         (

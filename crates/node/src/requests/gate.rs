@@ -13,7 +13,7 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::{Call, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
-use dynamokv_storage::Error as StorageError;
+use dynamokv_storage::{Error as StorageError, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
 
 use super::time_left::TimeLeft;
@@ -259,6 +259,27 @@ impl<'a> Admitted<'a> {
         self.keyspace.last_writer
     }
 
+    /// The key, in the present incarnation of its keyspace.
+    pub(super) fn key(&self) -> Option<&ObjectKey> {
+        self.call.key()
+    }
+
+    /// Runs a read. If that is of one ordinary key, item or element, also returns its visible state.
+    pub(super) async fn observe(self) -> Result<(Reply, Option<State>), Error> {
+        if let Call::Crdt(call) = self.call {
+            let ran = crdt::run(self.core, &self.keyspace, *call, self.asked_quorum);
+            let ran = Box::pin(ran).await?;
+            return Ok((Reply::Crdt(ran.response), ran.only_state));
+        }
+
+        let reply = self.run(Degrade::IfInformed).await?;
+        let state = match &reply {
+            Reply::Get(read) => Some(read.state.clone()),
+            _ => None,
+        };
+        Ok((reply, state))
+    }
+
     /// Tells the requests that need the coordinator and nothing else from the others.
     pub(super) fn way(self) -> Way<'a> {
         let core = self.core;
@@ -318,7 +339,8 @@ impl<'a> Admitted<'a> {
             Call::Write(call) => write(core, keyspace, call, self.asked_quorum).await?,
             Call::Run(run) => Reply::Run(Box::pin(programs::run(core, *keyspace, run)).await?),
             Call::Crdt(call) => {
-                Reply::Crdt(Box::pin(crdt::run(core, keyspace, *call, self.asked_quorum)).await?)
+                let ran = Box::pin(crdt::run(core, keyspace, *call, self.asked_quorum)).await?;
+                Reply::Crdt(ran.response)
             }
             Call::Range(request) => {
                 let read = Box::pin(items::range(core, request, keyspace, degrade)).await?;

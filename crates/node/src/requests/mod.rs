@@ -19,6 +19,7 @@
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes the data of a key.
 //! [`records`] in bulk pass the same rules where they are new writes, and [`programs`] those of ttl
 //! and quota once their result is known. An [`inquiry`] has no key, and passes those up to the quota.
+//! A [`watch`] passes them for each of its reads, and counts once against the quota.
 //!
 //! [`parse`]: dynamokv_objects::parse
 
@@ -39,10 +40,11 @@ pub(crate) mod refusals;
 mod room;
 mod sizes;
 mod time_left;
+mod watch;
 
 use std::sync::Arc;
 
-use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Store};
+use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Response, Store};
 use dynamokv_coordinator::{Degrade, Error, Membership};
 use dynamokv_objects::{Call, Reply};
 use dynamokv_redis::inquiry::is_validation;
@@ -56,6 +58,7 @@ pub(crate) struct Gate {
     core: Arc<DataPath>,
     pub(crate) started: Instant,
     pub(crate) requests: Requests,
+    pub(crate) watches: watch::Watches,
     refusals: Arc<refusals::Refusals>,
     sizes: sizes::Sizes,
 }
@@ -63,6 +66,7 @@ pub(crate) struct Gate {
 impl Gate {
     pub(crate) fn new(core: Arc<DataPath>, refusals: Arc<refusals::Refusals>) -> Self {
         Self {
+            watches: watch::Watches::new(&core.base),
             core,
             started: Instant::now(),
             requests: Requests::default(),
@@ -95,6 +99,14 @@ impl Gate {
             return outcome.map_err(Failure::of_retry);
         }
         outcome
+    }
+
+    /// Completes a response of a keyspace in which the last writer wins.
+    fn mark_last_writer(&self, response: &mut Response) {
+        if let Response::Values(values) = response {
+            values.last_writer = true;
+            values.clock_ms = Some(self.core.clock.now_ms());
+        }
     }
 
     fn name_nodes(&self, failure: &mut Failure) {

@@ -13,3 +13,4 @@ mod registers;
 mod scans;
 mod sick_nodes;
 mod sites;
+mod watches;

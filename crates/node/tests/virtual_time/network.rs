@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -53,6 +53,10 @@ pub(crate) struct Network {
     pub(crate) delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// How long the answers of a node to reads of a key take.
     pub(crate) read_delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    /// Nodes refuse subscriptions, as those of earlier releases do.
+    pub(crate) lacks_subscriptions: Arc<AtomicBool>,
+    /// The number of reads of a key at other nodes.
+    pub(crate) reads: Arc<AtomicUsize>,
     /// What owners of registers were asked.
     pub(crate) actions: Arc<Mutex<Vec<Action>>>,
 }
@@ -69,6 +73,9 @@ struct Accepts {
     #[prost(message, repeated, tag = "1")]
     entries: Vec<dynamokv_register::Proposal>,
 }
+
+/// The tag with which a subscription begins.
+const SUBSCRIBE: &[u8] = b"\x4a";
 
 /// The round trip between two sites.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(80);
@@ -175,6 +182,7 @@ impl ReplicaTransport for Network {
     ) -> Result<ReplicaAnswer, ReplicaError> {
         self.pass_link(to, limit).await?;
         self.travel(to).await;
+        self.reads.fetch_add(1, Ordering::Relaxed);
         let delay = self.read_delays.lock().get(&to).copied();
         OptionFuture::from(delay.map(sleep)).await;
         self.reach(to)?.internal_get(request).await
@@ -265,6 +273,9 @@ impl HandoverTransport for Network {
         limit: Duration,
     ) -> Result<Bytes, ReplicaError> {
         self.pass_link(to, limit).await?;
+        if self.lacks_subscriptions.load(Ordering::Relaxed) && request.starts_with(SUBSCRIBE) {
+            return Err(ReplicaError::Failed("unknown request".to_owned()));
+        }
         let answer = self.reach(to)?.ask_catalog(fence, request).await;
         self.delay(to).await;
         answer

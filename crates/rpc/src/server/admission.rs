@@ -12,7 +12,7 @@ use tonic::service::Routes;
 use super::Load;
 use super::budgeted::BudgetedCall;
 use super::codec::Answer;
-use super::traced::{serves, serves_clients, serves_peers};
+use super::traced::{STORE_BATCH, serves, serves_clients, serves_peers};
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::status_of;
 
@@ -45,7 +45,10 @@ pub(super) async fn admitted(
         },
         Err(error) => return Ok(status_of(Failure::from(error).into()).into_http()),
     };
-    if of_client {
+    if path == STORE_BATCH {
+        // The handler gets the only one, so that it can release it for a watch.
+        request.extensions_mut().insert(permit);
+    } else if of_client {
         request.extensions_mut().insert(permit.clone());
     }
     call(routes, budgeted, request).await

@@ -22,6 +22,7 @@ use crate::pb::keyspaces_server::SERVICE_NAME as KEYSPACES;
 use crate::pb::monitor_server::SERVICE_NAME as MONITOR;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::pb::recovery_server::SERVICE_NAME as RECOVERY;
+use crate::pb::resources_server::SERVICE_NAME as RESOURCES;
 use crate::pb::workers_server::SERVICE_NAME as WORKERS;
 use crate::{RequestId, status_of};
 
@@ -55,7 +56,11 @@ fn need(path: &str) -> Need {
     let method = || path.rsplit('/').next().unwrap_or_default();
     if serves_peers(path) {
         Need::Role(Role::Node)
-    } else if serves_clients(path) || serves(path, WORKERS) || serves(path, MONITOR) {
+    } else if serves_clients(path)
+        || serves(path, WORKERS)
+        || serves(path, MONITOR)
+        || serves(path, RESOURCES)
+    {
         Need::Identity
     } else if serves(path, KEYSPACES) {
         Need::Role(Role::Maintain)

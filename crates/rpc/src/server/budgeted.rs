@@ -6,25 +6,26 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use dynamokv_serve::{Account, Charge, Purpose};
+use futures_util::future::Either;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
+use parking_lot::Mutex;
 use prost::Message;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::header::CONTENT_TYPE;
-use tonic::codegen::http::{HeaderMap, Request, Response};
+use tonic::codegen::http::{Extensions, HeaderMap, Request, Response};
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::service::Routes;
 
 use super::KvFrontEnd;
 use super::inbound::{HEADER_BYTES, Inbound, Received, refusal};
 use super::pipeline::{Charged, Input};
-use super::traced::serves_peers;
+use super::traced::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use crate::pb;
 
-const STORE_PIPELINE: &str = "/dynamokv.v1.Store/Pipeline";
 const KV_PIPELINE: &str = "/dynamokv.v1.Kv/Pipeline";
 /// Calls that return values, and do not pass a metered store.
 const OTHER_READS: [&str; 4] = ["/RawGet", "/RawScan", "/ReadRecords", "/ReadLocal"];
@@ -46,6 +47,27 @@ pub(super) struct Budgeted {
 pub(super) struct BudgetedCall {
     connection: Arc<Budgeted>,
     charge: Charge,
+}
+
+/// The charges of a call and of its message, in the extensions of a request that can be a watch.
+#[derive(Clone, Default)]
+pub(super) struct Charges(Vec<Arc<Mutex<Charge>>>);
+
+impl Charges {
+    /// Returns what keeps a charge. If the request has `Charges`, its handler can release it.
+    fn keep(extensions: &mut Extensions, charge: Charge) -> Either<Charge, Arc<Mutex<Charge>>> {
+        let Some(all) = extensions.get_mut::<Self>() else {
+            return Either::Left(charge);
+        };
+
+        let shared = Arc::new(Mutex::new(charge));
+        all.0.push(Arc::clone(&shared));
+        Either::Right(shared)
+    }
+
+    pub(super) fn release(&self) {
+        self.0.iter().for_each(|charge| charge.lock().set(0));
+    }
 }
 
 impl BudgetedCall {
@@ -71,6 +93,10 @@ impl Budgeted {
         let account = self.account.clone();
         let mut request = request.map(|body| Inbound::new(body, account, self.window_bytes));
         request.extensions_mut().insert(self.account.clone());
+        if request.uri().path() == STORE_BATCH {
+            request.extensions_mut().insert(Charges::default());
+        }
+        let charge = Charges::keep(request.extensions_mut(), charge);
 
         let path = request.uri().path();
         let response = match &self.front_end {
@@ -104,7 +130,7 @@ impl Budgeted {
         mut routes: Routes,
         request: Request<Inbound>,
     ) -> Result<Response<Body>, Status> {
-        let (head, inbound) = request.into_parts();
+        let (mut head, inbound) = request.into_parts();
         let path = head.uri.path();
         let field_bytes = if path.ends_with("/Batch") {
             Charge::OPERATION_BYTES
@@ -112,7 +138,8 @@ impl Budgeted {
             FIELD_BYTES
         };
         let message = inbound.only(field_bytes).await?;
-        let (framed, _charge) = message.map(|it| (it.framed, it.charge)).unzip();
+        let (framed, charge) = message.map(|it| (it.framed, it.charge)).unzip();
+        let _charge = charge.map(|charge| Charges::keep(&mut head.extensions, charge));
 
         let mut reserved = None;
         if OTHER_READS.iter().any(|method| path.ends_with(method)) {

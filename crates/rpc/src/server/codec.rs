@@ -22,7 +22,7 @@ use tonic::{Status, TimeoutExpired};
 use super::admission::admitted;
 use super::authorize::authorized;
 use super::budgeted::Budgeted;
-use super::traced::traced;
+use super::traced::{STORE_BATCH, STORE_PIPELINE, traced};
 use super::{KvFrontEnd, Load, http1, panics};
 use crate::{RequestIds, deadline, status_of};
 
@@ -70,10 +70,14 @@ impl Grpc {
     /// Answers a call, or cancels it at its deadline.
     fn call(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         budgeted: &Arc<Budgeted>,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> impl Future<Output = Answer> + Send + use<> {
+        if matches!(request.uri().path(), STORE_BATCH | STORE_PIPELINE) {
+            request.extensions_mut().insert(Arc::clone(session));
+        }
+
         let timeout = deadline::of_call(request.headers());
         let budgeted = match budgeted.admit(request.uri().path()) {
             Ok(budgeted) => budgeted,
@@ -127,6 +131,7 @@ impl Codec for Grpc {
             front_end: self.front_end.clone(),
         });
 
+        let session = Arc::new(session);
         let calls = service_fn(|request| self.call(&session, &budgeted, request));
         let connection = http2.serve_connection(TokioIo::new(stream), calls);
         let ended = session.drive(connection, http2::Connection::graceful_shutdown);

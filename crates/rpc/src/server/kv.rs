@@ -17,14 +17,19 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Permit;
+use super::budgeted::Charges;
 use super::codec::stop_if_cancelled;
 use super::pipeline::{Charged, Input, Pipeline};
 use super::read_only::ReadOnly;
+use super::watches::{self, concerns_watch, interruption_of};
 use super::{batch, keys, stopping_of};
 use crate::{Topology, deadline, pb, status_of};
 
 /// Metadata key that marks the response to a degraded read.
 const DEGRADED_HEADER: &str = "dynamokv-degraded";
+
+/// The part of the timeout of a call that a watch leaves to the read after its wait.
+const LAST_READ: Duration = Duration::from_secs(1);
 
 type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
@@ -116,8 +121,11 @@ impl KvFrontEnd {
         self.answer(self.caller(&mut request).map(|caller| {
             let store = self.store(&request);
             let stopping = stopping_of(&mut request);
+            let interruption = interruption_of(&request);
             let input = request.into_inner();
-            Pipeline::new((store, caller), version, input, stopping, permit).boxed()
+            Pipeline::new((store, caller), version, input, stopping, permit)
+                .interrupted_by(interruption)
+                .boxed()
         }))
     }
 
@@ -170,6 +178,25 @@ impl KvFrontEnd {
         self.answer(replies.await)
     }
 
+    /// Runs a batch that has a watch.
+    async fn watch(&self, mut call: Request<Vec<pb::Call>>) -> Result<Vec<pb::Reply>, Failure> {
+        let caller = self.caller(&mut call)?;
+        let carried = self.carried(&call);
+        let store = self.store(&call);
+        let interruption = interruption_of(&call);
+        if let Some(charges) = call.extensions().get::<Charges>() {
+            charges.release();
+        }
+
+        let Ok([watch]) = <[pb::Call; 1]>::try_from(call.into_inner()) else {
+            return Err(Failure::malformed(
+                "calls: a watch would hold back the others; send it alone, or use `Pipeline`",
+            ));
+        };
+        let reply = watches::run(&*store, &*caller, watch, carried, interruption).await;
+        Ok(vec![reply])
+    }
+
     /// Returns the response or the status, with the version of the topology in its metadata.
     fn answer<T>(&self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
         let mark = |metadata: &mut MetadataMap| {
@@ -194,7 +221,11 @@ impl KvFrontEnd {
 
 /// Limits the timeout of a request by that of its call.
 pub(super) fn within(request: &mut dynamokv_api::Request, carried: Option<Duration>) {
-    if let Some(carried) = carried {
+    if let Some(mut carried) = carried {
+        if let Operation::Watch(watch) = &mut request.operation {
+            watch.wait = watch.wait.min(carried - LAST_READ.min(carried / 2));
+            carried -= watch.wait;
+        }
         request.timeout = Some(request.timeout.map_or(carried, |own| own.min(carried)));
     }
 }
@@ -221,7 +252,15 @@ impl pb::store_server::Store for KvFrontEnd {
             stop_if_cancelled().await;
         }
 
-        let response = self.several(request.map(|message| message.calls)).await?;
+        let mut request = request.map(|message| message.calls);
+        let permit = request.extensions_mut().remove::<Permit>();
+        let response = if request.get_ref().iter().any(concerns_watch) {
+            drop(permit);
+            self.answer(Box::pin(self.watch(request)).await)?
+        } else {
+            self.several(request).await?
+        };
+
         let topology = (self.topology)().ok().map(|topology| topology.version());
         Ok(response.map(|replies| pb::Replies::new(replies, topology)))
     }

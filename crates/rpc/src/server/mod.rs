@@ -24,6 +24,7 @@ mod records;
 mod replication;
 mod running;
 mod traced;
+mod watches;
 mod workers;
 
 use std::future::{Future, pending};
@@ -243,10 +244,15 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves `Monitor`, and tells the service of the orders that this server runs. The limit of
-    /// requests does not apply.
+    /// Serves `Monitor` and `Resources`, and tells the service of the orders that this server runs.
+    /// The limit of requests does not apply.
     #[must_use]
     pub fn monitor(mut self, service: Arc<impl MonitorService>) -> Self {
+        let resources = monitor::Handler(Arc::clone(&service));
+        self.routes
+            .add_service(pb::resources_server::ResourcesServer::new(resources));
+        self.services.push(pb::resources_server::SERVICE_NAME);
+
         let handler = monitor::Handler(Arc::clone(&service));
         self.witness
             .get_or_init(|| Box::new(move |by, text| service.order_ended(by, text)));

@@ -24,6 +24,7 @@ use super::Stopping;
 use super::admission::Permit;
 use super::batch::{self, check_count};
 use super::traced::run_traced;
+use super::watches::{Interruption, Watches, concerns_watch};
 use crate::{RequestIds, pb, status_of};
 
 /// The responses to the operations of `input`. Each message has the results that are ready. While
@@ -50,6 +51,8 @@ pub(super) struct Pipeline<I: Stream, M: Input> {
     batches: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Operations that have started, and whose results were not sent yet.
     in_progress: usize,
+    /// They count as in progress only once they have their reply.
+    watches: Watches,
     _permit: Option<Permit>,
 }
 
@@ -59,6 +62,11 @@ pub(super) trait Input: Message + Default + 'static {
     type Output: From<pb::Replies> + Message;
 
     fn into_calls(self) -> Vec<Self::Call>;
+
+    /// Returns whether a call begins or cancels a watch.
+    fn concerns_watch(_: &Self::Call) -> bool {
+        false
+    }
 }
 
 impl Input for pb::Calls {
@@ -67,6 +75,10 @@ impl Input for pb::Calls {
 
     fn into_calls(self) -> Vec<Self::Call> {
         self.calls
+    }
+
+    fn concerns_watch(call: &pb::Call) -> bool {
+        concerns_watch(call)
     }
 }
 
@@ -134,8 +146,32 @@ where
             waited: Duration::ZERO,
             batches: FuturesUnordered::new(),
             in_progress: 0,
+            watches: Watches::new(),
             _permit: permit,
         }
+    }
+
+    /// Sets what ends its watches.
+    pub(super) fn interrupted_by(mut self, interruption: Interruption) -> Self {
+        self.watches.interruption = interruption;
+        self
+    }
+
+    /// Begins or cancels the watches among these calls, and leaves the other calls.
+    fn take_watches(&mut self, calls: &mut Vec<M::Call>) {
+        for call in calls.extract_if(.., |call| M::concerns_watch(call)) {
+            let call: pb::Call = call.into();
+            let id = call.id;
+            let shared = &self.shared;
+            if let Err(failure) = self.watches.take(&shared.store, &shared.caller, call) {
+                self.finish_watch(pb::Reply::failed(id, failure));
+            }
+        }
+    }
+
+    fn finish_watch(&mut self, reply: pb::Reply) {
+        self.in_progress += 1;
+        self.shared.finished.lock().push_back(reply);
     }
 
     /// Starts the waiting operations as one batch, as far as there is room.
@@ -191,8 +227,9 @@ where
             match input.poll_next_unpin(context) {
                 Poll::Ready(Some(message)) => {
                     let Charged { message, charge } = message?;
-                    let list = message.into_calls();
+                    let mut list = message.into_calls();
                     check_count(list.len()).map_err(|failure| status_of(failure.into()))?;
+                    self.take_watches(&mut list);
                     self.charge = charge.filter(|_| !list.is_empty());
                     self.waiting = list.into();
                 }
@@ -213,6 +250,12 @@ where
     fn finished(&mut self, context: &mut Context<'_>) -> Vec<pb::Reply> {
         self.shared.stream.register(context.waker());
         while let Poll::Ready(Some(())) = self.batches.poll_next_unpin(context) {}
+        while self.in_progress <= IN_PROGRESS_MAX
+            && let Some(reply) = self.watches.next_reply(context)
+        {
+            self.finish_watch(reply);
+        }
+
         let mut finished = self.shared.finished.lock();
         let mut results = Vec::with_capacity(finished.len());
         let mut bytes = 0;
@@ -241,13 +284,15 @@ where
             if let Err(failure) = self.fill(context) {
                 self.input = None;
                 self.failure = Some(failure);
+                self.watches.cancel_all();
             }
             let results = self.finished(context);
             if !results.is_empty() {
                 let replies = pb::Replies::new(results, (self.topology)());
                 return Poll::Ready(Some(Ok(replies.into())));
             }
-            if self.input.is_none() && self.waiting.is_empty() && self.in_progress == 0 {
+            let is_idle = self.in_progress == 0 && self.watches.is_empty();
+            if self.input.is_none() && self.waiting.is_empty() && is_idle {
                 return Poll::Ready(self.failure.take().map(Err));
             }
             if self.waiting.is_empty() || self.in_progress >= IN_PROGRESS_MAX {

@@ -19,7 +19,7 @@ where
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         concurrently(requests, |request| async move {
             caller.authorize(&request)?;
-            if request.method() != Method::Get || request.sort.is_some() {
+            if request.method() != Method::Get || request.sort.is_some() || request.is_watch() {
                 let message = "this service only reads single keys: send a get without a sort key";
                 let kind = ErrorKind::Precondition;
                 let reason = Reason::KeyspaceKind;

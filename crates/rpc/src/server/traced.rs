@@ -14,6 +14,10 @@ use crate::pb::records_server::SERVICE_NAME as RECORDS;
 use crate::pb::store_server::SERVICE_NAME as STORE;
 use crate::{REQUEST_ID_HEADER, RequestId, RequestIds, request_id};
 
+/// The paths of the calls that can have watches.
+pub(super) const STORE_BATCH: &str = "/dynamokv.v1.Store/Batch";
+pub(super) const STORE_PIPELINE: &str = "/dynamokv.v1.Store/Pipeline";
+
 /// Runs `call` under the id of the request, if it has or needs one. Responses to clients include
 /// it.
 pub(super) fn traced<B, F: Future<Output = Answer> + Send + 'static>(

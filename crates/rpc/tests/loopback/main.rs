@@ -18,3 +18,4 @@ mod read_only;
 mod replication;
 mod running;
 mod serving;
+mod watches;

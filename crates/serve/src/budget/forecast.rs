@@ -96,6 +96,8 @@ impl Forecast {
                 Err(_) => nothing(),
             },
             Operation::Crdt(crdt) => self.of_crdt(key, crdt),
+            // A reservation would last for the whole wait.
+            Operation::Watch(_) => nothing(),
             _ => self.of_page(key),
         }
     }

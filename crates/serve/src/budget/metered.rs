@@ -6,7 +6,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Caller, Failure, Outcome, Outcomes, Request, Response, Store, Value};
+use dynamokv_api::{
+    Caller, Failure, Operation, Outcome, Outcomes, Request, Response, Store, Value,
+};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use tokio::time::Instant;
@@ -187,14 +189,21 @@ impl Call<'_> {
             charge = self.metered.account.charge(Purpose::Reply);
         }
         let has_room = bytes <= charge.bytes() + KIB || charge.try_set(bytes);
-        if let Some(read) = reserved.read.filter(|_| !has_room) {
+        if let Some(mut read) = reserved.read.filter(|_| !has_room) {
+            let mut since = reserved.since;
+            if let Operation::Watch(watch) = &mut read.operation {
+                // The watch has its change, and its wait was no part of its timeout.
+                watch.wait = Duration::ZERO;
+                since = Instant::now();
+            }
+
             let estimate = Estimate {
                 purpose: Purpose::Reply,
                 bytes,
                 subject: reserved.subject,
             };
             drop(charge);
-            self.admit(reserved.index, read, estimate, reserved.since);
+            self.admit(reserved.index, read, estimate, since);
             return None;
         }
 
@@ -282,6 +291,7 @@ fn size(response: &Response) -> usize {
                 .map(|element| of(&element.name) + element.bytes.as_ref().map_or(0, of))
                 .sum()
         }
+        Response::Watched(watched) => watched.changed.as_ref().map_or(0, size),
         _ => 0,
     }
 }
@@ -293,6 +303,7 @@ fn last_bytes(response: &mut Response) -> Option<&mut Bytes> {
         Response::Items(page) => &mut page.items.last_mut()?.values,
         Response::Keys(page) => return page.keys.last_mut(),
         Response::Elements(page) => return Some(&mut page.elements.last_mut()?.name),
+        Response::Watched(watched) => return last_bytes(watched.changed.as_mut()?),
         _ => return None,
     };
     values.last_mut().map(|value| &mut value.bytes)

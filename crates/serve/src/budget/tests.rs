@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::{
     Caller, ErrorKind, Failure, Get, HybridTime, NodeId, Outcomes, Reason, Request, Store, Trusted,
-    Value, Values, Write, concurrently,
+    Value, Values, Watch, Watched, Write, concurrently,
 };
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep};
@@ -54,13 +54,16 @@ impl Fixed {
 
 impl Store for Fixed {
     fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
-        concurrently(requests, |_| async {
+        concurrently(requests, |request| async move {
             self.started.fetch_add(1, Relaxed);
             sleep(LATENCY).await;
 
             let mut reply = Values::new(Bytes::new(), Vec::new(), NodeId(1));
             let time = HybridTime::new(0, 0);
             reply.values = vec![Value::new(self.value.clone(), time, String::new())];
+            if request.is_watch() {
+                return Ok(Watched::new(Bytes::new(), Some(reply.into())).into());
+            }
             Ok(reply.into())
         })
     }
@@ -228,4 +231,20 @@ async fn a_keyspace_that_fills_the_budget_leaves_the_others_their_reserve() {
     drop(first);
     assert_eq!(second.await, Ok(()));
     assert!(more.await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_is_charged_only_once_it_has_its_reply() {
+    let budget = limited();
+    let store = budget.account().meter(Fixed::of(MIB));
+    let watch = Request::new("", "key", Watch::new(Get::default(), ""));
+
+    let mut waiting = pin!(store.send::<Watched>(&Trusted, watch));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    assert_eq!(budget.usage().in_use, 0);
+
+    let reply = waiting.await.unwrap();
+    assert_eq!(budget.usage().in_use / MIB, 1);
+    drop(reply);
+    assert_eq!(budget.usage().in_use, 0);
 }

@@ -111,4 +111,4 @@ impl Registers {
 
 /// The number of all these clients in the trace.
 pub(crate) const CLIENT: u32 = 990;
-const KEYSPACE: &str = "registers";
+pub(crate) const KEYSPACE: &str = "registers";

@@ -4,6 +4,7 @@ use dynamokv_testkit::golden::check_fields;
 
 use super::message::{Creations, Fetch, Request, Response, Standing};
 use super::record::{Ballot, CatalogRecord, Entry};
+use crate::base::subscribers::{Subscribe, WakeUp};
 
 #[test]
 fn the_fields_in_message_are_stable() {
@@ -15,8 +16,20 @@ fn the_fields_in_message_are_stable() {
            2a 01ff                 = question: Some(Count(b"\xff"))
            32 01ff                 = question: Some(Records(b"\xff"))
            38 8080808010           = question: Some(Floor(4294967296))
-           42 00                   = question: Some(Health(()))"#,
+           42 00                   = question: Some(Health(()))
+           4a 09090100000000000000 = question: Some(Subscribe({ from: 1
+           52 00                   = question: Some(WakeUp({ tokens: []"#,
     );
+
+    check_fields::<Subscribe>(
+        "09 0100000000000000   = from: 1
+         11 0100000000000000   = session: 1
+         18 8080808010         = sequence: 4294967296
+         22 080100000000000000 = added: [1]
+         2a 080100000000000000 = removed: [1]",
+    );
+
+    check_fields::<WakeUp>("0a 080100000000000000 = tokens: [1]");
 
     check_fields::<Fetch>(
         "08 ac02                       = first: 300

@@ -10,10 +10,11 @@ use prost::{Message, Oneof};
 
 use super::record::CatalogRecord;
 use crate::base::Base;
+use crate::base::subscribers::{Subscribe, WakeUp};
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     question: Option<Question>,
 }
 
@@ -44,6 +45,12 @@ pub(crate) enum Question {
     /// Probes the member's health. The answer is the text of what impairs it, or empty.
     #[prost(message, tag = "8")]
     Health(()),
+    /// Changes and renews the sender's subscriptions. The answer is the number of their lease.
+    #[prost(message, tag = "9")]
+    Subscribe(Subscribe),
+    /// Tells a subscriber of changes. The answer is empty.
+    #[prost(message, tag = "10")]
+    WakeUp(WakeUp),
 }
 
 /// Requests the buckets that differ.

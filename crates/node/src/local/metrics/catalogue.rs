@@ -42,6 +42,11 @@ metrics! {
     OPERATIONS: Gauge "operations" "Reads and writes coordinated by this node, including answered ones that continue in the \
      background"
 
+    WATCHES: Gauge "watches" "Places taken by waiting watches; a watch takes one for each 4 KiB of its request"
+    WATCHES_MAX: Gauge "watches_max" "Number of places for watches; one keyspace can take half of them"
+    WATCHES_ENDED: Counter "watches_ended" "Answered watches, by outcome; they count in no metric of requests"
+    WATCH_READS: Counter "watch_reads" "Reads for watches; those of one key share a read"
+
     IN_FLIGHT: Gauge "requests_in_flight" "Requests in progress, from clients and from other nodes"
     IN_FLIGHT_MAX: Gauge "requests_in_flight_max" "Greatest number of requests in progress, from clients and from other nodes"
     REFUSED: Counter "requests_refused" "Requests refused with RESOURCE_EXHAUSTED because too many were in progress"

@@ -15,7 +15,7 @@ use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, Options};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::crdt::{CrdtCall, sort_key};
-use dynamokv_storage::{Keyspace, ObjectKey};
+use dynamokv_storage::{Keyspace, ObjectKey, State};
 
 use super::data_path::DataPath;
 use super::time_left::TimeLeft;
@@ -62,13 +62,20 @@ pub(super) fn admit(
     Err(reported(core.me, failure))
 }
 
+/// The result of a call.
+pub(super) struct Ran {
+    pub(super) response: Elements,
+    /// For a get of one element: its visible state.
+    pub(super) only_state: Option<State>,
+}
+
 /// Runs a call in a keyspace that was [admitted](admit). `r` is the quorum that the request names.
 pub(super) async fn run(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
     call: CrdtCall,
     r: Option<usize>,
-) -> Result<Elements, Error> {
+) -> Result<Ran, Error> {
     let of_keyspace = keyspace
         .value_bytes_max
         .map_or(usize::MAX, |limit| limit as usize);
@@ -91,6 +98,7 @@ pub(super) async fn run(
         has_checked_kind: false,
         has_written: false,
         response: Elements::default(),
+        only_state: None,
     };
 
     let ran = match (kind, action) {
@@ -109,7 +117,10 @@ pub(super) async fn run(
     };
 
     match ran {
-        Ok(()) => Ok(run.response),
+        Ok(()) => Ok(Ran {
+            response: run.response,
+            only_state: run.only_state,
+        }),
         Err(error) if run.has_written => Err(reported(core.me, partly_applied(error.into()))),
         Err(error) => Err(error),
     }
@@ -136,6 +147,7 @@ struct Run<'a> {
     has_checked_kind: bool,
     has_written: bool,
     response: Elements,
+    only_state: Option<State>,
 }
 
 impl Run<'_> {

@@ -80,6 +80,7 @@ impl Run<'_> {
             for seen in self.read(kind, some, Purpose::Answer).await? {
                 bytes += seen.content.bytes.as_ref().map_or(0, Bytes::len);
                 self.response.elements.extend(seen.element());
+                self.only_state = (names.len() == 1).then_some(seen.state);
             }
 
             if bytes > RESPONSE_BYTES_MAX && names.len() > 1 {

@@ -119,8 +119,11 @@ impl PeerService for Services {
         }
 
         let catalog = &metadata.catalog;
+        let subscriptions = &self.gate.watches.subscriptions;
+        let question = Question::decode(request)?;
+        let is_in_memory = matches!(question, Question::Subscribe(_) | Question::WakeUp(_));
         let answer = async {
-            Ok(match Question::decode(request)? {
+            Ok(match question {
                 // An empty response tells that this node has not switched the catalog on yet.
                 Question::Merge(_) | Question::Fetch(_) if !catalog.is_on() => Vec::new(),
                 Question::Merge(record) => catalog
@@ -146,8 +149,17 @@ impl PeerService for Services {
                     registers::restore::raise_floor(&core.registers, floor).await?;
                     Vec::new()
                 }
+                Question::Subscribe(message) => subscriptions.grant(message).encode_to_vec(),
+                Question::WakeUp(message) => {
+                    subscriptions.wake(&message);
+                    Vec::new()
+                }
             })
         };
+
+        if is_in_memory {
+            return answer.await.map(Bytes::from);
+        }
         core.blocking.run(answer).await.map(Bytes::from)
     }
 

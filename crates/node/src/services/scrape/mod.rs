@@ -46,6 +46,7 @@ impl AdminTarget for Scrape {
     fn metrics(&self, page: &mut Page<'_>) -> fmt::Result {
         self.node(page)?;
         self.service.gate.requests.write(page)?;
+        self.service.gate.watches.write(page)?;
         let hottest = self.service.hottest();
         let largest = self.service.largest();
         for (metric, keys) in [(metric::HOTTEST, hottest), (metric::LARGEST, largest)] {

@@ -1,0 +1,208 @@
+//! The reads of a watch: the caller's own, and the *audit* after one that is behind the token.
+//!
+//! Such a read is usually stale. But the cluster may also have forgotten what the caller has seen:
+//! a tombstone was collected, or a write was lost. An audit tells these apart. It asks the other
+//! nodes for a copy, and then reads all owners. Copies move only towards the owners, so it misses
+//! none at the nodes that answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_api::{Failure, QuorumMode, Request, Response, Watch};
+use dynamokv_coordinator::{Membership, ReplicaAnswer, ReplicaRead, ReplicaTransport, View};
+use dynamokv_objects::parse;
+use dynamokv_ring::NodeId;
+use dynamokv_serve::Budget;
+use dynamokv_storage::ObjectKey;
+use futures_util::future::join_all;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::content::Content;
+use super::feed::{Feed, Summary};
+use super::seen::{Seen, Visibility};
+use crate::NodeConfig;
+use crate::repair::expiry::hidden_until_ms;
+use crate::requests::Gate;
+
+/// Longest interval between reads of a value that has outlived its expiry, as a lease may.
+const OVERDUE: Duration = Duration::from_millis(100);
+/// Interval between reads of a lease while the clock of this node is disputed.
+const WITHOUT_CLOCK: Duration = Duration::from_secs(1);
+const QUEUES: usize = 32;
+
+/// The result of a read.
+pub(super) struct Reading {
+    pub(super) response: Response,
+    pub(super) seen: Seen,
+    pub(super) visibility: Visibility,
+    pub(super) summary: Summary,
+}
+
+/// The result of a read of all owners.
+#[derive(Clone)]
+pub(super) struct Audit {
+    pub(super) reading: Arc<Reading>,
+    pub(super) elsewhere: Elsewhere,
+}
+
+/// Whether nodes other than the owners have a copy.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Elsewhere {
+    No,
+    /// Only a member that is down may have one.
+    NotOnLiveNodes,
+    Perhaps,
+}
+
+/// Lets the reads of watches queue, so that many wake-ups leave room for other requests.
+pub(super) struct Throttle {
+    /// By the hash of the keyspace. Only the first of each waits for permits, so they take turns.
+    queues: [Mutex<()>; QUEUES],
+    permits: Semaphore,
+    count: usize,
+    value_bytes_max: usize,
+}
+
+impl Throttle {
+    pub(super) fn new(config: &NodeConfig) -> Self {
+        let count = (config.in_flight_max / 16).clamp(1, 1_024);
+        Self {
+            queues: Default::default(),
+            permits: Semaphore::new(count),
+            count,
+            value_bytes_max: config.value_bytes_max,
+        }
+    }
+
+    /// Under a memory limit, the largest values of all reads fit into an eighth of it.
+    async fn enter(&self, keyspace: &str) -> Option<SemaphorePermit<'_>> {
+        let limit = Budget::of_process().memory_limit().unwrap_or(usize::MAX);
+        let at_once = limit / 8 / self.value_bytes_max.max(1);
+        let permits = self.count.div_ceil(at_once.max(1));
+
+        let queue = xxh3_64(keyspace.as_bytes()) as usize % QUEUES;
+        let _first = self.queues[queue].lock().await;
+        self.permits.acquire_many(permits as u32).await.ok()
+    }
+}
+
+/// Reads by all rules of the gate, except the quota of requests.
+pub(super) async fn read(
+    gate: &Gate,
+    feed: &Feed,
+    request: Request,
+) -> Result<Arc<Reading>, Failure> {
+    let core = &gate.core;
+    let _permit = gate.watches.throttle.enter(request.keyspace()).await;
+    gate.await_start().await?;
+    gate.watches.reads.inc();
+
+    let wakes = feed.wakes();
+    let (call, responder) = parse(request, core.config.value_bytes_max)?;
+    let admitted = gate.admit_with(&core.cluster.view(), call, |keyspace| {
+        keyspace.requests_per_second = None;
+    })?;
+    let incarnation = admitted.key().map_or(0, |key| key.keyspace().incarnation());
+    let now_ms = || hidden_until_ms(&core.clock).ok();
+    let visibility = Visibility {
+        last_writer: admitted.is_last_writer(),
+        now_ms: now_ms().unwrap_or(0),
+    };
+
+    let (reply, state) = admitted.observe().await?;
+    let mut response = responder.respond(reply);
+    if visibility.last_writer {
+        gate.mark_last_writer(&mut response);
+    }
+
+    let Content { digest, expires_ms } = Content::of(&response);
+    let due = expires_ms.map(|expires_ms| Instant::now() + time_until(expires_ms, now_ms()));
+    let summary = Summary { digest, wakes, due };
+    *feed.last.lock() = Some(summary);
+
+    Ok(Arc::new(Reading {
+        response,
+        seen: Seen::new(digest, incarnation, state.unwrap_or_default()),
+        visibility,
+        summary,
+    }))
+}
+
+/// Returns the time until the next read of a value that expires.
+fn time_until(expires_ms: u64, now_ms: Option<u64>) -> Duration {
+    let Some(now_ms) = now_ms else {
+        return WITHOUT_CLOCK;
+    };
+
+    // Each wait ends with a read, so a later expiry needs no exact time.
+    let longest = if now_ms < expires_ms {
+        2 * Watch::WAIT_MAX
+    } else {
+        OVERDUE
+    };
+    Duration::from_millis(now_ms.abs_diff(expires_ms).max(1)).min(longest)
+}
+
+/// Audits the record with this key. Returns `None` unless all its owners answer.
+pub(super) async fn audit(
+    gate: &Gate,
+    feed: &Feed,
+    mut request: Request,
+    key: &ObjectKey,
+) -> Option<Audit> {
+    let core = &gate.core;
+    let key = key.clone().moved_to(core.keyspaces.present(key.keyspace()));
+    let view = core.cluster.view();
+    let owners = view.read_ring().owners(key.token());
+
+    // A linearizable read needs no witnesses. Its token is from another keyspace of the same name.
+    let mut elsewhere = Elsewhere::No;
+    if !core.keyspaces.get(key.keyspace()).linearizable {
+        if !owners.iter().all(|owner| view.live.contains(owner)) {
+            return None;
+        }
+        request.quorum = Some(owners.len() as u32);
+        request.mode = QuorumMode::Strict;
+
+        // A live node that is no member may have left, and still hand its copies over.
+        let members = view.current.members().iter().map(|member| member.id);
+        let nodes: BTreeSet<NodeId> = members.chain(view.live.iter().copied()).collect();
+        let others = nodes.into_iter().filter(|node| !owners.contains(node));
+        let _permit = gate.watches.throttle.enter(request.keyspace()).await;
+        let answers = join_all(others.map(|node| ask_for_copy(gate, &view, node, &key))).await;
+        elsewhere = answers.into_iter().fold(elsewhere, Ord::max);
+    }
+
+    let reading = read(gate, feed, request).await.ok()?;
+    if view.next.is_some() || core.cluster.fence() != view.fence {
+        elsewhere = Elsewhere::Perhaps;
+    }
+    Some(Audit { reading, elsewhere })
+}
+
+async fn ask_for_copy(gate: &Gate, view: &View, node: NodeId, key: &ObjectKey) -> Elsewhere {
+    let core = &gate.core;
+    let read = ReplicaRead {
+        fence: view.fence,
+        key: key.clone(),
+        as_fallback: true,
+        known: None,
+    };
+
+    let answer = if node == core.me {
+        core.replica.read(&read)
+    } else if view.live.contains(&node) {
+        let timeout = Duration::from_millis(core.config.timeout_ms) / 2;
+        core.transport.read(node, read, timeout).await
+    } else {
+        return Elsewhere::NotOnLiveNodes;
+    };
+
+    match answer {
+        Ok(ReplicaAnswer::Copy(copy)) if copy.state.is_unknown() => Elsewhere::No,
+        _ => Elsewhere::Perhaps,
+    }
+}

@@ -1,0 +1,232 @@
+//! One watch, from its admission to its response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_api::crdt::Action;
+use dynamokv_api::{
+    Caller, ErrorKind, Failure, Operation, Reason, Request, Response, Watch, Watched,
+};
+use dynamokv_coordinator::Membership;
+use dynamokv_objects::crdt::sort_key;
+use dynamokv_objects::{Call, parse};
+use dynamokv_proto::pb;
+use dynamokv_storage::ObjectKey;
+use prost::Message;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use super::feed::{Feed, Summary};
+use super::places::{Place, Places};
+use super::read::{Audit, Elsewhere, Reading, audit, read};
+use super::seen::{Seen, Verdict};
+use crate::requests::Gate;
+
+/// Long waits end at multiples of this time, so that their reads and replies share messages.
+const GRID_MS: u64 = 500;
+const LONG_WAIT: Duration = Duration::from_secs(5);
+/// A watch reads so often without a pause, since each owner wakes it for a write.
+const PROMPT_READS: u32 = 4;
+/// Longest pause between its later reads. Writes of other items of its key wake it in vain.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Interval between reads that are behind the token. The end of a partition sends no wake-up.
+const BEHIND_INTERVAL: Duration = Duration::from_secs(2);
+/// Pause before the second of them. A write is usually still on its way to a replica.
+const BEHIND_FIRST: Duration = Duration::from_millis(50);
+
+/// A watch that is admitted and subscribed.
+pub(super) struct Waiter<'a> {
+    gate: &'a Gate,
+    caller: &'a dyn Caller,
+    read: Request,
+    /// The key to which tokens are bound.
+    key: ObjectKey,
+    seen: Option<Seen>,
+    /// Whether the last read was behind that.
+    is_behind: bool,
+    feed: Arc<Feed>,
+    /// The end of the wait.
+    ends: Instant,
+    /// The end of the read after it.
+    deadline: Instant,
+    _place: Place<'a>,
+}
+
+/// What follows a read.
+enum Step {
+    Show(Box<Response>),
+    Wait(Summary),
+}
+
+impl<'a> Waiter<'a> {
+    pub(super) async fn admit(
+        gate: &'a Gate,
+        caller: &'a dyn Caller,
+        mut read: Request,
+    ) -> Result<Self, Failure> {
+        let core = &gate.core;
+        let arrived = Instant::now();
+        let Operation::Watch(watch) = read.operation else {
+            return Err(Failure::mismatch());
+        };
+        watch.check()?;
+        read.operation = watch.read;
+
+        // The rules of the gate hold as for the read alone.
+        caller.authorize(&read)?;
+        let (call, _) = parse(read.clone(), core.config.value_bytes_max)?;
+        let key = key_of(&call)?;
+        gate.await_start().await?;
+        gate.admit(&core.cluster.view(), call)?;
+
+        let encoded = encode(&read)?;
+        let bytes = encoded.len() + watch.token.len();
+        let places = &gate.watches.places;
+        let place = places.take(read.keyspace(), bytes, Places::max())?;
+        let seen = Seen::open(watch.token, &key)?;
+
+        // Others share the reads, so a short timeout limits only the wait of this caller.
+        let usual = Duration::from_millis(core.config.timeout_ms);
+        let timeout = read.method().timeout(read.timeout)?.unwrap_or(usual);
+        read.timeout = Some(timeout.max(usual));
+        let ends = end_of_wait(gate.started, arrived, watch.wait);
+
+        let hash = xxh3_128_with_seed(&encoded, read.mode as u64);
+        Ok(Self {
+            gate,
+            caller,
+            feed: gate.watches.subscriptions.subscribe(&key, hash).await,
+            read,
+            key,
+            seen,
+            is_behind: false,
+            ends,
+            deadline: ends.max(Instant::now()) + timeout,
+            _place: place,
+        })
+    }
+
+    /// Waits for a change, or for the end of the wait.
+    pub(super) async fn run(&mut self) -> Result<Watched, Failure> {
+        let last = *self.feed.last.lock();
+        let mut known = last.filter(|last| self.has_seen(last.digest));
+        let mut reads = 0;
+
+        let changed = loop {
+            if let Some(known) = known {
+                self.wait(known, reads).await;
+            }
+
+            // Boxed, so that the future of a waiting watch stays small.
+            let step = Box::pin(self.step()).await?;
+            reads += 1;
+            match step {
+                Step::Show(response) => break Some(*response),
+                Step::Wait(_) if Instant::now() >= self.ends => break None,
+                Step::Wait(summary) => known = Some(summary),
+            }
+        };
+
+        self.caller.authorize(&self.read)?;
+        let token = self.seen.as_ref().map(|seen| seen.seal(&self.key));
+        Ok(Watched::new(token.unwrap_or_default(), changed))
+    }
+
+    /// Waits until the result of a read may be out of date, after so many that found no change.
+    async fn wait(&self, known: Summary, reads: u32) {
+        let until = known.due.map_or(self.ends, |due| due.min(self.ends));
+        if let Some(further) = reads.checked_sub(PROMPT_READS) {
+            let pause = Duration::from_millis(2_u64.saturating_pow(further)).min(PAUSE_MAX);
+            sleep_until(until.min(Instant::now() + pause)).await;
+        }
+
+        let _ = timeout_at(until, self.feed.woken_after(known.wakes)).await;
+    }
+
+    /// Reads, and audits if the result is behind the token once more.
+    async fn step(&mut self) -> Result<Step, Failure> {
+        let gate = self.gate;
+        let feed = &Arc::clone(&self.feed);
+        let shared = feed.reads.join(|| read(gate, feed, self.read.clone()));
+        let reading = timeout_at(self.deadline, shared).await.map_err(|_| {
+            let message = "the read of the watch did not finish within its timeout; watch again";
+            Failure::new(ErrorKind::NotApplied, Reason::Unreadable, message)
+        })??;
+        if let Some(step) = self.advance(&reading, Elsewhere::Perhaps) {
+            return Ok(step);
+        }
+        if !self.is_behind && Instant::now() < self.ends {
+            self.is_behind = true;
+            return Ok(Step::Wait(reading.summary.due_within(BEHIND_FIRST)));
+        }
+
+        let shared = feed
+            .audits
+            .join(|| audit(gate, feed, self.read.clone(), &self.key));
+        let audited = timeout_at(self.deadline, shared).await;
+        if let Ok(Some(Audit { reading, elsewhere })) = audited
+            && let Some(step) = self.advance(&reading, elsewhere)
+        {
+            return Ok(step);
+        }
+
+        Ok(Step::Wait(reading.summary.due_within(BEHIND_INTERVAL)))
+    }
+
+    /// Moves the token on to a read. Returns `None` if that is behind it.
+    fn advance(&mut self, reading: &Reading, elsewhere: Elsewhere) -> Option<Step> {
+        let judge = |seen: &Seen| seen.judge(&reading.seen, reading.visibility);
+
+        let next = match self.seen.as_ref().map(judge) {
+            Some(Verdict::Current(merged)) => *merged,
+            Some(Verdict::Lacking) if elsewhere == Elsewhere::Perhaps => return None,
+            Some(Verdict::Outdated) if elsewhere != Elsewhere::No => return None,
+            Some(Verdict::Expired) => return None,
+            // The caller has seen nothing, or what the cluster has forgotten.
+            _ => reading.seen.clone(),
+        };
+
+        let step = if self.has_seen(next.digest) {
+            Step::Wait(reading.summary)
+        } else {
+            Step::Show(Box::new(reading.response.clone()))
+        };
+        self.seen = Some(next);
+        self.is_behind = false;
+        Some(step)
+    }
+
+    fn has_seen(&self, digest: u64) -> bool {
+        self.seen.as_ref().is_some_and(|seen| seen.digest == digest)
+    }
+}
+
+/// Returns the key of the one record that a call reads, or else its partition key.
+fn key_of(call: &Call) -> Result<ObjectKey, Failure> {
+    if let Call::Crdt(call) = call
+        && let (Some(kind), Action::Get(names)) = (call.crdt.kind, &call.crdt.action)
+        && let [name, others @ ..] = names.as_slice()
+        && others.iter().all(|other| other == name)
+    {
+        return Ok(call.key.with_sort(sort_key(kind, name))?);
+    }
+    call.key().cloned().ok_or_else(Failure::mismatch)
+}
+
+/// Returns bytes that are equal for equal reads, whatever their timeouts.
+fn encode(read: &Request) -> Result<Vec<u8>, Failure> {
+    let mut request = read.clone();
+    request.timeout = None;
+    request.operation = Watch::new(request.operation, "").into();
+    Ok(pb::WatchRequest::try_from(request)?.encode_to_vec())
+}
+
+fn end_of_wait(origin: Instant, arrived: Instant, wait: Duration) -> Instant {
+    let end = arrived + wait.min(Watch::WAIT_MAX);
+    if wait < LONG_WAIT {
+        return end;
+    }
+
+    let end_ms = (end - origin).as_millis() as u64;
+    origin + Duration::from_millis(end_ms - end_ms % GRID_MS)
+}

@@ -1,0 +1,183 @@
+//! Watches at the gRPC port. One that waits holds no permit, no place in the window of its pipeline,
+//! and no memory of the budget: the store limits their number.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use dynamokv_api::{Caller, ErrorKind, Failure, Reason, Store};
+use dynamokv_security::Access;
+use dynamokv_serve::Session;
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, FutureExt, Shared};
+use prost::Message;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use super::batch;
+use crate::pb::{self, call::Operation};
+
+/// Greatest number of watches of one pipeline, with those whose replies are not sent yet.
+const WATCHES_MAX: usize = 32_768;
+/// While their unsent replies have this size, further ones are dropped.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
+
+/// Completes when the watches of a gRPC call must end; see [`Session::interruption`].
+pub(super) type Interruption = Shared<BoxFuture<'static, Failure>>;
+
+pub(super) fn interruption_of<M>(call: &tonic::Request<M>) -> Interruption {
+    let header = |name: &'static str| call.metadata().get(name)?.to_str().ok();
+    match call.extensions().get::<Arc<Session>>() {
+        Some(session) => session.interruption(header).boxed().shared(),
+        None => pending().boxed().shared(),
+    }
+}
+
+/// Returns whether a call begins or cancels a watch.
+pub(super) fn concerns_watch(call: &pb::Call) -> bool {
+    matches!(
+        call.operation,
+        Some(Operation::Watch(_) | Operation::CancelWatch(_))
+    )
+}
+
+/// Runs one watch until it is answered or interrupted. `carried` is the timeout of its gRPC call.
+pub(super) async fn run(
+    store: &dyn Store,
+    caller: &dyn Caller,
+    call: pb::Call,
+    carried: Option<Duration>,
+    interruption: Interruption,
+) -> pb::Reply {
+    let id = call.id;
+    let calls = std::iter::once((0, detached(call)));
+    let mut replies = batch::start(store, caller, calls, (carried, Duration::ZERO));
+
+    tokio::select! {
+        biased;
+        failure = interruption => pb::Reply::failed(id, failure),
+        reply = replies.next() => match reply {
+            Some((_, reply)) => reply,
+            None => pb::Reply::failed(id, Failure::mismatch()),
+        },
+    }
+}
+
+/// Copies a call, since its key would keep the buffer of the whole message for the time of the wait.
+fn detached(call: pb::Call) -> pb::Call {
+    pb::Call::decode(call.encode_to_vec().as_slice()).unwrap_or(call)
+}
+
+/// The watches of one pipeline. Each has a task, so that a client that does not read holds up no
+/// read that it shares with others. Dropping them ends all.
+pub(super) struct Watches {
+    pub(super) interruption: Interruption,
+    tasks: JoinSet<pb::Reply>,
+    /// The size of the replies of the tasks that have ended.
+    unsent_bytes: Arc<AtomicUsize>,
+    /// By the id of the call. Dropping a sender cancels its watch.
+    waiting: BTreeMap<u64, Option<oneshot::Sender<()>>>,
+}
+
+impl Watches {
+    pub(super) fn new() -> Self {
+        Self {
+            interruption: pending().boxed().shared(),
+            tasks: JoinSet::new(),
+            unsent_bytes: Arc::default(),
+            waiting: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// Begins or cancels a watch.
+    pub(super) fn take(
+        &mut self,
+        store: &Arc<dyn Store>,
+        caller: &Arc<dyn Caller>,
+        call: pb::Call,
+    ) -> Result<(), Failure> {
+        let id = call.id;
+        if let Some(Operation::CancelWatch(_)) = call.operation {
+            self.waiting.entry(id).and_modify(|cancel| *cancel = None);
+            return Ok(());
+        }
+        self.check_room(id)?;
+
+        let (cancel, cancelled) = oneshot::channel();
+        self.waiting.insert(id, Some(cancel));
+
+        let store = Arc::clone(store);
+        let caller = Arc::clone(caller);
+        let interruption = self.interruption.clone();
+        let unsent_bytes = Arc::clone(&self.unsent_bytes);
+        self.tasks.spawn(Access::current().scope(async move {
+            let mut reply = tokio::select! {
+                biased;
+                _ = cancelled => pb::Reply::failed(id, cancellation()),
+                reply = run(&*store, &*caller, call, None, interruption) => reply,
+            };
+
+            if unsent_bytes.load(Relaxed) >= UNSENT_BYTES_MAX {
+                reply = pb::Reply::failed(id, backlog());
+            }
+            unsent_bytes.fetch_add(reply.encoded_len(), Relaxed);
+            reply
+        }));
+        Ok(())
+    }
+
+    pub(super) fn cancel_all(&mut self) {
+        self.waiting.values_mut().for_each(|cancel| *cancel = None);
+    }
+
+    /// Returns the reply of a watch that has ended, or arranges a wake-up for the next one.
+    pub(super) fn next_reply(&mut self, context: &mut Context<'_>) -> Option<pb::Reply> {
+        if self.is_empty() {
+            return None;
+        }
+
+        match self.tasks.poll_join_next(context) {
+            Poll::Ready(Some(Ok(reply))) => {
+                self.waiting.remove(&reply.id);
+                self.unsent_bytes.fetch_sub(reply.encoded_len(), Relaxed);
+                Some(reply)
+            }
+            Poll::Ready(Some(Err(error))) => resume_unwind(error.try_into_panic().ok()?),
+            Poll::Ready(None) | Poll::Pending => None,
+        }
+    }
+
+    fn check_room(&self, id: u64) -> Result<(), Failure> {
+        if self.waiting.contains_key(&id) {
+            let message = format!("id: {id} is that of a watch that still waits; use another one");
+            return Err(Failure::malformed(message));
+        }
+        if self.waiting.len() < WATCHES_MAX {
+            return Ok(());
+        }
+
+        let message = format!("this pipeline has {WATCHES_MAX} watches, its limit; open another");
+        let mut failure = Failure::new(ErrorKind::Overloaded, Reason::TooManyWatches, message);
+        failure.limit = Some(WATCHES_MAX as u64);
+        Err(failure)
+    }
+}
+
+fn backlog() -> Failure {
+    let message =
+        format!("{UNSENT_BYTES_MAX} bytes of replies are unread; read them, and watch again");
+    Failure::new(ErrorKind::Overloaded, Reason::Overloaded, message)
+}
+
+fn cancellation() -> Failure {
+    let message = "the watch was cancelled";
+    Failure::new(ErrorKind::NotApplied, Reason::Other, message)
+}
