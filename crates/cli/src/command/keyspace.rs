@@ -206,7 +206,7 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     Ok(Keyspaces::new(answer, &members))
 }
 
-/// Creates a linearizable keyspace, and waits until it is open.
+/// Creates a linearizable keyspace unless it exists, and waits until it is open.
 pub(super) async fn create_linearizable(connect: &Connect, keyspace: &str) -> Result<()> {
     let admin = connect.admin().await?;
     let mut settings = KeyspaceSettings::default();

@@ -12,7 +12,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use dynamokv_client::ClientSecurity;
+use dynamokv_client::{Client, ClientSecurity};
 use dynamokv_console::Cluster;
 use serde_json::{Value, json};
 
@@ -25,11 +25,14 @@ use super::serve::print_line;
 use crate::args::PageArgs;
 use crate::error::{Error, Result};
 use crate::node::Connect;
+use crate::output::note;
 
 /// The linearizable keyspace of the examples on the front pages of the clients.
 const EXACT: &str = "exact";
 /// A killed node refuses connections at once, so a silent one is only short of CPU time.
 const WAIT_MS: u32 = 30_000;
+/// A node that a busy machine has paused closes its connections, which fails the calls on them.
+const RETRIES: usize = 10;
 
 pub(super) async fn playground(args: &PageArgs) -> Result<()> {
     let mut stop = stop_signal()?;
@@ -73,10 +76,14 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
     ));
 
     let connect = Connect::to(addresses.clone(), ClientSecurity::default()).with_wait_ms(WAIT_MS);
-    create_linearizable(&connect, EXACT).await?;
+    let mut prepared = prepare(&connect).await;
+    for _ in 0..RETRIES {
+        let Err(error) = &prepared else { break };
+        note(&format!("warning: {error}; trying again"));
+        prepared = prepare(&connect).await;
+    }
+    let client = prepared?;
     print_line(&format!("the keyspace {EXACT} is linearizable, for locks"));
-    let client = connected(&connect).await?;
-    load::fill(&client).await?;
 
     let routes = Router::new()
         .route("/playground", get(state))
@@ -89,6 +96,15 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
     let _server = open(console.with_playground(routes), listener, args, "")?;
     load::run(&client).await;
     Ok(())
+}
+
+/// Creates the keyspace and the keys that the playground begins with.
+async fn prepare(connect: &Connect) -> Result<Client> {
+    create_linearizable(connect, EXACT).await?;
+
+    let client = connected(connect).await?;
+    load::fill(&client).await?;
+    Ok(client)
 }
 
 async fn state(State(nodes): State<Arc<Nodes>>) -> Json<Value> {
