@@ -265,6 +265,7 @@ def idle_at_gateway(nodes: Cluster, count: int, wait_s: float) -> None:
     """A gateway passes watches on by the Rust client, so the nodes get them over gRPC."""
     door = free_address()
     line = f"gateway --seeds {nodes.addresses[0]} --http-listen {door} --connections-max {2 * count}"
+    line += " --log info"
     log = nodes.folder / "gateway.log"
 
     with running([nodes.program, *line.split()], log) as gateway:
