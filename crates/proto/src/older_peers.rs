@@ -28,6 +28,11 @@ pub(crate) fn complete(failure: &mut Failure) {
     }
 }
 
+/// Returns whether a node has refused a call because it does not know its operation.
+pub fn lacks_operation(failure: &Failure) -> bool {
+    failure.kind == ErrorKind::Invalid && failure.message.starts_with("operation: ")
+}
+
 /// Returns what is wrong with the record of a replica; `None` if it has not reported damage.
 pub fn damage(answer: &Answer) -> Option<&str> {
     match &answer.kind {

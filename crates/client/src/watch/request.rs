@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::{Failure, Request, Response, Watch, Watched};
-use dynamokv_proto::pb;
+use dynamokv_proto::{older_peers, pb};
 use dynamokv_quorum::{PeerHealth, Retry};
 use dynamokv_ring::Token;
 use prost::Message;
@@ -154,8 +154,7 @@ fn decode(reply: pb::Reply, mode: QuorumMode) -> Result<Watched, AttemptError> {
 
 /// Such a node lacks the service `Store`, or takes a watch for a call without an operation.
 fn is_of_earlier_release(failed: &AttemptError) -> bool {
-    let Failure { kind, message, .. } = &failed.failure;
-    failed.needs_fallback || (*kind == ErrorKind::Invalid && message.starts_with("operation: "))
+    failed.needs_fallback || older_peers::lacks_operation(&failed.failure)
 }
 
 fn unsupported() -> AttemptError {
