@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request};
+use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request, concurrently};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_objects::{Call, Reply, Responder, parse};
@@ -20,6 +20,11 @@ pub(super) fn serve<'a>(
     caller: &'a dyn Caller,
     requests: Vec<Request>,
 ) -> Outcomes<'a> {
+    // A watch would keep the memory of a whole batch during its wait.
+    if requests.iter().all(Request::is_watch) {
+        return concurrently(requests, |request| gate.watch(caller, request));
+    }
+
     let core = gate.core.as_ref();
     let mut sorter = Sorter {
         gate,

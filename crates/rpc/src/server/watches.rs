@@ -46,24 +46,28 @@ pub(super) fn concerns_watch(call: &pb::Call) -> bool {
 }
 
 /// Runs one watch until it is answered or interrupted. `carried` is the timeout of its gRPC call.
-pub(super) async fn run(
-    store: &dyn Store,
-    caller: &dyn Caller,
+///
+/// This is no `async fn`, whose future would keep room for the call during the whole wait.
+pub(super) fn run<'a>(
+    store: &'a dyn Store,
+    caller: &'a dyn Caller,
     call: pb::Call,
     carried: Option<Duration>,
     interruption: Interruption,
-) -> pb::Reply {
+) -> impl Future<Output = pb::Reply> + Send + 'a {
     let id = call.id;
     let calls = std::iter::once((0, detached(call)));
     let mut replies = batch::start(store, caller, calls, (carried, Duration::ZERO));
 
-    tokio::select! {
-        biased;
-        failure = interruption => pb::Reply::failed(id, failure),
-        reply = replies.next() => match reply {
-            Some((_, reply)) => reply,
-            None => pb::Reply::failed(id, Failure::mismatch()),
-        },
+    async move {
+        tokio::select! {
+            biased;
+            failure = interruption => pb::Reply::failed(id, failure),
+            reply = replies.next() => match reply {
+                Some((_, reply)) => reply,
+                None => pb::Reply::failed(id, Failure::mismatch()),
+            },
+        }
     }
 }
 
@@ -118,11 +122,14 @@ impl Watches {
         let caller = Arc::clone(caller);
         let interruption = self.interruption.clone();
         let unsent_bytes = Arc::clone(&self.unsent_bytes);
+        // Boxed, so that its memory is released before the wait.
+        let call = Box::new(call);
         self.tasks.spawn(Access::current().scope(async move {
+            let watched = run(&*store, &*caller, *{ call }, None, interruption);
             let mut reply = tokio::select! {
                 biased;
                 _ = cancelled => pb::Reply::failed(id, cancellation()),
-                reply = run(&*store, &*caller, call, None, interruption) => reply,
+                reply = watched => reply,
             };
 
             if unsent_bytes.load(Relaxed) >= UNSENT_BYTES_MAX {

@@ -112,7 +112,8 @@ pub(super) async fn read(
         now_ms: now_ms().unwrap_or(0),
     };
 
-    let (reply, state) = admitted.observe().await?;
+    // Boxed, so that the reads that queue at the throttle stay small.
+    let (reply, state) = Box::pin(admitted.observe()).await?;
     let mut response = responder.respond(reply);
     if visibility.last_writer {
         gate.mark_last_writer(&mut response);
