@@ -203,6 +203,8 @@ async fn a_gateway_and_its_node_outlast_floods_at_each_port() {
     node.fill().await;
     let mut gateway = Server::gateway(&node).await;
     gateway.put("small", "", "value").await;
+    // A gateway learns the size of a value by reading it. Until then it reserves the largest.
+    Client::new(&gateway.grpc).get("small").await.unwrap();
 
     gateway.outlast_floods().await;
     node.check_alive();
