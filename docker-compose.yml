@@ -2,7 +2,7 @@
 # This machine alone reaches HTTP at port 8080, the Redis protocol at 6379, and the console at 7080.
 #
 # Each node is a service with a volume of its own: `docker compose down` and `up` keep all data, `down --volumes` deletes it.
-# docs/deployment.md says how more nodes come in and how one is taken out.
+# docs/reference/deployment.md says how more nodes come in and how one is taken out.
 #
 # The first of the seeds founds the cluster, once, when no other knows one. A node that has lost its volume joins again.
 x-node: &node
@@ -10,7 +10,7 @@ x-node: &node
   environment: &environment
     DYNAMOKV_BOOTSTRAP: "true"
     DYNAMOKV_SEEDS: first:7070,second:7070,third:7070
-    # Only the containers of this file reach the nodes. docs/security.md says how to add certificates.
+    # Only the containers of this file reach the nodes. docs/reference/security.md says how to add certificates.
     DYNAMOKV_INSECURE: "true"
   networks: [cluster]
   # Docker's ten seconds may be too short for a node to end its requests and sync.
@@ -63,7 +63,7 @@ services:
       # Beside localhost. A web page could otherwise reach the published port under a name of its own.
       DYNAMOKV_GATEWAY_ALLOWED_HOSTS: gateway
     # It is no node: that the cluster answers through it is what can be asked of it.
-    # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/deployment.md shows.
+    # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/reference/deployment.md shows.
     healthcheck:
       test: [CMD, /usr/local/bin/dynamokv, keys, --limit, "1", --wait-ms, "2000"]
     networks: [cluster]

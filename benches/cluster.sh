@@ -4,7 +4,7 @@
 #
 #   benches/cluster.sh [--quick] [--bin FILE] [--commit NAME]
 #
-# Measures both engines, Redis and etcd in turn, and writes that part of docs/benchmarks.md. Takes
+# Measures both engines, Redis and etcd in turn, and writes that part of docs/reference/benchmarks.md. Takes
 # up to 10 minutes after the build, and needs `redis-server` and `etcd`. To write the page again:
 # `benches/cluster_page.py write target/benchmarks/RUN docs`.
 #
@@ -59,7 +59,7 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 
-# As docs/deployment.md has it for nodes that share cores.
+# As docs/reference/deployment.md has it for nodes that share cores.
 batch=()
 under=()
 if command -v chrt >/dev/null; then batch=(chrt --batch 0); fi

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the part `engines` of docs/benchmarks.md from the results that benches/cluster.sh keeps.
+"""Writes the part `engines` of docs/reference/benchmarks.md from the results that benches/cluster.sh keeps.
 
 describe RESULTS DISK NAME=VALUE...   records the machine, the disk of a folder, and the settings
 write RESULTS FOLDER                  writes the page and the charts into a folder, such as `docs`

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures three nodes with default settings, and writes two parts of docs/benchmarks.md.
+"""Measures three nodes with default settings, and writes two parts of docs/reference/benchmarks.md.
 
 The part `million` loads a million keys, and then measures gets and puts. The part `ports` measures
 Redis and HTTP clients, beside Kvrocks and Redis. Each part is written as soon as it is measured, and

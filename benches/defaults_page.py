@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the parts of docs/benchmarks.md whose results benches/defaults.py has kept."""
+"""Writes the parts of docs/reference/benchmarks.md whose results benches/defaults.py has kept."""
 
 import argparse
 import json

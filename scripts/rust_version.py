@@ -34,7 +34,7 @@ def problems(ours: str, packages: dict[str, str | None]) -> Iterator[str]:
         if needed and number(needed) > number(ours):
             yield f"{package} needs Rust {needed}: lock an older version of it"
     readme = ROOT / "README.md"
-    for page in [readme, *sorted(ROOT.glob("docs/*.md"))]:
+    for page in [readme, *sorted(ROOT.glob("docs/**/*.md"))]:
         claims = CLAIM.findall(page.read_text(encoding="utf-8"))
         if page == readme and not claims:
             yield f'README.md does not say "Rust {ours} or later"'

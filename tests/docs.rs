@@ -30,7 +30,7 @@ fn row(stage: Option<Stage>) -> String {
 
 #[test]
 fn each_reason_of_a_failure_is_explained() {
-    let page = std::fs::read_to_string("docs/api.md").unwrap();
+    let page = std::fs::read_to_string("docs/reference/api.md").unwrap();
     for name in dynamokv::api::Reason::ALL
         .iter()
         .map(|reason| reason.name())
@@ -41,7 +41,7 @@ fn each_reason_of_a_failure_is_explained() {
 
 #[test]
 fn the_table_of_stages_is_that_of_the_code() {
-    let page = std::fs::read_to_string("docs/membership-changes.md").unwrap();
+    let page = std::fs::read_to_string("docs/internals/membership-changes.md").unwrap();
     let rows = std::iter::once(None).chain(Stage::ALL.map(Some)).map(row);
     let rows = rows.collect::<Vec<_>>().join("\n");
     assert!(

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks each cell of the table in docs/failures.md on five nodes, with the Python client.
+"""Checks each cell of the table in docs/guides/failures.md on five nodes, with the Python client.
 
 Each call is made on each side of each fault, for each number of owners that a key can have there.
 It must succeed where its cell says so, and fail everywhere else.
@@ -23,7 +23,7 @@ from processes import PATIENCE_S, await_that
 Side = frozenset[int]
 Handle = TypeVar("Handle", kv.Counter, kv.Set, kv.Map)
 
-PAGE = Path(__file__).resolve().parent.parent / "docs/failures.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs/guides/failures.md"
 ZONES = ["a", "a", "b", "b", "c"]
 # A key has one owner in each zone.
 PLACEMENTS = [frozenset(owners) for owners in product((0, 1), (2, 3), (4,))]

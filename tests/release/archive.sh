@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Unpacks the archive of a release as docs/deployment.md does, into another folder, and uses it.
+# Unpacks the archive of a release as docs/reference/deployment.md does, into another folder, and uses it.
 #
 #   tests/release/archive.sh ARCHIVE
 set -euo pipefail

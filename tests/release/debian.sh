@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian package on three machines with systemd, makes them a cluster as
-# docs/deployment.md does, and upgrades, removes and purges it. Exits with 77 where no machine can
+# docs/reference/deployment.md does, and upgrades, removes and purges it. Exits with 77 where no machine can
 # be made.
 #
 #   tests/release/debian.sh PACKAGE

@@ -162,7 +162,7 @@ impl Error {
         }
     }
 
-    /// The exit code. docs/cli.md lists them.
+    /// The exit code. docs/reference/cli.md lists them.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(self.code())
     }
@@ -206,7 +206,7 @@ impl Error {
         }
     }
 
-    /// The JSON shape that docs/cli.md documents.
+    /// The JSON shape that docs/reference/cli.md documents.
     pub(crate) fn shape(&self) -> impl Serialize {
         #[derive(Serialize)]
         struct Shape {

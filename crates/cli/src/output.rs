@@ -15,7 +15,7 @@ pub(crate) enum Format {
     /// Tables and text
     #[default]
     Table,
-    /// One JSON document; docs/cli-json.md describes the fields
+    /// One JSON document; docs/reference/cli-json.md describes the fields
     Json,
 }
 

@@ -616,7 +616,7 @@ pub struct Failure {
     /// The answers of the replicas, if they are the reason; long lists and reasons are shortened.
     #[prost(message, repeated, tag = "3")]
     pub answers: ::prost::alloc::vec::Vec<Answer>,
-    /// The cause for programs, such as `version_differs`; `docs/api.md` lists the names. Empty or
+    /// The cause for programs, such as `version_differs`; `docs/reference/api.md` lists the names. Empty or
     /// `other` if it has no name.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
@@ -2139,7 +2139,7 @@ pub struct CertificateStatus {
 /// A problem of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// The kind, a stable name such as `disk-full` or `clock`. docs/operations.md lists them.
+    /// The kind, a stable name such as `disk-full` or `clock`. docs/reference/operations.md lists them.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// The node or item affected; empty for this node.

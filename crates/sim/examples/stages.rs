@@ -1,7 +1,7 @@
 //! Draws how nodes go through membership changes.
 //!
 //! ```sh
-//! cargo run -p dynamokv-sim --profile sim --example stages > docs/membership-changes.svg
+//! cargo run -p dynamokv-sim --profile sim --example stages > docs/internals/membership-changes.svg
 //! ```
 //!
 //! Four nodes in the simulator; a fifth joins, the second gets twice the weight, the third dies and

@@ -10,7 +10,7 @@ use dynamokv_sim::{EngineKind, Fault, Plan, run};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
+/// Seeds that a search has found, the first ones of each bug: see docs/internals/testing.md.
 const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::HintLostBeforeAck, [1, 2, 3]),
     (Bug::NodeCountedTwice, [1, 2, 3]),

@@ -1,4 +1,4 @@
-//! Prints the examples of `docs/causality.md`, computed with this crate: `cargo run -p
+//! Prints the examples of `docs/internals/causality.md`, computed with this crate: `cargo run -p
 //! dynamokv-vclock --example causality`
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Compares `docs/causality.md` with the output of the example. Not part of the published package,
+//! Compares `docs/internals/causality.md` with the output of the example. Not part of the published package,
 //! which does not have that page.
 #![allow(clippy::unwrap_used)]
 
@@ -11,7 +11,7 @@ mod causality;
 
 #[test]
 fn the_page_shows_the_output_of_the_example() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/causality.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/causality.md");
     let page = fs::read_to_string(page).unwrap();
     let shown: Vec<&str> = page
         .split("```text\n")

@@ -1,5 +1,5 @@
 //! The node of a small Dynamo. Each module uses the crate of its name, and [`Node::start`] joins
-//! them. `docs/embedding.md` walks through it.
+//! them. `docs/guides/embedding.md` walks through it.
 
 mod coordinator; // Reads and writes by quorums.
 mod gossip; // Finds the other nodes, and agrees with them on who is a member.

@@ -1,4 +1,4 @@
-//! Compares every output with docs/cli.md and docs/cli-json.md.
+//! Compares every output with docs/reference/cli.md and docs/reference/cli-json.md.
 //! `UPDATE_DOCS=1 cargo test -p dynamokv-cli docs` updates the pages.
 
 use std::fmt::Write as _;

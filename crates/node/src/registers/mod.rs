@@ -3,7 +3,7 @@
 //! The protocol is CASPaxos: Paxos for one value, without a leader or a log. In a *round*, a
 //! proposer collects promises for a ballot from a majority, applies the waiting commands to the
 //! latest value among them, and has a majority accept the result. `dynamokv_register` has the
-//! rules, and `docs/registers.md` the reasons.
+//! rules, and `docs/internals/registers.md` the reasons.
 //!
 //! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
 //! - [`fast_path`]: the usual reads and accepts, which share [`lists`] to the other owners.

@@ -9,7 +9,7 @@ mod versioned_keys;
 
 /// Kills in every run of the tests.
 const SHORT: usize = 10;
-/// Kills in a run by hand or at night: see docs/testing.md.
+/// Kills in a run by hand or at night: see docs/internals/testing.md.
 const LONG: usize = 200;
 /// The engines that keep data on disk.
 const ENGINES: &[&str] = if cfg!(feature = "rocksdb") {

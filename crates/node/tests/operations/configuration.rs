@@ -41,14 +41,14 @@ fn page() -> String {
 
 #[test]
 fn the_page_is_that_of_the_code() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, page()).unwrap();
     }
     let kept = std::fs::read_to_string(&path).unwrap();
     assert!(
         kept == page(),
-        "docs/configuration.md is not what the code says: UPDATE_DOCS=1 cargo test --workspace --test operations"
+        "docs/reference/configuration.md is not what the code says: UPDATE_DOCS=1 cargo test --workspace --test operations"
     );
 }
 

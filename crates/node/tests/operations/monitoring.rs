@@ -151,7 +151,7 @@ async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
     };
     let tables = table(&of_node) + GATEWAY_METRICS + &table(&of_gateway);
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = folder.join("../../docs/metrics.md");
+    let path = folder.join("../../docs/reference/metrics.md");
     let expected = format!("{METRICS_INTRODUCTION}{tables}");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).unwrap();
@@ -159,7 +159,7 @@ async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
     let kept = std::fs::read_to_string(&path).unwrap();
     assert!(
         kept == expected,
-        "docs/metrics.md is not what is told: UPDATE_DOCS=1 cargo test --workspace --test operations"
+        "docs/reference/metrics.md is not what is told: UPDATE_DOCS=1 cargo test --workspace --test operations"
     );
 
     let mut known = BTreeSet::new();

@@ -1,6 +1,6 @@
 //! The catalog: a map from names to entries (keyspaces, tokens, cluster settings), of which every
 //! member has a durable copy. [`settings`](super::settings) gives the entries their meaning, and
-//! `docs/catalog.md` has the promises.
+//! `docs/internals/catalog.md` has the promises.
 //!
 //! Each name is decided by its own instance of Paxos, without a leader or a log:
 //!

@@ -1,7 +1,7 @@
 //! Settings of a node.
 //!
 //! They are checked before anything starts. Help texts, environment variables and
-//! `docs/configuration.md` are made from the comments here.
+//! `docs/reference/configuration.md` are made from the comments here.
 
 mod check;
 mod quorums;

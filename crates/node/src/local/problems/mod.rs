@@ -64,7 +64,7 @@ macro_rules! kinds {
     };
 }
 
-// `docs/operations.md` has a table made from these texts. `NODE` is replaced by the subject.
+// `docs/reference/operations.md` has a table made from these texts. `NODE` is replaced by the subject.
 kinds! {
     NoCluster "no-cluster" NotReady after 3:
         "this node knows no cluster"
@@ -508,7 +508,7 @@ mod tests {
             format!("| `{name}` | {ready} | {what} | {help} |\n")
         });
         let table = rows.collect::<String>();
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/operations.md");
         let page = std::fs::read_to_string(&path).unwrap();
         let (before, rest) = page.split_once(BEGINS).unwrap();
         let end = rest.find("\n\n").unwrap() + 1;
@@ -519,7 +519,7 @@ mod tests {
         }
         assert!(
             rest[..end] == table,
-            "docs/operations.md lists other kinds: UPDATE_DOCS=1 cargo test --workspace --lib problems"
+            "docs/reference/operations.md lists other kinds: UPDATE_DOCS=1 cargo test --workspace --lib problems"
         );
     }
 }

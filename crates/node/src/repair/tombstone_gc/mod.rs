@@ -20,7 +20,7 @@
 //! leave the agenda until the [`Presence`] changes.
 //!
 //! Invariant: a tombstone that is not obsolete is deleted only after every member has agreed,
-//! durably, under one ring and with no membership change open. `docs/deletes.md` shows for each
+//! durably, under one ring and with no membership change open. `docs/internals/deletes.md` shows for each
 //! place of an old value why that is enough.
 
 mod member;

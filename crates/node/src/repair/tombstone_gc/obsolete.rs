@@ -2,7 +2,7 @@
 //! expired, on whichever node they are. It does no I/O.
 //!
 //! Invariant: readers get the same values with an obsolete record and without it, whatever an absent
-//! member brings back. `docs/deletes.md` has the argument.
+//! member brings back. `docs/internals/deletes.md` has the argument.
 
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::planted::{self, Bug};
