@@ -10,7 +10,9 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use dynamokv_storage::{Delta, Error as StorageError, Part, State, Value, WriteOrder, WriteSeq};
+use dynamokv_storage::{
+    Delta, Error as StorageError, ObjectKey, Part, State, Value, WriteOrder, WriteSeq,
+};
 use dynamokv_vclock::{Attempt, CausalContext, HybridTime};
 use tokio::time::Instant;
 
@@ -66,7 +68,24 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let mut applied = self.apply(request, terms, &order, role, time)?;
         applied.delta = applied.delta.of_write(id.0);
         recent.remember_own(id, &applied.delta, request, content, Instant::now());
+
+        // If a later write has already replaced an earlier attempt, the delta lacks the context of
+        // the request. The client must keep that, or its next write would leave siblings. A replica
+        // that has missed the later write needs it, or it would show the value beside those that
+        // the request has seen.
+        if !applied.seen.ge(&request.context) {
+            applied.seen.merge(&request.context);
+            if let Some(record) = self.sendable_record(&request.key) {
+                applied.delta = record.into();
+            }
+        }
         Ok(applied)
+    }
+
+    /// Returns this node's record of a key, if it fits into a message.
+    fn sendable_record(&self, key: &ObjectKey) -> Option<State> {
+        let record = self.shared.replica.store().get(key).ok().flatten()?;
+        Part::fits(&record, Part::BYTES_MAX).then_some(record)
     }
 
     /// Stores the delta of the first attempt again, which changes no value, so that it reaches the
@@ -101,9 +120,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         // If neither matches, as when that attempt had another context, send the whole record
         // instead. It must cover the first dot, and fit into a message.
         let state = same.map(|delta| State::clone(&delta)).or_else(|| {
-            let record = replica.store().get(key).ok().flatten()?;
-            let covers_first = record.context().covers(&first.dot);
-            (covers_first && Part::fits(&record, Part::BYTES_MAX)).then_some(record)
+            self.sendable_record(key)
+                .filter(|record| record.context().covers(&first.dot))
         });
         let Some(mut state) = state else {
             return Ok(None);
@@ -154,16 +172,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             error => error,
         })?;
 
-        let mut seen = applied.delta.context().clone();
-        // If a later write has already replaced an earlier attempt, the delta lacks the context of
-        // the request. The client must keep that, or its next write would leave siblings.
-        if !seen.ge(&request.context) {
-            seen.merge(&request.context);
-        }
-
         Ok(Applied {
+            seen: applied.delta.context().clone(),
             delta: applied.delta,
-            seen,
             seq: applied.seq,
         })
     }

@@ -119,3 +119,38 @@ async fn a_retry_finds_the_first_attempt_on_every_replica() {
     let read = cluster.coordinator(owners[1]).get(get("k")).await.unwrap();
     assert_eq!(texts(&read.state), [""; 0], "what was deleted stays so");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_retry_of_a_replaced_write_is_no_sibling_of_its_predecessor() {
+    let cluster = Cluster::new(3, &Config::default());
+    let [first, second, stale] = [1, 2, 3].map(NodeId);
+    for node in [first, second, stale] {
+        cluster.replica(node).store().begin_marks().unwrap();
+    }
+    let write = async |node, request| {
+        let through = cluster.coordinator(node);
+        let written = through.put(request).await.unwrap();
+        through.drain().ended_before(u64::MAX).await;
+        written.context
+    };
+
+    let tea = write(first, put("k", "tea", &nothing_seen())).await;
+    let mut milk = PutRequest {
+        context: tea,
+        ..put_once("k", "milk", "a")
+    };
+    milk.options.quorum = Some(1);
+
+    // One replica misses the first attempt, and another also the write that replaces it.
+    cluster.fault(second, Some(Fault::Cut));
+    cluster.fault(stale, Some(Fault::Cut));
+    let seen = write(first, milk.clone()).await;
+    cluster.fault(second, None);
+    write(first, put("k", "eggs", &seen)).await;
+
+    cluster.fault(stale, None);
+    write(second, milk).await;
+
+    let copy = cluster.replica(stale).store().get(&key("k")).unwrap();
+    assert_eq!(texts(&copy.unwrap()), ["eggs"]);
+}
