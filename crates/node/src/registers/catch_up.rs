@@ -133,9 +133,10 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
 
         match catch_up(registers, &view, changed.collect(), Claim::Meta).await {
             Ok(()) => break,
-            // The first keyspace may wait for absent members. Until it opens, there are no voters
-            // and nothing to move.
-            Err(_) if founding::is_pending(registers).await == Ok(true) => break,
+            // The first keyspace may wait for absent members. Until it opens, voters may be too few
+            // and nothing is to move. This node may have done its part of the creation under the
+            // current ring, so it becomes a voter in the partitions that it gains here.
+            Err(_) if founding::run(registers, (*view.live).clone()).await == Ok(true) => break,
             Err(error) => registers.problems.set(Kind::Transfers, SUBJECT, error),
         }
         tokio::time::sleep(RETRY).await;

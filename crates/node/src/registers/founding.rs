@@ -24,14 +24,14 @@ use super::catch_up::catch_up_group;
 use super::electorate::Electorate;
 use super::survey::{Quorum, groups};
 
-/// Makes this node a voter wherever a majority of the owners is `answering`. Does nothing if a
-/// linearizable keyspace is open.
+/// Makes this node a voter wherever a majority of the owners is `answering`. Returns `false`, and
+/// does nothing, if a linearizable keyspace is open.
 pub(crate) async fn run(
     registers: &Registers,
     answering: BTreeSet<NodeId>,
-) -> Result<(), ReplicaError> {
+) -> Result<bool, ReplicaError> {
     if registers.keyspaces.serves_linearizable() {
-        return Ok(());
+        return Ok(false);
     }
     let _alone = registers.catching_up.lock().await;
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(
 
     // Step 2.
     if !is_pending(registers).await? {
-        return Ok(());
+        return Ok(false);
     }
 
     // Step 3. Partitions that this node gains are included, since the membership change may have
@@ -59,11 +59,11 @@ pub(crate) async fn run(
             catch_up_group(registers, &view, &group, Quorum::OfOwners, losses).await?;
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Returns whether no linearizable keyspace has opened on any node.
-pub(super) async fn is_pending(registers: &Registers) -> Result<bool, ReplicaError> {
+async fn is_pending(registers: &Registers) -> Result<bool, ReplicaError> {
     let metadata = &registers.metadata;
     if registers.keyspaces.serves_linearizable() || !metadata.catalog.is_on() {
         return Ok(false);

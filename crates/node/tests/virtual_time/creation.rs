@@ -188,6 +188,27 @@ async fn a_keyspace_opens_at_any_moment_of_a_join() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_votes_in_partitions_that_it_gains_after_its_part_of_a_creation() {
+    let network = Network::with_required_catch_up();
+    let nodes: [_; 5] = members(3, &network).await;
+    let leaver = &nodes[3];
+    cut_off(&network, &nodes, NodeId(5)).await;
+
+    // The other members become voters, and the keyspace waits for the leaver alone.
+    network.failing_surveys.lock().insert(leaver.id());
+    order(&nodes[0], "locks", "create linearizable")
+        .await
+        .unwrap();
+    sleep(Duration::from_secs(10)).await;
+
+    leaver.service().leave(LeaveRequest {}).await.unwrap();
+    until(async || !nodes[0].view().current.contains(leaver.id())).await;
+
+    await_open(&nodes[0], "locks", "linearizable").await;
+    take_all_locks(&nodes[0]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn late_keys_outlast_their_member_until_an_operator_deletes_them() {
     for (settings, deletion) in [("linearizable", "discard"), ("ttl-max-s=60", "clear")] {
         let network = Network::with_majorities();

@@ -38,6 +38,9 @@ pub(crate) struct Network {
     has_sites: bool,
     has_majorities: bool,
     has_default_times: bool,
+    requires_catch_up: bool,
+    /// Nodes that cannot catch up with registers, because their surveys fail.
+    pub(crate) failing_surveys: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Calls from the first node to the second get no answer.
     pub(crate) mute_links: Arc<Mutex<BTreeSet<(NodeId, NodeId)>>>,
     /// How long the syncs of a node take, in a cluster [with majorities](Self::with_majorities).
@@ -98,6 +101,14 @@ impl Network {
         Self {
             has_majorities: true,
             ..Self::default()
+        }
+    }
+
+    /// As [`Self::with_majorities`], and only proven voters count.
+    pub(crate) fn with_required_catch_up() -> Self {
+        Self {
+            requires_catch_up: true,
+            ..Self::with_majorities()
         }
     }
 
@@ -220,6 +231,11 @@ impl ReplicaTransport for Network {
     ) -> Result<Bytes, ReplicaError> {
         self.pass_link(to, limit).await?;
         let action = Request::decode(request.clone()).unwrap().action;
+        let is_survey = matches!(action, Some(Action::Survey(_)));
+        if is_survey && self.failing_surveys.lock().contains(&self.sender.unwrap()) {
+            return Err(ReplicaError::Failed("not now".to_owned()));
+        }
+
         self.actions.lock().extend(action.clone());
         let listed = Question::decode(request.clone()).unwrap().accepts.entries;
         self.actions
@@ -341,6 +357,7 @@ pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Parts<Networ
     }
     config.partitions = 8;
     config.replicas = replicas;
+    config.require_catch_up = network.requires_catch_up;
     let engine: Arc<dyn Engine> = if network.has_majorities {
         config.partitions = 64;
         Arc::new(FaultEngine::new(Family::CLUSTER))
