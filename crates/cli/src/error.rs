@@ -23,7 +23,7 @@ pub(crate) enum Error {
     /// Nothing was done: retry later, or through another node.
     #[error("{0}")]
     NotDone(String),
-    /// The outcome is unknown: check it before repeating the command.
+    /// The outcome is unknown: check it before retrying the command.
     #[error("{0}")]
     Unknown(String),
     /// The state of the key, the node or the cluster does not allow it. Nothing was done.
@@ -84,7 +84,7 @@ impl Error {
         .with_hint(hint)
     }
 
-    /// Converts the status of a request that changes nothing or can be repeated.
+    /// Converts the status of a request that changes nothing or can be retried.
     pub(crate) fn of_status(what: &str, status: &Status) -> Self {
         let message = || match status.source() {
             // The status comes from this side, not from a node.
@@ -108,7 +108,8 @@ impl Error {
             Code::Unimplemented => Self::Failed(format!(
                 "{what} does not support this request: it is a gateway, a standalone node, or has an older release"
             ))
-            .with_hint("name a node of the cluster with --node; a standalone node serves keys by gRPC only, service RawKV"),
+            .with_hint("name a node of the cluster with --node; a --standalone node serves only \
+                the gRPC service RawKV, so use `dynamokv serve --single` for a one-node cluster"),
             _ => Self::Failed(message()),
         }
     }
@@ -116,7 +117,8 @@ impl Error {
     /// A refusal for the lack of an identity or a role.
     pub(crate) fn denied(message: String) -> Self {
         Self::Refused(message).with_hint(
-            "connect with --tls-cert, or with --tls-ca and --token, of an identity that has the role",
+            "connect with a certificate (--tls-cert) or an access token (--tls-ca and --token) \
+             that has the required role",
         )
     }
 
@@ -171,18 +173,19 @@ impl Error {
     pub(crate) fn advice(&self) -> &str {
         match self {
             Self::WithHint { advice, .. } => advice,
-            Self::Usage(_) => "correct what the message names; `dynamokv help` lists all options",
+            Self::Usage(_) => {
+                "correct the input; `dynamokv help COMMAND` shows options and examples"
+            }
             Self::NotFound(_) => "`dynamokv keys` lists keys, `dynamokv members` lists nodes",
             Self::NotDone(_) | Self::NotSeen(_) => {
-                "repeat the command later, or use other nodes with --node; `dynamokv status --all` shows which nodes answer"
+                "retry later, or use other nodes with --node; `dynamokv status --all` shows \
+                 which nodes answer"
             }
             Self::Unknown(_) => {
-                "read the key with `dynamokv get` or `dynamokv locate` before you repeat the command"
+                "read the key with `dynamokv get` or `dynamokv locate` before you retry"
             }
             Self::Refused(_) => "look for the reason with `dynamokv status` and `dynamokv ring`",
-            Self::Unconfirmed => {
-                "repeat the command with --yes, or see with --dry-run how much data it is about"
-            }
+            Self::Unconfirmed => "confirm with --yes, or preview the change with --dry-run",
             Self::Failed(_) => "see the log of the node that the message names",
             Self::Damaged(_) => {
                 "create the folder from a snapshot with `dynamokv restore`, or replace the node by an empty one with `dynamokv replace`"

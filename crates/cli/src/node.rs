@@ -31,6 +31,9 @@ use crate::output::note;
 /// The generated client.
 pub(crate) type Client = AdminClient<Channel>;
 
+/// Sets the options for the connection apart from a command's own in its help.
+pub(crate) const CONNECTION_HEADING: &str = "Connection options";
+
 /// Options for the connection.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Connect {
@@ -39,15 +42,17 @@ pub(crate) struct Connect {
         short,
         long = "node",
         env = "DYNAMOKV_NODES",
+        help_heading = CONNECTION_HEADING,
         value_name = "HOST:PORT",
         value_parser = addresses,
         default_value = "127.0.0.1:7070"
     )]
     nodes: Vec<Addresses>,
-    /// Longest wait for a response, in milliseconds
+    /// Timeout for a response, in milliseconds
     #[arg(
         long = "wait-ms",
         env = "DYNAMOKV_WAIT_MS",
+        help_heading = CONNECTION_HEADING,
         value_name = "MS",
         default_value_t = WAIT_MS,
         value_parser = clap::value_parser!(u32).range(1..)
@@ -78,7 +83,7 @@ pub(crate) const NO_NODE: &str =
     "name a running node with --node, or start one with `dynamokv serve --single`";
 /// Default of `--wait-ms`.
 const WAIT_MS: u32 = 5_000;
-/// Time for the answer to an order that has waited for all of `--wait-ms`.
+/// Time for the answer to an admin command that has waited for all of `--wait-ms`.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Connect {
@@ -177,7 +182,7 @@ impl Connect {
         }
         let unreached = |reason| {
             Error::NotDone(format!("cannot connect to {name} at {address}: {reason}"))
-                .with_hint("start it, or `dynamokv remove` it if it is gone for good")
+                .with_hint("start it, or `dynamokv remove` it if it is permanently lost")
         };
         let admin = self.admin_of(address).await.map_err(unreached)?;
         // Another node may have taken over the address.
@@ -224,7 +229,7 @@ pub(crate) fn warn_if_exposed<'a>(
         let advice = "use --tls-ca, and require TLS";
         WARNED.call_once(|| {
             note(&format!(
-                "warning: the token may travel to {address} in plain text; {advice}"
+                "warning: the access token may be sent to {address} in plain text; {advice}"
             ));
         });
     }
@@ -262,7 +267,7 @@ impl Admin {
         )
     }
 
-    /// Sends a request that changes nothing or can be repeated.
+    /// Sends a request that changes nothing or can be retried.
     pub(crate) async fn query<Q, A, F>(
         &self,
         request_body: Q,
@@ -331,7 +336,7 @@ impl Admin {
         Ok(self.query(MembersRequest {}, call).await?.members)
     }
 
-    /// Fetches its ring, and the owners of a key if one is given.
+    /// Fetches its ring, and the replicas of a key if one is given.
     pub(crate) async fn ring(&self, locate: Option<KeyLocator>) -> Result<RingResponse> {
         let call = async |mut client: Client, request| client.ring(request).await;
         self.query(RingRequest { locate }, call).await
@@ -379,7 +384,7 @@ impl Admin {
             Ok(response) => Ok(response.workers),
             Err(status) if status.code() == Code::Unimplemented => {
                 let message = format!(
-                    "the release of {} has no call that lists workers",
+                    "{} runs an older release that cannot list workers",
                     self.address
                 );
                 Err(Error::Failed(message).with_hint("upgrade the node"))
@@ -440,7 +445,7 @@ pub(crate) fn find<'a>(members: &'a [Member], text: &str) -> Result<&'a Member> 
             several => {
                 let ids: Vec<&str> = several.iter().map(|member| member.node.as_str()).collect();
                 return Err(Error::Usage(format!(
-                    "{text:?} fits several nodes: use one of the ids {}",
+                    "{text:?} matches several nodes: use one of the ids {}",
                     ids.join(", ")
                 )));
             }

@@ -381,7 +381,7 @@ fn http_routes_stay() {
 // -- What is read from the pages of the documentation, which other tests hold to the code
 
 fn page(name: &str) -> String {
-    std::fs::read_to_string(root().join("docs").join(name)).unwrap()
+    std::fs::read_to_string(root().join("docs/reference").join(name)).unwrap()
 }
 
 #[test]

@@ -12,15 +12,18 @@ use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Backs up a running cluster; continues a backup that was interrupted
+    /// Backs up a running cluster, or resumes an interrupted backup
     Create(CreateBackupArgs),
-    /// Writes a backup into a running cluster of any size; continues a restore that was interrupted
+    /// Restores a backup into a running cluster of any size
+    ///
+    /// If a restore is interrupted, run the same command again to resume it. To restore the
+    /// snapshot of one node instead, use `dynamokv restore`.
     Restore(RestoreBackupArgs),
-    /// Lists the backups in a place
+    /// Lists the backups in a folder or in S3
     List(BackupPlace),
     /// Reads and checks every file of a backup
     Verify(ChosenBackup),
-    /// Deletes old backups, if the latest complete one is intact
+    /// Deletes old backups, provided that the latest complete backup is intact
     Prune(PruneArgs),
 }
 
@@ -28,16 +31,16 @@ pub(crate) enum BackupCommand {
 pub(crate) struct CreateBackupArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// A folder on this machine, or s3://BUCKET/PATH; each backup is a folder there
+    /// Where to store backups: a local folder, or s3://BUCKET/PATH. Each backup gets a subfolder
     #[arg(long, value_name = "PLACE")]
     pub(crate) to: String,
-    /// Only these keyspaces, separated by commas [default: all]
+    /// Back up only these keyspaces, separated by commas [default: all]
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = keyspace)]
     pub(crate) keyspaces: Vec<String>,
-    /// Write all records, not only those that differ from the last full backup
+    /// Make a full backup, instead of storing only the changes since the last full backup
     #[arg(long)]
     pub(crate) full: bool,
-    /// Write all records if the last full backup is older than this
+    /// Make a full backup if the last full backup is older than this
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = ttl)]
     pub(crate) full_after: Duration,
     /// Begin a new backup, even if one was interrupted within the last hour
@@ -49,31 +52,31 @@ pub(crate) struct CreateBackupArgs {
     /// Read back and check the files that were written
     #[arg(long)]
     pub(crate) verify: bool,
-    /// Include the tokens, with their hashes; needs the role `operate`
+    /// Include the access tokens, as hashes; needs the role `operate`
     #[arg(long)]
     pub(crate) tokens: bool,
-    /// Greatest rate at which the nodes scan one copy of the data; 0 means no limit
+    /// Maximum rate at which the nodes scan the data, not counting replication; 0 means no limit
     #[arg(long, value_name = "MIB_PER_S", default_value = "10", value_parser = rate)]
     pub(crate) rate: f64,
     #[command(flatten)]
     pub(crate) owners: Owners,
 }
 
-/// How many owners a read of records needs.
+/// How many replicas a read of records needs.
 #[derive(Debug, Args)]
 pub(crate) struct Owners {
-    /// Number of owners of each key that must answer; all live ones are asked [default: R of the
-    /// nodes]
+    /// Number of replicas of each key that must answer; all live replicas are read [default: the
+    /// nodes' read quorum]
     #[arg(short, long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..))]
     pub(crate) quorum: Option<u32>,
 }
 
 impl Owners {
-    /// Says what helps if too few owners have answered.
+    /// Adds advice to the error if too few replicas have answered.
     pub(crate) fn advise(&self, error: Error, again: &str) -> Error {
         let other = match self.quorum {
             Some(1) => "leave out the linearizable keyspaces, which need a majority",
-            _ => "accept a single owner with --quorum 1",
+            _ => "accept a single replica with --quorum 1",
         };
         match error.is_not_done() {
             true => error.with_hint(format!(
@@ -86,7 +89,7 @@ impl Owners {
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupPlace {
-    /// The folder or s3://BUCKET/PATH that has the backups
+    /// The folder or s3://BUCKET/PATH that contains the backups
     #[arg(long, value_name = "PLACE")]
     pub(crate) from: String,
 }
@@ -95,7 +98,7 @@ pub(crate) struct BackupPlace {
 pub(crate) struct ChosenBackup {
     #[command(flatten)]
     pub(crate) place: BackupPlace,
-    /// The backup, as `dynamokv backup list` names it [default: the latest]
+    /// Name of the backup, as shown by `dynamokv backup list` [default: the latest]
     #[arg(long, value_name = "NAME")]
     pub(crate) backup: Option<String>,
 }
@@ -106,30 +109,29 @@ pub(crate) struct RestoreBackupArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) chosen: ChosenBackup,
-    /// Only these keyspaces, separated by commas; OLD=NEW restores one under another name [default:
-    /// all, with tokens and cluster settings]
+    /// Restore only these keyspaces, separated by commas; OLD=NEW renames a keyspace [default: all,
+    /// with access tokens and cluster settings]
     #[arg(long, value_name = "NAME[=NEW]", value_delimiter = ',', value_parser = renaming)]
     pub(crate) keyspaces: Vec<(String, String)>,
-    /// Merge into keyspaces that have data: later writes and deletes stay
+    /// Merge into keyspaces that have data, keeping writes and deletes made since the backup
     #[arg(long)]
     pub(crate) merge: bool,
-    /// Write over keyspaces that have data, as new writes: undoes later writes and deletes of the
-    /// backup's keys
+    /// Give every key in the backup its backed-up value, undoing later writes and deletes
     #[arg(long, conflicts_with = "merge")]
     pub(crate) overwrite: bool,
-    /// With --overwrite: leave linearizable keys that have an expiry, which may be locks, as they are
+    /// With --overwrite, skip linearizable keys that have a TTL, because they may be locks
     #[arg(long, requires = "overwrite")]
     pub(crate) keep_leases: bool,
-    /// Restore what a damaged or incomplete backup has, and name the keys that are lost
+    /// Restore what is readable in a damaged or incomplete backup, and list the lost keys
     #[arg(long)]
     pub(crate) salvage: bool,
-    /// Begin a new restore, even if this one was interrupted
+    /// Start from the beginning instead of resuming an interrupted restore
     #[arg(long)]
     pub(crate) anew: bool,
-    /// Only end an unfinished restore; its keyspaces keep what they have
+    /// Cancel an unfinished restore, keeping the data that has been restored so far
     #[arg(long, conflicts_with_all = ["anew", "dry_run"])]
     pub(crate) abandon: bool,
-    /// Greatest rate at which records are written; 0 means no limit
+    /// Maximum rate at which records are written; 0 means no limit
     #[arg(long, value_name = "MIB_PER_S", default_value = "0", value_parser = rate)]
     pub(crate) rate: f64,
     /// Restore without asking
@@ -144,7 +146,7 @@ pub(crate) struct RestoreBackupArgs {
 pub(crate) struct PruneArgs {
     #[command(flatten)]
     pub(crate) place: BackupPlace,
-    /// Number of the latest backups of each cluster that stay, with the full ones that they need
+    /// Number of recent backups to keep per cluster; the full backups they depend on are kept too
     #[arg(long, value_name = "NUMBER", value_parser = at_least_one)]
     pub(crate) keep: NonZeroUsize,
     /// Only show what would be deleted
@@ -172,6 +174,6 @@ pub(super) fn rate(text: &str) -> Result<f64, String> {
         .ok()
         .filter(|rate| *rate == 0.0 || (0.001..1e9).contains(rate));
     rate.ok_or_else(|| {
-        "must be a number of MiB a second, at least 0.001, or 0 for no limit".to_owned()
+        "must be a number of MiB per second, at least 0.001, or 0 for no limit".to_owned()
     })
 }

@@ -28,10 +28,10 @@ pub(crate) struct BenchArgs {
     /// Size of a value in bytes, or a range MIN..MAX
     #[arg(long, value_name = "BYTES", default_value = "1024", value_parser = value_size)]
     pub(crate) value: ValueSize,
-    /// Distribution of the keys [default: that of the workload]
+    /// Distribution of the keys [default: depends on the workload]
     #[arg(long, value_enum)]
     pattern: Option<KeyDistribution>,
-    /// Exponent of the distributions zipfian and latest
+    /// Exponent of the zipfian and latest distributions
     #[arg(long, value_name = "NUMBER", default_value_t = Pattern::YCSB_EXPONENT)]
     exponent: f64,
     /// Closed loop: number of requests in flight; several values make one run each
@@ -50,10 +50,11 @@ pub(crate) struct BenchArgs {
     /// Open loop: distribution of the times between requests
     #[arg(long, value_enum, default_value_t = ArrivalTimes::Poisson)]
     arrivals: ArrivalTimes,
-    /// Open loop: most requests in flight; further ones wait, and their latency includes the wait
+    /// Open loop: maximum number of requests in flight; further requests wait, and their latency
+    /// includes the wait
     #[arg(long, value_name = "NUMBER", default_value_t = 4_096)]
     in_flight_max: usize,
-    /// Measured seconds of each run
+    /// Duration of each measurement in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     duration: f64,
     /// Seconds of load before each measurement
@@ -112,7 +113,7 @@ enum ArrivalTimes {
 /// How requests are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Mode {
-    /// One call of the client for each request; four or more at once share streams
+    /// One client call per request; four or more concurrent calls share streams
     #[default]
     Unary,
     /// Many requests in the messages of long-lived streams
@@ -122,11 +123,11 @@ pub(crate) enum Mode {
 /// The causal context of a write.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum WriteContext {
-    /// That of the last response for the key; the key is read first if there was none
+    /// Use the context of the last response for the key, or read the key first if there is none
     Remembered,
-    /// That of a read before each write; the read counts as a request
+    /// Read the key before each write; the read counts as a request
     Read,
-    /// None: siblings accumulate until writes are refused
+    /// Send no context, so siblings accumulate until writes are refused
     Blind,
 }
 

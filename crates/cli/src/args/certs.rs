@@ -11,17 +11,17 @@ use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsCommand {
-    /// Creates an authority, and the certificate `admin` for its operator
+    /// Creates a certificate authority (CA), and the certificate `admin` for the operator
     Create(CreateArgs),
-    /// Issues certificates for nodes
+    /// Issues or renews certificates for nodes
     Node(NodeCertsArgs),
-    /// Issues a certificate for a client
+    /// Issues or renews a certificate for a client or gateway
     Client(ClientCertArgs),
-    /// Lists the certificates in the folder of the authority, with their serial numbers
+    /// Lists the certificates in the CA's folder, with their serial numbers
     List(Folder),
     /// Shows the certificate that each node uses, and when it expires
     Show(Connect),
-    /// Makes all nodes and gateways refuse a certificate, on open connections too
+    /// Revokes a certificate on all nodes and gateways, even for open connections
     Deny(SerialArgs),
     /// Accepts a denied certificate again
     Allow(SerialArgs),
@@ -39,7 +39,7 @@ pub(crate) struct SerialArgs {
 pub(crate) struct CreateArgs {
     #[command(flatten)]
     pub(crate) folder: Folder,
-    /// Time for which the authority is valid
+    /// How long the CA is valid
     #[arg(long, value_name = "TIME", default_value = "3650d", value_parser = time)]
     pub(crate) expires: Duration,
 }
@@ -49,13 +49,13 @@ pub(crate) struct NodeCertsArgs {
     /// Name of each node: letters, digits, `.`, `_` and `-`
     #[arg(required = true)]
     pub(crate) names: Vec<String>,
-    /// Names and addresses at which other programs, such as browsers, reach the nodes. DynamoKV's
-    /// own clients accept every node of the cluster
+    /// Host name or IP address at which programs such as curl reach the nodes; can be given more
+    /// than once. DynamoKV's own clients accept any node of the cluster
     #[arg(long = "host", value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
     #[command(flatten)]
     pub(crate) folder: Folder,
-    /// Time for which the certificates are valid
+    /// How long the certificates are valid
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = time)]
     pub(crate) expires: Duration,
 }
@@ -66,19 +66,19 @@ pub(crate) struct ClientCertArgs {
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) roles: Roles,
-    /// For the role `gateway`: names and addresses at which other programs reach it
+    /// For the role `gateway`: a host name or IP address at which programs reach the gateway
     #[arg(long = "host", value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
     #[command(flatten)]
     pub(crate) folder: Folder,
-    /// Time for which the certificate is valid
+    /// How long the certificate is valid
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = time)]
     pub(crate) expires: Duration,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Folder {
-    /// Folder of the authority and its certificates
+    /// Folder of the certificate authority (CA) and its certificates
     #[arg(long = "dir", value_name = "FOLDER", default_value = "certs")]
     pub(crate) path: PathBuf,
 }
@@ -86,14 +86,14 @@ pub(crate) struct Folder {
 /// What an identity may do.
 #[derive(Debug, Args)]
 pub(crate) struct Roles {
-    /// What it may do: `read`, `write` (includes `read`), `maintain`, `operate` (includes
-    /// `maintain`, and creates tokens for all keys), `gateway` or `node`
+    /// Role of the client: `read`, `write` (includes `read`), `maintain`, `operate` (includes
+    /// `maintain`, and can create access tokens for all keys), `gateway` or `node`
     #[arg(long = "role", value_name = "ROLE", required = true)]
     roles: Vec<Role>,
-    /// Limits `read` and `write` to a keyspace; can be repeated
+    /// Limit `read` and `write` to this keyspace; can be given more than once
     #[arg(long = "keyspace", value_name = "KEYSPACE")]
     keyspaces: Vec<String>,
-    /// Limits them to keys with this prefix
+    /// Limit `read` and `write` to keys with this prefix
     #[arg(
         long,
         value_name = "PREFIX",

@@ -17,7 +17,7 @@ pub(crate) struct ConfirmArgs {
     /// Make the change without asking
     #[arg(short, long)]
     pub(crate) yes: bool,
-    /// Only show how much data the change is about
+    /// Only show how much data the change would affect
     #[arg(long, conflicts_with_all = ["yes", "wait"])]
     pub(crate) dry_run: bool,
     /// Show progress until the change is finished
@@ -29,7 +29,7 @@ pub(crate) struct ConfirmArgs {
 pub(crate) struct LeaveArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
+    /// Name, id or id prefix of the node [default: the node that you connect to]
     #[arg(value_name = "NODE")]
     pub(crate) target: Option<String>,
     #[command(flatten)]
@@ -40,10 +40,10 @@ pub(crate) struct LeaveArgs {
 pub(crate) struct RemoveArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// The dead node: its name, its id, or the first digits of the id
+    /// Name, id or id prefix of the dead node
     pub(crate) target: String,
-    /// Remove it, and all nodes whose removal is pending, even if at most half of the members
-    /// remain, or linearizable keys may lose writes
+    /// Force this removal and all pending removals, even if no majority of the members remains or
+    /// linearizable keys may lose writes
     #[arg(long)]
     pub(crate) without_majority: bool,
     #[command(flatten)]
@@ -55,13 +55,13 @@ pub(crate) struct RemoveArgs {
 pub(crate) struct SetPlaceArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
+    /// Name, id or id prefix of the node [default: the node that you connect to]
     #[arg(value_name = "NODE")]
     pub(crate) target: Option<String>,
-    /// Relative capacity; 100 is an ordinary node
+    /// Relative capacity of the node; nodes have a weight of 100 by default
     #[arg(long, group = "place", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) weight: Option<u32>,
-    /// Failure domain
+    /// Failure domain of the node, such as its rack or data centre
     #[arg(long, group = "place")]
     pub(crate) zone: Option<String>,
     #[command(flatten)]
@@ -72,7 +72,8 @@ pub(crate) struct SetPlaceArgs {
 pub(crate) struct SetReplicasArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// The number of copies of each key. With fewer members, it changes once there are as many
+    /// Number of replicas of each key. If the cluster has fewer members, the change waits until
+    /// enough have joined
     #[arg(value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) replicas: u32,
     #[command(flatten)]
@@ -167,7 +168,7 @@ impl JoinArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceArgs {
-    /// The dead node: its name, its id, or the first digits of the id
+    /// Name, id or id prefix of the dead node
     pub(crate) target: String,
     #[command(flatten)]
     pub(crate) join: JoinArgs,

@@ -20,7 +20,7 @@ pub(crate) struct TopArgs {
 pub(crate) struct EventsArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// Only the events of this time, such as 1h [default: all that the nodes remember]
+    /// Show only events newer than this, such as 1h [default: all that the nodes remember]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) since: Option<Duration>,
 }
@@ -35,11 +35,11 @@ pub(crate) struct ConsoleArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct PageArgs {
-    /// Port of the console, on this machine alone; 0 takes a free one, also for the nodes of a
-    /// playground [default: 7080, or a free one]
+    /// Port of the console on localhost; 0 picks free ports, also for the nodes of a playground
+    /// [default: 7080, or a free port]
     #[arg(long)]
     pub(crate) port: Option<u16>,
-    /// Only print the address, and open no browser
+    /// Print the address without opening a browser
     #[arg(long)]
     pub(crate) no_browser: bool,
 }

@@ -10,52 +10,37 @@ use super::KeyBytes;
 use super::data::{Quorum, ttl};
 use crate::node::Connect;
 
-const COUNTER_EXAMPLES: &str = "Examples:
-  dynamokv counter add likes
-  dynamokv counter add likes -3
-  dynamokv counter get likes";
-
-const SET_EXAMPLES: &str = "Examples:
-  dynamokv set add online ada bob --ttl 5m
-  dynamokv set contains online ada
-  dynamokv set members online --output json";
-
-const MAP_EXAMPLES: &str = "Examples:
-  dynamokv map add cart:ada milk 2
-  dynamokv map add cart:ada milk -1
-  dynamokv map set cart:ada coupon SPRING --ttl 1d
-  dynamokv map fields cart:ada";
-
-const UNKNOWN_ADDITION: &str = "After exit code 5 the addition counts once or not at all, and a \
-    repeat could count it twice. After exit code 4 it is safe to repeat.";
+const UNKNOWN_ADDITION: &str = "After exit code 4 (not applied), you can safely retry. After \
+    exit code 5 (outcome unknown), the addition may have been applied, so a retry could count it \
+    twice.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Reads and changes a counter, in which concurrent additions all count
-    #[command(subcommand, after_help = COUNTER_EXAMPLES)]
+    /// Reads and changes a counter that merges concurrent additions
+    #[command(subcommand)]
     Counter(CounterCommand),
-    /// Reads and changes a set, in which an add wins over a concurrent remove
-    #[command(subcommand, after_help = SET_EXAMPLES)]
+    /// Reads and changes a set; an add wins over a concurrent remove
+    #[command(subcommand)]
     Set(SetCommand),
-    /// Reads and changes a map, whose fields have values or are counters
-    #[command(subcommand, after_help = MAP_EXAMPLES)]
+    /// Reads and changes a map whose fields are values or counters
+    #[command(subcommand)]
     Map(MapCommand),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CounterCommand {
-    /// Adds to the counter, and prints its number
+    /// Adds to the counter, and prints the result
     #[command(after_help = UNKNOWN_ADDITION)]
     Add {
         #[command(flatten)]
         target: Target,
-        /// The amount; a negative one subtracts
+        /// Amount to add; a negative amount subtracts
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         amount: i64,
     },
-    /// Prints the number; 0 if the counter does not exist
+    /// Prints the value of the counter, or 0 if it does not exist
     Get(Target),
-    /// Takes away the additions that the counter has now
+    /// Deletes the counter; concurrent additions are kept
     Delete(Target),
 }
 
@@ -68,8 +53,7 @@ pub(crate) enum SetCommand {
         /// The members
         #[arg(required = true, allow_negative_numbers = true)]
         members: Vec<KeyBytes>,
-        /// Let these members expire after this time, such as `30m`, or `never` [default: that of
-        /// the keyspace]
+        /// TTL of these members, such as `30m` or `never` [default: the keyspace's TTL]
         #[arg(long, value_name = "TIME", value_parser = ttl)]
         ttl: Option<Duration>,
     },
@@ -81,7 +65,7 @@ pub(crate) enum SetCommand {
         #[arg(required = true, allow_negative_numbers = true)]
         members: Vec<KeyBytes>,
     },
-    /// Prints `yes` if the set has a member, and otherwise ends with exit code 3
+    /// Prints `yes` if the member is in the set, and otherwise exits with code 3
     Contains {
         #[command(flatten)]
         target: Target,
@@ -91,15 +75,15 @@ pub(crate) enum SetCommand {
     },
     /// Counts the members
     Size(Target),
-    /// Lists the members in their order
+    /// Lists the members in sorted order
     Members(ListArgs),
-    /// Removes all members that the set has now
+    /// Removes all current members
     Delete(Target),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MapCommand {
-    /// Gives a field a value
+    /// Sets the value of a field
     Set {
         #[command(flatten)]
         field: Field,
@@ -109,17 +93,16 @@ pub(crate) enum MapCommand {
         /// Read the value from this file; `-` is standard input
         #[arg(short, long)]
         file: Option<PathBuf>,
-        /// Let the field expire after this time, such as `30m`, or `never` [default: that of the
-        /// keyspace]
+        /// TTL of the field, such as `30m` or `never` [default: the keyspace's TTL]
         #[arg(long, value_name = "TIME", value_parser = ttl)]
         ttl: Option<Duration>,
     },
-    /// Adds to a field that is a counter, and prints its number
+    /// Adds to a counter field, and prints the result
     #[command(after_help = UNKNOWN_ADDITION)]
     Add {
         #[command(flatten)]
         field: Field,
-        /// The amount; a negative one subtracts
+        /// Amount to add; a negative amount subtracts
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         amount: i64,
     },
@@ -135,15 +118,15 @@ pub(crate) enum MapCommand {
     Get {
         #[command(flatten)]
         field: Field,
-        /// Write only the bytes of the value, or else the digits of the number
+        /// Print the exact bytes of the value, or the digits of a counter, without a line break
         #[arg(long)]
         raw: bool,
     },
     /// Counts the fields
     Size(Target),
-    /// Lists the fields in their order, with their values and numbers
+    /// Lists the fields and their values, sorted by name
     Fields(ListArgs),
-    /// Removes all fields that the map has now
+    /// Removes all current fields
     Delete(Target),
 }
 
@@ -171,7 +154,7 @@ pub(crate) struct Field {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// Begin with this name, or the next greater one
+    /// Start the list at this name (inclusive)
     #[arg(long, value_name = "TEXT", allow_negative_numbers = true)]
     pub(crate) from: Option<KeyBytes>,
     /// Stop after this number of names

@@ -14,7 +14,7 @@ use crate::node::Connect;
 /// The keyspace option.
 #[derive(Debug, Args)]
 pub(crate) struct Keyspace {
-    /// Keyspace of the key
+    /// Keyspace to use
     #[arg(
         short = 'k',
         long = "keyspace",
@@ -30,7 +30,8 @@ pub(crate) struct Keyspace {
 pub(crate) struct Quorum {
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
-    /// Number of replicas that must answer a read or store a write [default: that of the nodes]
+    /// Number of replicas that must answer a read or store a write [default: as set for the
+    /// keyspace or the nodes]
     #[arg(
         short = 'r',
         long,
@@ -39,7 +40,7 @@ pub(crate) struct Quorum {
         value_parser = clap::value_parser!(u32).range(1..)
     )]
     pub(crate) quorum: Option<u32>,
-    /// Count only the owners of the key, not stand-ins
+    /// Use a strict quorum: count only the replicas of the key, not stand-ins
     #[arg(long)]
     pub(crate) strict: bool,
     /// Zone in which the command runs: replicas there are asked first
@@ -52,22 +53,22 @@ pub(crate) struct Quorum {
 pub(crate) struct Key {
     /// The key
     pub(crate) key: KeyBytes,
-    /// Sort key: use this item of the key
+    /// Use the item with this sort key instead of the key's own value
     #[arg(long, value_name = "TEXT")]
     pub(crate) sort: Option<KeyBytes>,
 }
 
-/// Options that make several commands one write.
+/// Options for retrying a write safely.
 #[derive(Debug, Args)]
 pub(crate) struct Repeat {
-    /// Name of the write, 1 to 64 bytes: attempts with the same one are applied once [default: a
-    /// new one]
+    /// Unique id of the write, 1 to 64 bytes; a write retried with the same id is applied only once
+    /// [default: random]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) idempotency_key: Option<String>,
-    /// Time since the first attempt with this idempotency key was sent, such as `20s`
+    /// For a retry: how long ago the first attempt was sent, such as `20s`
     #[arg(long, value_name = "TIME", value_parser = age, requires = "idempotency_key")]
     pub(crate) age: Option<Duration>,
-    /// When that attempt was sent, in milliseconds since the Unix epoch; instead of --age
+    /// Instead of --age: when the first attempt was sent, in milliseconds since the Unix epoch
     #[arg(
         long,
         value_name = "MS",
@@ -85,13 +86,13 @@ pub(crate) struct GetArgs {
     pub(crate) key: Key,
     #[command(flatten)]
     pub(crate) quorum: Quorum,
-    /// Write only the bytes of the value; fails if there are several
+    /// Print the exact bytes of the value, without a line break; fails if the key has siblings
     #[arg(long)]
     pub(crate) raw: bool,
-    /// Write only the bytes of this one of several concurrent values, counted from 1
+    /// Print the exact bytes of this sibling (concurrent value), counting from 1
     #[arg(long, value_name = "NUMBER")]
     pub(crate) sibling: Option<usize>,
-    /// Return only values that this context of an earlier response does not cover
+    /// Skip the values already seen in the response that returned this context
     #[arg(long, value_name = "BASE64")]
     pub(crate) after: Option<String>,
 }
@@ -111,24 +112,22 @@ pub(crate) struct PutArgs {
     /// Do not read the key first: existing values stay as siblings
     #[arg(long, conflicts_with = "context")]
     pub(crate) blind: bool,
-    /// Replace the values that this context of an earlier response covers, instead of reading first
+    /// Replace only the values seen in the response that returned this context
     #[arg(long, value_name = "BASE64")]
     pub(crate) context: Option<String>,
     /// Write only if the key does not exist; needs a linearizable keyspace
     #[arg(long, conflicts_with_all = ["if_version", "context", "blind"])]
     pub(crate) if_absent: bool,
-    /// Write only if the key has this version; needs a linearizable keyspace
+    /// Compare-and-set: write only if the key has this version; needs a linearizable keyspace
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["context", "blind"])]
     pub(crate) if_version: Option<u64>,
     /// Media type, stored with the value
     #[arg(long, value_name = "TYPE")]
     pub(crate) content_type: Option<String>,
-    /// Let the value expire after this time, such as `30m`, or `never` [default: that of the
-    /// keyspace]
+    /// Time to live (TTL) of the value, such as `30m` or `never` [default: the keyspace's TTL]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
-    /// Keep the ttl: the value expires when the present one does; a key that does not exist is
-    /// created only with --ttl
+    /// Keep the key's current expiry time. A missing key is created only if you also pass --ttl
     #[arg(long, conflicts_with = "blind")]
     pub(crate) keep_ttl: bool,
     #[command(flatten)]
@@ -143,8 +142,7 @@ pub(crate) struct TouchArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) key: Key,
-    /// Let the values expire after this time, such as `30m`, or `never` [default: that of the
-    /// keyspace]
+    /// New TTL, such as `30m` or `never` [default: the keyspace's TTL]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
     /// Renew only if the key has this version; needs a linearizable keyspace
@@ -165,16 +163,16 @@ pub(crate) struct DeleteArgs {
     /// Delete only if the key has this version; needs a linearizable keyspace
     #[arg(long, value_name = "VERSION", conflicts_with = "context")]
     pub(crate) if_version: Option<u64>,
-    /// Delete the values that this context of an earlier response covers, instead of reading first
+    /// Delete only the values seen in the response that returned this context
     #[arg(long, value_name = "BASE64")]
     pub(crate) context: Option<String>,
-    /// Delete the items of the key instead of its value: all of them, or those of --from and --to
+    /// Delete the key's items instead of its value; --from and --to limit the range
     #[arg(long, conflicts_with_all = ONE_VALUE)]
     pub(crate) items: bool,
-    /// Only items with this sort key or a greater one
+    /// Lower bound of the sort keys (inclusive)
     #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
     pub(crate) from: Option<String>,
-    /// Only items with a lesser sort key
+    /// Upper bound of the sort keys (exclusive)
     #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
     pub(crate) to: Option<String>,
     #[command(flatten)]
@@ -199,16 +197,16 @@ pub(crate) struct RangeArgs {
     pub(crate) connect: Connect,
     /// The key
     pub(crate) key: KeyBytes,
-    /// Only items with this sort key or a greater one
+    /// Lower bound of the sort keys (inclusive)
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) from: KeyBytes,
-    /// Only items with a lesser sort key
+    /// Upper bound of the sort keys (exclusive)
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) to: KeyBytes,
     /// Stop after this number of items
     #[arg(long, value_name = "NUMBER")]
     pub(crate) limit: Option<usize>,
-    /// Show the greatest sort key first
+    /// List the items in descending order
     #[arg(long)]
     pub(crate) reverse: bool,
     #[command(flatten)]
@@ -221,7 +219,7 @@ pub(crate) struct KeysArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
-    /// List the keys that have items, a counter, a set or a map, instead of those that have a value
+    /// List keys that hold items or a CRDT (counter, set or map), instead of plain values
     #[arg(long)]
     pub(crate) items: bool,
     /// List only keys that start with this text

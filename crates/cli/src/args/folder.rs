@@ -10,21 +10,21 @@ const YEAR_S: u64 = 365 * 24 * 60 * 60;
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// The snapshot to copy
+    /// The snapshot to restore, as written by `dynamokv snapshot`
     #[arg(long, value_name = "FOLDER")]
     pub(crate) from: PathBuf,
-    /// The data directory to create; it may exist if it has only `lost+found` and the snapshot
+    /// The data directory to create. If it exists, it may contain only `lost+found` and the
+    /// snapshot
     #[arg(long, value_name = "FOLDER")]
     pub(crate) to: PathBuf,
-    /// Write the data anew with this engine, `log` or `rocksdb`; without it the snapshot keeps its
-    /// engine
+    /// Convert the data to this storage engine, `log` or `rocksdb` [default: the snapshot's engine]
     #[arg(long, value_name = "ENGINE")]
     pub(crate) engine: Option<EngineKind>,
     /// Restore all members as a new cluster with this id; use the same hexadecimal id for each
     /// member
     #[arg(long, value_name = "HEX", value_parser = cluster_id)]
     pub(crate) new_cluster_id: Option<NonZeroU64>,
-    /// `tombstone-grace-s` of the cluster, if it is not the default; an older snapshot is refused
+    /// The cluster's `tombstone-grace-s`, if you changed it; a snapshot older than this is refused
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..=YEAR_S))]
     pub(crate) tombstone_grace_s: Option<u64>,
 }
@@ -39,8 +39,7 @@ fn cluster_id(text: &str) -> Result<NonZeroU64, String> {
 pub(crate) struct RejoinArgs {
     /// Data directory of the removed node; its new id is written there
     pub(crate) folder: PathBuf,
-    /// `tombstone-grace-s` of the cluster, if it is not the default; a node removed earlier is
-    /// refused
+    /// The cluster's `tombstone-grace-s`, if you changed it; a node removed longer ago is refused
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..=YEAR_S))]
     pub(crate) tombstone_grace_s: Option<u64>,
     /// Rejoin even if deleted values may reappear, or if the node was not told that it was removed
@@ -52,8 +51,8 @@ pub(crate) struct RejoinArgs {
 pub(crate) struct VerifyArgs {
     /// A data directory or a snapshot
     pub(crate) folder: PathBuf,
-    /// Accept that writes to unknown keys are lost, so that a node without replicas starts; keys
-    /// may then have older values, and deleted keys may be back
+    /// Let a node without other replicas start although it has lost writes. Keys may then have
+    /// outdated values, and deleted keys may reappear
     #[arg(long)]
     pub(crate) accept_loss: bool,
 }

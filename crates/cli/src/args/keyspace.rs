@@ -13,21 +13,26 @@ use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
-    /// Creates a keyspace with these settings; fails if it exists
+    /// Creates a keyspace; fails if it already exists
     Create(KeyspaceArgs),
-    /// Changes the settings that are named, and keeps the others
+    /// Changes the given settings, and keeps the others
     Update(UpdateKeyspaceArgs),
-    /// Replaces all settings of a keyspace; those that are left out get their defaults
+    /// Replaces all settings of a keyspace; omitted settings return to their defaults
     Set(KeyspaceArgs),
     /// Deletes all keys of a keyspace, and keeps its settings
     Clear(DropKeyspaceArgs),
     /// Deletes all keys of a keyspace, and its settings
     Drop(DropKeyspaceArgs),
-    /// Deletes the late keys of a keyspace: those of members that were away at its creation
+    /// Deletes only the late keys of a keyspace
+    ///
+    /// Late keys come from nodes that were unreachable when the keyspace was created, and are
+    /// hidden from clients. To save them first, use `dynamokv export --late-keys`.
     Discard(DropKeyspaceArgs),
     /// Shows the settings and the size of one keyspace
     Show(ShowKeyspaceArgs),
-    /// Lists the keyspaces that were created, and others with data if they are found quickly
+    /// Lists the keyspaces
+    ///
+    /// In a large cluster, keyspaces that have data but were never created appear only with --all.
     List(ListKeyspacesArgs),
 }
 
@@ -35,7 +40,7 @@ pub(crate) enum KeyspaceCommand {
 pub(crate) struct ListKeyspacesArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// List all that have data, with their keys and bytes, however long it takes to read all data
+    /// List every keyspace that has data, with its size. This scans all data and can be slow
     #[arg(long)]
     pub(crate) all: bool,
 }
@@ -44,7 +49,7 @@ pub(crate) struct ListKeyspacesArgs {
 pub(crate) struct UpdateKeyspaceArgs {
     #[command(flatten)]
     pub(crate) keyspace: KeyspaceArgs,
-    /// Give these settings their defaults again, separated by commas
+    /// Reset these settings to their defaults, separated by commas
     #[arg(long, value_name = "SETTING", value_delimiter = ',')]
     unset: Vec<Setting>,
 }
@@ -89,40 +94,42 @@ pub(crate) struct KeyspaceArgs {
     pub(crate) connect: Connect,
     /// Name of the keyspace: a-z, 0-9, `_` and `-`
     pub(crate) name: String,
-    /// How writes are ordered; only a new, empty keyspace can choose [default: ordinary]
+    /// Consistency of the keyspace; can be chosen only for a new, empty keyspace [default:
+    /// ordinary]
     #[arg(long)]
     pub(crate) kind: Option<KeyspaceKind>,
-    /// Let values expire after this time, such as `30m`, unless a write says otherwise
+    /// Default TTL of values, such as `30m`; a write can override it
     #[arg(long, value_name = "TIME", value_parser = time)]
     ttl: Option<Duration>,
-    /// Refuse values that would exist for longer, and so delete tombstones sooner; only a new, empty keyspace can choose
+    /// Maximum TTL, which lets tombstones be removed sooner; can be chosen only for a new, empty
+    /// keyspace
     #[arg(long, value_name = "TIME", value_parser = time)]
     ttl_max: Option<Duration>,
-    /// Number of replicas that must answer a read, unless it says otherwise
+    /// Default number of replicas that must answer a read (R)
     #[arg(long, value_name = "NUMBER")]
     read_quorum: Option<NonZeroU32>,
-    /// Number of replicas that must store a write, unless it says otherwise
+    /// Default number of replicas that must store a write (W)
     #[arg(long, value_name = "NUMBER")]
     write_quorum: Option<NonZeroU32>,
-    /// Count only the owners of a key, never stand-ins
+    /// Use strict quorums: count only the replicas of a key, never stand-ins
     #[arg(long)]
     strict: bool,
-    /// Let each write or delete replace all earlier ones, by the clocks of the nodes
+    /// Resolve concurrent writes by last-writer-wins instead of keeping siblings
     #[arg(long)]
     last_writer: bool,
     /// Let Redis clients use MULTI and RENAME on several keys, which is not atomic
     #[arg(long)]
     non_atomic: bool,
-    /// Greatest value in bytes
+    /// Maximum size of a value in bytes
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u64>,
-    /// Quota of keys and items
+    /// Quota for the number of keys and items
     #[arg(long, value_name = "NUMBER", value_parser = quota)]
     keys_max: Option<NonZeroU64>,
-    /// Quota of the bytes of all keys and values, in one copy
+    /// Quota for the total size of keys and values, not counting replication
     #[arg(long, value_name = "BYTES", value_parser = quota)]
     bytes_max: Option<NonZeroU64>,
-    /// Quota of requests a second, for all nodes together
+    /// Quota for requests per second across all nodes
     #[arg(long, value_name = "NUMBER", value_parser = quota)]
     requests_per_second: Option<NonZeroU64>,
 }
@@ -134,9 +141,9 @@ fn quota(text: &str) -> Result<NonZeroU64, &'static str> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum KeyspaceKind {
-    /// Always writable; concurrent values are kept
+    /// Eventually consistent: any W nodes can accept a write, and concurrent values are kept
     Ordinary,
-    /// A majority decides each key; writes can have conditions
+    /// Supports compare-and-set and locks; needs a majority of each key's replicas
     Linearizable,
 }
 

@@ -10,9 +10,12 @@ use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Adds to the number in a linearizable key, and prints the result
+    /// Atomically adds to a number in a linearizable keyspace
     Increment(IncrementArgs),
-    /// Ends a write to a linearizable key whose outcome is unknown, and says whether it was applied
+    /// Resolves a linearizable write whose outcome is unknown
+    ///
+    /// Reports whether the write was applied. If it was not, the write is cancelled and can never
+    /// be applied later.
     #[command(
         after_help = "Exit codes: 0 applied, 3 not applied and never will be; after any other, the outcome is still unknown."
     )]
@@ -25,17 +28,17 @@ pub(crate) struct IncrementArgs {
     pub(crate) connect: Connect,
     /// The key
     pub(crate) key: KeyBytes,
-    /// The amount; a negative one subtracts
+    /// Amount to add; a negative amount subtracts
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     pub(crate) by: i64,
-    /// Refuse a step down to less than this
+    /// Refuse to decrease the number below this limit
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) min: Option<i64>,
-    /// Refuse a step up to more than this
+    /// Refuse to increase the number above this limit
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) max: Option<i64>,
-    /// Let a key that this creates expire after this time, such as `30m`, or `never` [default: that
-    /// of the keyspace]
+    /// TTL of the key if this command creates it, such as `30m` or `never` [default: the keyspace's
+    /// TTL]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
     #[command(flatten)]
@@ -45,7 +48,7 @@ pub(crate) struct IncrementArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("idempotency_key", |arg| arg.required(true).help("That of the write")))]
+#[command(mut_arg("idempotency_key", |arg| arg.required(true).help("Idempotency key of the write")))]
 pub(crate) struct SettleArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,

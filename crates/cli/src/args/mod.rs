@@ -7,7 +7,9 @@ mod change;
 mod console;
 pub(crate) mod crdt;
 mod data;
+mod examples;
 mod folder;
+pub(crate) mod groups;
 mod key;
 mod keyspace;
 pub(crate) mod linearizable;
@@ -54,13 +56,21 @@ use dynamokv_gateway::GatewayConfig;
 use crate::node::Connect;
 use crate::output::{Colours, Format};
 
+const FOOTER: &str = "\
+Run `dynamokv help COMMAND` for the options and examples of a command.
+Commands connect to 127.0.0.1:7070 unless you pass --node HOST:PORT.
+Use --output json in scripts, and --version to print the version.
+
+Exit codes: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 not applied,
+5 outcome unknown, 6 refused, 7 not confirmed.";
+
 /// Reads and writes keys, shows and changes the cluster, and runs nodes.
 #[derive(Debug, Parser)]
 #[command(
     name = "dynamokv",
     version,
-    about = "DynamoKV: reads and writes keys, shows and changes the cluster, and runs nodes",
-    after_help = "Exit codes: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 not applied, 5 outcome unknown, 6 refused, 7 not confirmed.",
+    about = "DynamoKV, a replicated key-value store",
+    after_help = FOOTER,
     propagate_version = true
 )]
 pub(crate) struct Cli {
@@ -83,13 +93,17 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Reads the values of a key
+    /// Reads the value of a key
+    ///
+    /// If concurrent writes have left several values (siblings), all of them are listed.
     Get(GetArgs),
-    /// Writes a value; replaces the values that the key has now
+    /// Writes a value to a key
+    ///
+    /// By default, the new value replaces all current values of the key.
     Put(PutArgs),
-    /// Gives the values of a key a new ttl, and leaves them as they are
+    /// Changes the TTL of a key without changing its value
     Touch(TouchArgs),
-    /// Deletes the values that a key has now, or its items
+    /// Deletes the value of a key, or its items
     Delete(DeleteArgs),
     #[command(flatten)]
     Crdt(crdt::Command),
@@ -97,85 +111,127 @@ pub(crate) enum Command {
     Linearizable(linearizable::Command),
     /// Lists the keys of a keyspace
     Keys(KeysArgs),
-    /// Shows the items of a key in the order of their sort keys
+    /// Lists the items of a key, ordered by sort key
+    ///
+    /// An item is one of many values stored under the same key. Write one with `dynamokv put KEY
+    /// VALUE --sort SORT_KEY`.
     Range(RangeArgs),
-    /// Shows a key, its items, or its counter, set or map, and again after each change
+    /// Prints a key, and prints it again whenever it changes
     Watch(WatchArgs),
-    /// Shows the state and the problems of a node, or of all nodes
+    /// Shows the health of one node or of all nodes
     Status(NodeOrAll),
-    /// Lists the nodes, as one node knows them
+    /// Lists the nodes of the cluster, and which of them are down
     Members(MembersArgs),
-    /// Shows the share of each node, the balance, and the open membership change
+    /// Shows how partitions are spread over nodes and zones
+    ///
+    /// Also shows the membership change in progress, and what that change is waiting for.
     Ring(Connect),
-    /// Shows the owners of a key, and each node's copy of it
+    /// Shows the replicas of a key, and the copy on each
     Locate(LocateArgs),
-    /// Shows the hints: writes that nodes keep for unreachable replicas
+    /// Shows writes kept for unreachable replicas (hinted handoff)
     Hints(NodeOrAll),
-    /// Shows the data transfers of the open membership change
+    /// Shows the data transfers of a membership change
     Transfers(TransfersArgs),
-    /// Shows how the copies of a node compare with those of the other owners
+    /// Shows which replicas differ (anti-entropy)
     Exchanges(NodeOrAll),
-    /// Shows the background workers of a node, with their progress and last errors
+    /// Shows the progress and errors of background workers
     Workers(NodeOrAll),
-    /// Shows the load and the data of each keyspace, and the hottest and the largest keys
+    /// Shows the load per keyspace, and the hottest and largest keys
     Top(TopArgs),
-    /// Shows what has happened: starts, failures, joins, orders and problems
+    /// Lists recent starts, failures, problems and admin commands
     Events(EventsArgs),
-    /// Serves the console of a cluster to a browser on this machine
+    /// Opens the web console of a cluster in your browser
     Console(ConsoleArgs),
-    /// Starts five nodes in a temporary folder, and a console with buttons that break them
+    /// Runs a temporary five-node cluster to experiment with
+    ///
+    /// A web console lets you kill nodes and partition the network. Ctrl-C stops the cluster and
+    /// deletes its data.
     Playground(PageArgs),
-    /// Backs up the cluster to a folder or to S3, and restores that into any cluster
+    /// Creates and restores backups of the whole cluster
+    ///
+    /// A backup holds one copy of all data, in a folder or in S3, and can be restored into any
+    /// cluster. To copy the disk of one node instead, use `dynamokv snapshot`.
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Writes the keys of a keyspace as JSON Lines or CSV
+    /// Exports a keyspace as JSON Lines or CSV
     Export(ExportArgs),
-    /// Writes an export, any file of CSV or JSON Lines, or the keys of a Redis into the cluster
+    /// Imports JSON Lines, CSV, or the keys of a Redis server
     Import(ImportArgs),
-    /// Has nodes write a snapshot of their data into their `snapshot-dir`
+    /// Takes a snapshot of a node's data directory
+    ///
+    /// Each node writes the snapshot into its own `snapshot-dir`, and `dynamokv restore` turns it
+    /// back into a data directory. To back up the whole cluster, use `dynamokv backup create`.
     Snapshot(SnapshotArgs),
-    /// Creates a data directory from a snapshot; then start the node as usual
+    /// Restores one node's snapshot (for backups: `backup restore`)
+    ///
+    /// This command works offline: it creates a data directory from a snapshot that `dynamokv
+    /// snapshot` took. Start the node on that directory afterwards. To load a backup into a running
+    /// cluster, use `dynamokv backup restore` instead.
     Restore(RestoreArgs),
-    /// Turns a removed node into a new one, which joins the cluster again and returns its data
+    /// Prepares a removed node to join again with its data
+    ///
+    /// Run this command while the node is stopped. The node gets a new id.
     Rejoin(RejoinArgs),
-    /// Checks every record of a data directory or snapshot that no node uses, without changing it
+    /// Checks a snapshot or a stopped node's data for damage
+    ///
+    /// Nothing is changed unless you pass --accept-loss. To check a backup, use `dynamokv backup
+    /// verify`.
     Verify(VerifyArgs),
-    /// Removes a live node from the cluster, after it has transferred its data
+    /// Removes a running node after moving its data to other nodes
     Leave(LeaveArgs),
-    /// Removes a dead node; the new owners copy its data from the remaining replicas
+    /// Removes a dead node, and rebuilds its data from other replicas
     Remove(RemoveArgs),
     /// Changes the weight or the zone of a node
     SetPlace(SetPlaceArgs),
-    /// Changes the number of copies of each key
+    /// Changes the number of replicas of each key
     SetReplicas(SetReplicasArgs),
-    /// Shows or changes the settings of the whole cluster
+    /// Shows or changes cluster-wide settings
     Settings(SettingsArgs),
-    /// Shows or changes the settings of keyspaces, or drops one: expiry, quorums, limits
+    /// Creates, configures, lists and drops keyspaces
+    ///
+    /// A keyspace is a named set of keys with its own consistency, TTL, quorums and quotas.
     #[command(subcommand)]
     Keyspace(KeyspaceCommand),
-    /// Runs a node: --single for a cluster of one, --bootstrap to found a cluster, --seed to join
-    /// one
+    /// Runs a node
+    ///
+    /// At the first start, pass --single to create a one-node cluster, --bootstrap to create a
+    /// replicated cluster, or --seed to join an existing cluster.
+    ///
+    /// For one machine, use --single rather than --standalone. A --single node works with all
+    /// commands and clients, and more nodes can join it later. A --standalone node is not part of a
+    /// cluster and serves only the low-level gRPC service RawKV, so `dynamokv put` and the client
+    /// libraries cannot use it.
     Serve(Flags<NodeConfig>),
-    /// Shows how much data would move to a new node, then runs it like `serve`
+    /// Runs a new node that joins the cluster
+    ///
+    /// Shows how much data would move, asks for confirmation, and then runs the node. Use `dynamokv
+    /// serve` for later starts.
     Join(JoinArgs),
-    /// Shows how much data would move to the replacement of a dead node, then runs it
+    /// Runs a new node in place of a dead one
+    ///
+    /// Shows how much data would move, asks for confirmation, and then runs the node. Use `dynamokv
+    /// serve` for later starts.
     Replace(ReplaceArgs),
-    /// Runs a gateway: accepts HTTP and gRPC, and sends each request to a replica of its key
+    /// Runs a gateway for HTTP, gRPC and Redis clients
+    ///
+    /// A gateway stores no data. It forwards each request to a replica of the key.
     Gateway(Flags<GatewayConfig>),
-    /// Creates certificates for nodes and clients
+    /// Issues, lists and denies TLS certificates
     #[command(subcommand)]
     Certs(CertsCommand),
-    /// Creates, lists and revokes tokens, which identify clients without a certificate
+    /// Creates, lists and revokes access tokens
+    ///
+    /// An access token identifies a client that has no certificate.
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Measures the throughput and latency of the cluster under load
+    /// Generates load, and measures throughput and latency
     Bench(BenchArgs),
     /// Prints a completion script for a shell
     Completions {
         /// The shell
         shell: Shell,
     },
-    /// Writes the manual pages into a folder
+    /// Writes the man pages into a folder
     Man {
         /// The folder; created if missing
         folder: PathBuf,
@@ -187,7 +243,7 @@ pub(crate) enum Command {
 pub(crate) struct NodeOrAll {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
+    /// Name, id or id prefix of the node [default: the node that you connect to]
     #[arg(value_name = "NODE", conflicts_with = "all")]
     pub(crate) target: Option<String>,
     /// Query each node of the cluster
@@ -221,7 +277,7 @@ pub(crate) struct LocateArgs {
 pub(crate) struct TransfersArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// Show progress until the open change is finished
+    /// Show progress until the membership change has finished
     #[arg(short, long)]
     pub(crate) watch: bool,
 }
@@ -232,10 +288,10 @@ pub(crate) struct SnapshotArgs {
     pub(crate) connect: Connect,
     /// Name of the folder to create: 1 to 64 characters of a-z, 0-9, `_` and `-`
     pub(crate) name: String,
-    /// The nodes: each by its name, its id, or the first digits of the id [default: all of --node]
+    /// Names, ids or id prefixes of the nodes [default: all nodes given by --node]
     #[arg(value_name = "NODE", value_delimiter = ',', conflicts_with = "all")]
     pub(crate) targets: Vec<String>,
-    /// Each node of the cluster
+    /// Take a snapshot on every node of the cluster
     #[arg(short, long)]
     pub(crate) all: bool,
 }

@@ -8,6 +8,8 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
 use dynamokv_settings::cli::bare_variable;
 
+use super::examples::with_examples;
+use super::groups::with_grouped_help;
 use super::key::{decoding_if_asked, with_encoded_flag};
 use super::security::{refuse_visible_token, without_passwords};
 use super::suggest::with_suggestion;
@@ -31,7 +33,7 @@ pub(super) type Defaults = Vec<(String, Vec<OsString>)>;
 
 /// Returns all commands with their options.
 pub(crate) fn command_line() -> Command {
-    with_additions(Cli::command())
+    with_grouped_help(with_examples(with_additions(Cli::command())))
 }
 
 fn with_additions(command: Command) -> Command {
@@ -41,7 +43,7 @@ fn with_additions(command: Command) -> Command {
     let leading = shared_options().into_iter().map(|arg| {
         arg.env(Resettable::Reset)
             .default_value(Resettable::Reset)
-            .help_heading("Options of commands that ask a node")
+            .help_heading("Options for commands that connect to a node")
     });
     command.args(leading).mut_subcommands(with_additions)
 }

@@ -59,7 +59,7 @@ fn default_of(
         Value::Integer(number) => number.to_string(),
         Value::Array(nodes) if key == "node" => {
             let nodes: Option<Vec<&str>> = nodes.iter().map(Value::as_str).collect();
-            nodes.ok_or("must list texts in quotes")?.join(",")
+            nodes.ok_or("must be a list of quoted strings")?.join(",")
         }
         other => return Err(format!("must be text, not {}", other.type_str())),
     };

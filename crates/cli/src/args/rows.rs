@@ -15,7 +15,7 @@ use crate::redis::Url;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum FileFormat {
-    /// JSON Lines: one object a line
+    /// JSON Lines: one object per line
     Jsonl,
     /// Comma-separated values, with a header
     Csv,
@@ -36,19 +36,20 @@ pub(crate) struct ExportArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
-    /// Only keys, and items of keys, that start with these bytes
+    /// Export only keys with this prefix, and their items
     #[arg(long)]
     pub(crate) prefix: Option<KeyBytes>,
-    /// Only the late keys: those of members that were away when the keyspace was created
+    /// Export only late keys, which come from nodes that were unreachable when the keyspace was
+    /// created
     #[arg(long)]
     pub(crate) late_keys: bool,
     /// The file to write; it appears when it is complete [default: standard output]
     #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().try_map(text_file))]
     pub(crate) to: Option<PathBuf>,
-    /// Format of the file [default: csv for FILE.csv, the same with tabs for FILE.tsv, else jsonl]
+    /// Format of the file [default: csv for FILE.csv, tab-separated for FILE.tsv, otherwise jsonl]
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
-    /// Greatest rate at which the nodes scan one copy of the data; 0 means no limit
+    /// Maximum rate at which the nodes scan the data, not counting replication; 0 means no limit
     #[arg(long, value_name = "MIB_PER_S", default_value = "0", value_parser = rate)]
     pub(crate) rate: f64,
     #[command(flatten)]
@@ -91,10 +92,10 @@ pub(crate) enum ImportSource {
 pub(crate) struct ImportArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// Keyspace to write into [default: `default`; for a Redis, that of each database]
+    /// Keyspace to write into [default: `default`; for Redis, the keyspace of each database]
     #[arg(short, long, value_name = "NAME", env = "DYNAMOKV_KEYSPACE")]
     pub(crate) keyspace: Option<String>,
-    /// An export, with --key any file of CSV or JSON Lines, or a running Redis as
+    /// A file from `dynamokv export`, any CSV or JSON Lines file (with --key), or a Redis server as
     /// `redis[s]://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`; `-` is standard input
     #[arg(
         value_name = "FILE_OR_URL",
@@ -113,22 +114,22 @@ pub(crate) struct ImportArgs {
     /// The column that is the value, instead of the rest of the row
     #[arg(long, value_name = "COLUMN", requires = "key")]
     value: Option<String>,
-    /// Time until values expire for which the source names no expiry [default: that of the keyspace]
+    /// TTL for values that have no expiry in the source [default: the keyspace's TTL]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
-    /// Format of the file [default: found from its content]
+    /// Format of the file [default: detected from its content]
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
     /// Encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
-    /// The character between cells, or `tab` [default: found from the header]
+    /// The character between cells, or `tab` [default: detected from the header]
     #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
     delimiter: Option<u8>,
     /// The names of all columns, for CSV that has no header
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
-    /// Read quotes as plain text, as databases write tab-separated files; each line is a row
+    /// Treat quotes as plain text and each line as one row, as in tab-separated database dumps
     #[arg(long)]
     no_quotes: bool,
     /// Read the whole file, show its first records and the counts, and write nothing
@@ -137,7 +138,7 @@ pub(crate) struct ImportArgs {
     /// The file for rows or keys that are not imported [default: FILE.rejected.csv or .jsonl]
     #[arg(long, value_name = "FILE")]
     pub(crate) rejects: Option<PathBuf>,
-    /// Greatest rate at which records are written; 0 means no limit
+    /// Maximum rate at which records are written; 0 means no limit
     #[arg(long, value_name = "MIB_PER_S", default_value = "0", value_parser = rate)]
     pub(crate) rate: f64,
 }
@@ -183,9 +184,9 @@ fn source(path: PathBuf) -> Result<ImportSource, &'static str> {
 fn text_file(path: PathBuf) -> Result<PathBuf, &'static str> {
     let ending = path.extension().unwrap_or_default().to_ascii_lowercase();
     if path.to_string_lossy().contains("://") {
-        Err("must be a file on this machine; a pipe reaches other places")
+        Err("must be a file on this machine; use a pipe for remote files")
     } else if ["xls", "xlsx", "ods"].iter().any(|known| ending == *known) {
-        Err("must be CSV or JSON Lines; a spreadsheet opens and saves CSV")
+        Err("must be CSV or JSON Lines; use CSV to exchange data with a spreadsheet")
     } else {
         Ok(path)
     }

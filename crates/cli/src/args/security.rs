@@ -9,29 +9,30 @@ use clap::{ArgMatches, Args};
 use dynamokv_client::{ClientSecurity, ClientSettings, TlsMode, Token};
 
 use crate::error::{Error, Result};
+use crate::node::CONNECTION_HEADING;
 
 /// How this program identifies itself.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct SecurityArgs {
-    /// Certificate that identifies you. Its key has the ending `.key`, and the authorities are in
-    /// `ca.crt` in the same folder
-    #[arg(long, env = "DYNAMOKV_TLS_CERT", value_name = "FILE")]
+    /// Your client certificate, NAME.crt. By default, NAME.key and ca.crt are read from the same
+    /// folder
+    #[arg(long, env = "DYNAMOKV_TLS_CERT", help_heading = CONNECTION_HEADING, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Key of the certificate, if it has another name
-    #[arg(long, env = "DYNAMOKV_TLS_KEY", value_name = "FILE")]
+    /// Private key of the certificate, if it is not NAME.key
+    #[arg(long, env = "DYNAMOKV_TLS_KEY", help_heading = CONNECTION_HEADING, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// Authorities that sign the certificates of nodes, if the file has another name or you have no
-    /// certificate
-    #[arg(long, env = "DYNAMOKV_TLS_CA", value_name = "FILE")]
+    /// Certificate of the certificate authority (CA), if it is not the ca.crt next to --tls-cert
+    #[arg(long, env = "DYNAMOKV_TLS_CA", help_heading = CONNECTION_HEADING, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// Whether TLS is used once certificates are given: `off`, `optional` or `required`
-    #[arg(long, env = "DYNAMOKV_TLS", value_name = "MODE")]
+    #[arg(long, env = "DYNAMOKV_TLS", help_heading = CONNECTION_HEADING, value_name = "MODE")]
     tls: Option<TlsMode>,
-    /// File with a token that identifies you. The variable and the profile can contain the token
-    /// itself; as an argument, other users of the machine would see it
+    /// File that contains your access token. The environment variable and the profile may hold the
+    /// access token itself
     #[arg(
         long,
         env = "DYNAMOKV_TOKEN",
+        help_heading = CONNECTION_HEADING,
         hide_env_values = true,
         value_name = "FILE"
     )]
@@ -97,8 +98,8 @@ pub(super) fn refuse_visible_token(matches: &ArgMatches) -> Result<()> {
     match given {
         Some(Secret(text)) if text.starts_with(Token::PREFIX) && is_argument() => {
             Err(Error::Usage(
-                "--token names a file: other users of this machine see arguments, and this token \
-                 should be revoked"
+                "--token takes a file name; other users of this machine can see arguments, so \
+                 this access token should be revoked"
                     .to_owned(),
             ))
         }

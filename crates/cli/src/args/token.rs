@@ -9,11 +9,11 @@ use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Creates a token, and prints it once
+    /// Creates an access token, and prints it; it cannot be shown again
     Create(CreateTokenArgs),
-    /// Lists the tokens of the cluster
+    /// Lists the access tokens of the cluster
     List(Connect),
-    /// Revokes a token; requests in progress with it end
+    /// Revokes an access token, and ends the requests that are using it
     Revoke(RevokeTokenArgs),
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct CreateTokenArgs {
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) roles: Roles,
-    /// Time for which the token is valid, such as `90d` or `12h`
+    /// How long the access token is valid, such as `90d` or `12h`
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = time)]
     pub(crate) expires: Duration,
 }
@@ -34,7 +34,7 @@ pub(crate) struct CreateTokenArgs {
 pub(crate) struct RevokeTokenArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// Id of the token, or the name of the client if it has only one
+    /// Id of the access token, or the name of a client that has only one access token
     #[arg(value_name = "TOKEN")]
     pub(crate) revoked: String,
 }

@@ -12,22 +12,22 @@ pub(crate) struct WatchArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) key: Key,
-    /// What to watch of the key
+    /// Type of data to watch
     #[arg(long = "type", value_name = "TYPE", value_enum, default_value_t)]
     pub(crate) kind: WatchType,
-    /// Only items, members or fields with this sort key or name, or a greater one
+    /// Lower bound of the sort keys, members or field names (inclusive)
     #[arg(long, value_name = "TEXT")]
     pub(crate) from: Option<KeyBytes>,
-    /// Only items with a lesser sort key
+    /// Upper bound of the sort keys (exclusive)
     #[arg(long, value_name = "TEXT")]
     pub(crate) to: Option<KeyBytes>,
-    /// Show the greatest sort key first
+    /// List the items in descending order
     #[arg(long)]
     pub(crate) reverse: bool,
     /// Watch only this number of items, members or fields [default: 1000]
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..=1_000))]
     pub(crate) limit: Option<u32>,
-    /// Stop after this number of states; the first is the present one
+    /// Exit after printing this many states, including the initial state
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..))]
     pub(crate) count: Option<u64>,
     #[command(flatten)]
@@ -36,16 +36,16 @@ pub(crate) struct WatchArgs {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum WatchType {
-    /// Its values, or with --sort those of an item
+    /// The value of the key, or of one item with --sort
     #[default]
     Key,
-    /// A page of its items
+    /// A page of items
     Range,
-    /// Its counter
+    /// A counter
     Counter,
-    /// A page of the members of its set
+    /// A page of the members of a set
     Set,
-    /// A page of the fields of its map
+    /// A page of the fields of a map
     Map,
 }
 

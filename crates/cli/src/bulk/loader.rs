@@ -1,4 +1,4 @@
-//! Writes records in batches, each through an owner of its keys.
+//! Writes records in batches, each through a replica of its keys.
 //!
 //! A key always takes the same **lane**, and a lane has one batch in progress at a time. So two
 //! records of one key are written in their order, and never become siblings.
@@ -32,7 +32,7 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// How records are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Method {
-    /// With a ttl in milliseconds for the values that name no expiry.
+    /// With a TTL in milliseconds for the values that name no expiry.
     Import(Option<u64>),
     /// With the options of [`RestoreBatchRequest`].
     Restore {

@@ -1,4 +1,4 @@
-//! Sends requests that can be repeated to whichever node answers, an owner if possible.
+//! Sends requests that can be retried to whichever node answers, a replica if possible.
 
 use std::error::Error as _;
 use std::sync::{Arc, OnceLock};
@@ -98,14 +98,14 @@ impl Nodes {
         self.call(None, &SettingsRequest::default(), read).await
     }
 
-    /// Connects to a node that has not failed, for an order.
+    /// Connects to a node that has not failed, for an admin command.
     pub(crate) async fn admin(&self) -> Result<Admin> {
         let address = self.choose(None);
         let admin = self.connect.admin_of(address).await;
         admin.map_err(|reason| Error::NotDone(format!("cannot connect to {address}: {reason}")))
     }
 
-    /// Returns the addresses of the owners of a token.
+    /// Returns the addresses of the replicas of a token.
     pub(super) fn owners(&self, token: Token) -> impl Iterator<Item = &str> {
         let owners = self
             .topology
@@ -115,7 +115,7 @@ impl Nodes {
         owners.filter_map(|id| Some(self.topology.node(*id)?.address.as_str()))
     }
 
-    /// Sends a request until a node answers it, first to an owner of `token`.
+    /// Sends a request until a node answers it, first to a replica of `token`.
     ///
     /// # Errors
     /// A refusal, or the last failure if none has answered within [`PATIENCE`].
@@ -193,7 +193,7 @@ impl Nodes {
         // Another cluster may have taken over the address, or have it on this machine.
         let found = admin.status().await.map_err(|error| error.to_string())?;
         if found.cluster_id != self.status.cluster_id {
-            return Err("the node there is not of this cluster".to_owned());
+            return Err("the node at that address is not part of this cluster".to_owned());
         }
         Ok(admin.link)
     }

@@ -1,4 +1,4 @@
-//! One attempt of a write, which a later command can repeat or settle.
+//! One attempt of a write, which a later command can retry or settle.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -83,7 +83,7 @@ impl Attempt {
             "if the key is linearizable, "
         };
         error.with_hint(format!(
-            "repeat the write with `{flags}`, or {scope}end it with `{settle}`"
+            "retry the write with `{flags}`, or {scope}resolve it with `{settle}`"
         ))
     }
 }

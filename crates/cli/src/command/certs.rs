@@ -1,4 +1,4 @@
-//! Creates an authority and certificates.
+//! Creates a certificate authority and certificates.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -32,8 +32,7 @@ async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     let serial = serial_number(&args.serial).map_err(|error| Error::Usage(error.to_string()))?;
     let name = format!("certificate/{serial}");
     let value = denied.then(|| "denied".to_owned());
-    let hint =
-        "`dynamokv settings` lists the denied certificates; the same command can be repeated";
+    let hint = "`dynamokv settings` lists the denied certificates; it is safe to retry";
     let admin = args.connect.admin().await?;
     order::require_catalog(&admin).await?;
     order::change_setting(&admin, name, value, hint).await?;
@@ -207,7 +206,8 @@ fn wrong(error: dynamokv_security::Error) -> Error {
 
 fn no_authority(error: dynamokv_security::Error) -> Error {
     Error::Failed(error.to_string()).with_hint(
-        "create an authority with `dynamokv certs create`, or name its folder with --dir",
+        "create a certificate authority (CA) with `dynamokv certs create`, or name its folder \
+         with --dir",
     )
 }
 
@@ -232,7 +232,10 @@ impl View for Certificates {
     fn human(&self, _: Ink) -> String {
         let mut text = String::new();
         if let Some(authority) = &self.authority {
-            text += &format!("created the authority {}\n", authority.display());
+            text += &format!(
+                "created the certificate authority {}\n",
+                authority.display()
+            );
         }
         for issued in &self.issued {
             let path = issued.certificate.display();

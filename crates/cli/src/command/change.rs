@@ -74,7 +74,7 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
         return Ok(());
     };
 
-    // The loss is told before the order, also with `--yes`.
+    // The loss is told before the removal, also with `--yes`.
     if args.without_majority && !ordered.shown && screen.format == Format::Table {
         printed(screen.show(&ordered.preview))?;
         ordered.shown = true;
@@ -183,7 +183,7 @@ async fn finish(
             }
             Ok(()) = stop.received() => {
                 let subject = ordered.subject();
-                let message = format!("{subject}: the wait was interrupted, but the order stands");
+                let message = format!("{subject}: the wait was interrupted, but the change continues");
                 return Err(Error::Unknown(message).with_hint(FOLLOW));
             }
         }
@@ -200,15 +200,15 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
     let answer = if args.changes.is_empty() {
         admin.settings(true).await?
     } else {
-        let hint =
-            "see the current values with `dynamokv settings`; the same change can be repeated";
+        let hint = "see the current values with `dynamokv settings`; it is safe to retry";
         order::change_settings(&admin, args.changes.clone(), false, hint).await?
     };
     printed(screen.show(&ClusterSettings::new(answer, &members)))
 }
 
 /// How to find out whether a change without a response was applied.
-const CHECK_RING: &str = "see with `dynamokv ring` and `dynamokv members` whether it was applied; the same command can be repeated";
+const CHECK_RING: &str = "check with `dynamokv ring` and `dynamokv members` whether it was \
+    applied; it is safe to retry";
 const FOLLOW: &str = "follow its progress with `dynamokv transfers --watch` and `dynamokv ring`";
 
 /// The change was accepted before this error.

@@ -96,7 +96,9 @@ pub(super) fn open(
         .serve(listener, Arc::default())
         .map_err(Error::io("the console"))?;
     let address = format!("http://{}/{fragment}", server.address());
-    print_line(&format!("the console is at {address}\nCtrl-C ends it"));
+    print_line(&format!(
+        "the console is at {address}\npress Ctrl-C to stop"
+    ));
     // Every user of the machine can read the arguments of a program.
     if !args.no_browser && fragment.is_empty() && std::io::stdout().is_terminal() {
         let mut opener = Command::new(if cfg!(target_os = "macos") {

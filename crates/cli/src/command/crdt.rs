@@ -17,8 +17,9 @@ const DEGRADED: &str = "warning: the read is degraded: too few replicas have ans
     command may have missed some writes";
 const BOTH_HALVES: &str = "warning: concurrent writes have given the field a number and a value; \
     `dynamokv map set` or `dynamokv map remove` replaces both";
-const UNKNOWN_ADDITION: &str = "the addition counts once or not at all, and may appear later, so a \
-    repeat could count it twice; `dynamokv increment` in a linearizable keyspace can be repeated";
+const UNKNOWN_ADDITION: &str = "the addition may have been applied or may appear later, so a \
+    retry could count it twice; for safe retries, use `dynamokv increment` in a linearizable \
+    keyspace";
 
 pub(super) async fn run(command: &Command, screen: &Screen) -> Result<()> {
     let target = command.target();
@@ -112,7 +113,7 @@ impl Run<'_> {
             MapCommand::Set {
                 field, value, file, ..
             } => {
-                let if_empty = "warning: standard input is empty, so the value is too";
+                let if_empty = "warning: standard input is empty, so an empty value is written";
                 let value = read_value(value.as_deref(), file.as_deref(), if_empty)?;
                 let is_new = map.set(field.name.clone(), value).await;
                 is_new.map(u64::from).map(Answer::Added)
@@ -225,7 +226,7 @@ impl Run<'_> {
             let error = failed(&self.client, &self.target.quorum, &self.target.key, &cause);
             let hint = match cause {
                 Cause::Unknown(_) if self.is_addition => UNKNOWN_ADDITION,
-                Cause::Unknown(_) => "repeat the command to complete it",
+                Cause::Unknown(_) => "retry the command to complete it",
                 Cause::Precondition(details) => hint_for_refusal(details.reason),
                 _ => return error,
             };

@@ -120,7 +120,7 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
     written.degraded |= is_degraded;
 
-    // The keyspace may have given the new value a ttl.
+    // The keyspace may have given the new value a TTL.
     if had_ttl {
         let now = look().await;
         if now.values > 0 && now.expiring == 0 {
@@ -430,7 +430,7 @@ async fn connection_error(connect: &Connect, error: &dynamokv_client::Error) -> 
                 let problems = status.problems.into_iter();
                 let problems: Vec<String> = problems.map(|problem| problem.what).collect();
                 return Error::NotDone(format!("{address}: {}", problems.join("; ")))
-                    .with_hint("see with `dynamokv status` what to do");
+                    .with_hint("run `dynamokv status` for advice");
             }
             Err(error @ Error::WithHint { .. }) => return error,
             _ => {}
@@ -493,7 +493,7 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
             Error::NotFound(message).with_hint("add --ttl to create a key that does not exist")
         }
         Cause::Precondition(details) if details.reason == Reason::Settled => Error::Refused(message)
-            .with_hint("send it with a new idempotency key if it is still wanted"),
+            .with_hint("if you still need the write, send it with a new idempotency key"),
         Cause::Precondition(details) if matches!(details.reason, Reason::NotANumber | Reason::OutOfBounds) => {
             Error::Refused(message).with_hint("`dynamokv get` shows the value, and `dynamokv put --keep-ttl` replaces it")
         }
@@ -501,7 +501,7 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",
         ),
         Cause::VersionDiffers { .. } => Error::Refused(message)
-            .with_hint("`dynamokv get` shows the present value and its version"),
+            .with_hint("`dynamokv get` shows the current value and its version"),
         Cause::Denied(_) => Error::denied(message),
         Cause::Damaged(_) => Error::Failed(message)
             .with_hint("`dynamokv status` counts the lost keys, and the node's log names them"),
@@ -595,7 +595,7 @@ pub(super) const DEGRADED_READ: &str = "warning: the read is degraded: too few r
     so values may be missing or out of date";
 const DEGRADED_WRITE: &str = "warning: the read before the write was degraded: too few replicas \
     have answered, so other values may remain as siblings";
-const TTL_LOST: &str = "warning: the key had a ttl, and now never expires; \
-    `dynamokv touch KEY --ttl TIME` sets one again, and `put --keep-ttl` keeps it";
-const NO_INPUT: &str = "warning: standard input is empty, so the value is too; \
-    `dynamokv touch KEY --ttl TIME` changes only the ttl, and `put --keep-ttl` only the value";
+const TTL_LOST: &str = "warning: the key had a TTL, and now never expires; `dynamokv touch KEY \
+    --ttl TIME` sets one again, and `put --keep-ttl` keeps it";
+const NO_INPUT: &str = "warning: standard input is empty, so an empty value is written; \
+    `dynamokv touch KEY --ttl TIME` changes only the TTL, and `put --keep-ttl` only the value";

@@ -21,7 +21,7 @@ pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     let key = &args.key.key;
     let deleted = client.items_of(key.clone()).delete_range(range).await;
     let deleted = deleted.map_err(|error| match failed(&client, &args.quorum, key, &error) {
-        error @ Error::Unknown(_) => error.with_hint("repeat the command to delete the rest"),
+        error @ Error::Unknown(_) => error.with_hint("retry the command to delete the rest"),
         error => error,
     })?;
     if is_whole

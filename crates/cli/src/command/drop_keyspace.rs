@@ -1,4 +1,4 @@
-//! Drops or clears a keyspace: shows its size, asks, and gives the order.
+//! Drops or clears a keyspace: shows its size, asks, and sends the admin command.
 
 use dynamokv::gossip::{
     ClusterSettings, KEY_PURGED, KEY_SETTINGS, KeyspaceDrops, KeyspaceSettings,
@@ -56,13 +56,16 @@ pub(super) async fn drop_keyspace(
     };
     let name = KeyspaceSettings::name_of(&args.name);
     let hint = if keeps_settings {
-        "see with `dynamokv keyspace show` whether it was applied"
+        "check with `dynamokv keyspace show` whether it was applied"
     } else {
         CHECK
     };
     let answer = order::change_setting(&admin, name, Some(value.to_owned()), hint).await?;
     if !answer.lacking.is_empty() {
-        note("warning: what such a member takes for this keyspace until then is discarded");
+        note(
+            "warning: writes to this keyspace that those members accept before they reconnect \
+            will be discarded",
+        );
     }
 
     dropped.ordered = true;
@@ -96,5 +99,5 @@ async fn is_finished(admin: &Admin, keyspace: &str, number: u64) -> Result<bool>
         return Ok(true);
     }
     let lost = "the cluster settings were changed at the same time, and the drop was not applied";
-    Err(Error::NotDone(lost.to_owned()).with_hint("repeat the command"))
+    Err(Error::NotDone(lost.to_owned()).with_hint("retry the command"))
 }

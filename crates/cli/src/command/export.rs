@@ -32,7 +32,7 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
         result = export_to(path, Some(partial), args, screen) => result,
         _ = stop.received() => {
             let message = "the export was interrupted, and no file was written or replaced";
-            Err(Error::NotDone(message.to_owned()).with_hint("repeat the command"))
+            Err(Error::NotDone(message.to_owned()).with_hint("retry the command"))
         }
     }
 }
@@ -81,7 +81,7 @@ async fn export_to(
         .await
         .map_err(|error| Error::Failed(error.to_string()))?;
     let records = written.map_err(Error::io(&name))?;
-    let lost = read.map_err(|error| args.owners.advise(error, "then repeat the command"))?;
+    let lost = read.map_err(|error| args.owners.advise(error, "then retry the command"))?;
 
     let keyspace = args.keyspace.name.clone();
     if records == 0 && args.prefix.is_none() {

@@ -94,7 +94,9 @@ fn has_only_lost_values(report: &VerifyReport) -> bool {
         && entries.all(|(family, _)| *family != Family::META)
 }
 
-const UNKNOWN_KEYS: &str = "start a node that has other replicas, which refill it; otherwise \
-    restore a snapshot with `dynamokv restore`, or repeat this command with --accept-loss";
-const LOST_VALUES: &str = "start the node, and other replicas replace the values; without any, \
-    put or delete each key, or restore a snapshot with `dynamokv restore`";
+const UNKNOWN_KEYS: &str = "if other replicas exist, start the node and they will refill it; \
+    otherwise restore a snapshot with `dynamokv restore`, or run this command again with \
+    --accept-loss";
+const LOST_VALUES: &str = "start the node, and other replicas will repair the values; if there \
+    are no other replicas, put or delete each key, or restore a snapshot with `dynamokv \
+    restore`";

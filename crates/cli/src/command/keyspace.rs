@@ -180,13 +180,14 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     if matches!(change, Change::Set) {
         if before.is_none() {
             note(&format!(
-                "warning: keyspace {:?} was not created before, and is now",
+                "warning: keyspace {:?} was not created before, so this command has created it",
                 args.name
             ));
         }
         for setting in taken_away(&before.unwrap_or_default(), &after) {
             note(&format!(
-                "warning: {setting} is removed; `dynamokv keyspace update` changes only what it names"
+                "warning: {setting} is removed; `dynamokv keyspace update` changes only the \
+                 settings that you pass"
             ));
         }
     }
@@ -197,10 +198,12 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     if before.is_none() && after.needs_new_keyspace() {
         if late_keys::of(&answer, &args.name).is_some() {
             note(
-                "warning: if a member that is away has keys of this name, `dynamokv status` reports them on its return, unless it has also missed a drop or clear",
+                "warning: if an unreachable member already has keys in this keyspace, `dynamokv \
+                 status` will report them as late keys when it reconnects, unless it has also \
+                 missed a drop or clear",
             );
         } else if !answer.lacking.is_empty() {
-            note("warning: keys of this name that only such a member has are discarded");
+            note("warning: keys of this keyspace that exist only on those members are discarded");
         }
     }
     Ok(Keyspaces::new(answer, &members))
@@ -231,7 +234,7 @@ fn taken_away(before: &KeyspaceSettings, after: &KeyspaceSettings) -> Vec<String
     gone.map(|word| format!("`{word}`")).collect()
 }
 
-/// Waits until a pending keyspace is open on all live members. Its order was sent at `began`.
+/// Waits until a pending keyspace is open on all live members. Its creation was sent at `began`.
 async fn created(
     admin: &Admin,
     keyspace: &str,
@@ -287,7 +290,7 @@ async fn created(
                 timeout
             }
         {
-            let message = format!("keyspace {keyspace:?} still waits for members");
+            let message = format!("keyspace {keyspace:?} is still waiting for members");
             return Err(Error::Unknown(message).with_hint("`dynamokv keyspace list` names them"));
         }
         tokio::time::sleep(POLL).await;
@@ -315,5 +318,5 @@ pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<K
 const CREATION_MAX: Duration = Duration::from_secs(60);
 /// Longest time for which a command counts keys without being asked to.
 pub(super) const COUNT_MAX: Duration = Duration::from_millis(500);
-pub(super) const CHECK: &str = "see with `dynamokv keyspace list` whether it was applied";
+pub(super) const CHECK: &str = "check with `dynamokv keyspace list` whether it was applied";
 const NEW_NAME: &str = "use another name, or delete the keyspace with `dynamokv keyspace drop`";

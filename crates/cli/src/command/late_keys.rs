@@ -1,4 +1,4 @@
-//! Tells of late keys, and discards them. They come from members that were away when their keyspace
+//! Tells of late keys, and discards them. They come from members that were down when their keyspace
 //! was created.
 
 use dynamokv::gossip::KeyspaceSettings;
@@ -40,9 +40,8 @@ pub(super) async fn discard(args: &DropKeyspaceArgs, screen: &Screen) -> Result<
     let known = admin.settings(true).await?;
     let Some(late) = of(&known, &args.name) else {
         let message = format!("keyspace {:?} keeps no late keys", args.name);
-        return Err(
-            Error::Refused(message).with_hint("`dynamokv status` names those that have some")
-        );
+        return Err(Error::Refused(message)
+            .with_hint("`dynamokv status` lists the keyspaces that have late keys"));
     };
 
     if late.keys.is_none() {
@@ -74,7 +73,7 @@ pub(super) async fn discard(args: &DropKeyspaceArgs, screen: &Screen) -> Result<
     }
 
     let name = KeyspaceSettings::name_of(&args.name);
-    let hint = "see with `dynamokv settings` whether it was applied";
+    let hint = "check with `dynamokv settings` whether it was applied";
     order::change_setting(&admin, name, Some("discard".to_owned()), hint).await?;
 
     discarded.ordered = true;

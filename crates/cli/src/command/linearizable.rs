@@ -54,10 +54,13 @@ async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
                 .details()
                 .is_some_and(|of| of.reason == dynamokv_client::Reason::Forgotten) =>
         {
-            error.with_hint("no later attempt can tell; `dynamokv get` shows what the key has now")
+            error.with_hint(
+                "the outcome can no longer be determined; `dynamokv get` shows the current value",
+            )
         }
         error @ Error::Unknown(_) => error.with_hint(
-            "repeat the command once most owners of the key answer; `dynamokv locate` shows them",
+            "retry once a majority of the key's replicas is reachable; `dynamokv locate` shows \
+             them",
         ),
         error => error,
     })?;
@@ -66,7 +69,7 @@ async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
     // Before the result of printing, since a closed pipe counts as success.
     if written.is_none() {
         let message = format!("{key}: the write was not applied, and never will be");
-        let hint = "send it with a new idempotency key if it is still wanted";
+        let hint = "if you still need the write, send it with a new idempotency key";
         return Err(Error::NotFound(message).with_hint(hint));
     }
     printed(shown)

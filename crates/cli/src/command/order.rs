@@ -1,4 +1,4 @@
-//! Gives orders that the members confirm, and tells for which ones they wait.
+//! Sends admin commands that the members confirm, and tells for which ones they wait.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::node::{Admin, Client};
 use crate::output::note;
 use crate::view::names_of;
 
-/// Interval at which an order without an answer is looked at.
+/// Interval at which an admin command without an answer is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
-/// Changes settings. `hint` says how to find out whether an unconfirmed order has taken effect.
+/// Changes settings. `hint` says how to find out whether an unconfirmed change has taken effect.
 pub(super) async fn change_settings(
     admin: &Admin,
     changes: Vec<SettingChange>,
@@ -46,7 +46,7 @@ pub(super) async fn change_setting(
     change_settings(admin, vec![SettingChange { name, value }], true, hint).await
 }
 
-/// Completes an order, and names the members that it waits for meanwhile.
+/// Completes an admin command, and names the members that it waits for meanwhile.
 pub(super) async fn watched<A>(admin: &Admin, order: impl Future<Output = A>) -> A {
     let watch = async {
         let mut told = Vec::new();
@@ -66,12 +66,13 @@ pub(super) async fn watched<A>(admin: &Admin, order: impl Future<Output = A>) ->
     }
 }
 
-/// Names the members that lack a confirmed order.
+/// Names the members that lack a confirmed admin command.
 pub(super) async fn tell_lacking(admin: &Admin, lacking: &[String]) {
     if !lacking.is_empty() {
         let names = names(admin, lacking).await;
         note(&format!(
-            "warning: not in force yet on {names}: a member gets it as soon as it reaches another"
+            "warning: not yet applied on {names}: unreachable members apply the change when they \
+             reconnect"
         ));
     }
 }
@@ -85,12 +86,15 @@ pub(super) fn catalog_in(answer: &SettingsResponse) -> Option<&str> {
     catalog.map(|setting| setting.value.as_str())
 }
 
-/// Fails if the release of the node has no catalog. It would call the order malformed.
+/// Fails if the release of the node has no catalog. It would call the command malformed.
 pub(super) async fn require_catalog(admin: &Admin) -> Result<()> {
     if catalog_in(&admin.settings(false).await?).is_some() {
         return Ok(());
     }
-    let message = format!("the release of {} does not know this order", admin.address);
+    let message = format!(
+        "{} runs an older release that does not support this admin command",
+        admin.address
+    );
     Err(Error::Refused(message)
         .with_hint("upgrade all nodes, then run `dynamokv settings catalog=on`"))
 }

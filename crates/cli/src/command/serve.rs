@@ -163,10 +163,8 @@ fn with_hint(error: &dynamokv::Error) -> Error {
 
 fn listen_hint(reason: &std::io::Error) -> &'static str {
     match reason.kind() {
-        ErrorKind::AddrInUse => {
-            "stop the process that uses the port, or give the option that names it another one"
-        }
-        ErrorKind::PermissionDenied => "use a port from 1024 on: lower ones need privileges",
+        ErrorKind::AddrInUse => "stop the process that uses the port, or choose another port",
+        ErrorKind::PermissionDenied => "use port 1024 or higher; lower ports need privileges",
         _ => {
             "use an address of this machine, such as 127.0.0.1:7070, or 0.0.0.0:7070 for all of them"
         }

@@ -70,7 +70,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
         if named.iter().any(|token| !token.revoked) {
             named.retain(|token| !token.revoked);
         } else if has_catalog {
-            // An earlier order may have ended as unknown.
+            // An earlier revocation may have ended as unknown.
             for token in named.drain(named.len().min(1)..) {
                 revoke_in_catalog(token.id).await?;
             }
@@ -89,15 +89,15 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
     let token = match named.as_slice() {
         [token] => token.clone(),
         [] => {
-            let message = format!("no valid token {:?}", args.revoked);
+            let message = format!("no valid access token {:?}", args.revoked);
             return Err(
-                Error::NotFound(message).with_hint("`dynamokv token list` lists the tokens")
+                Error::NotFound(message).with_hint("`dynamokv token list` lists the access tokens")
             );
         }
         several => {
             let count = several.len();
             return Err(Error::Usage(format!(
-                "{} has {count} tokens: give the id, which `dynamokv token list` shows",
+                "{} has {count} access tokens: give the id, which `dynamokv token list` shows",
                 args.revoked
             )));
         }
@@ -146,8 +146,8 @@ async fn page(admin: &Admin, request: TokensRequest) -> Result<TokensResponse> {
 /// Fits into a message with the longest roles.
 const PAGE_TOKENS: u32 = 3_000;
 const REPEAT: &str =
-    "repeat the command until it succeeds; `dynamokv token list` shows only what this node has";
-const CHECK: &str = "see with `dynamokv token list` whether it was applied";
+    "retry the command until it succeeds; `dynamokv token list` shows only what this node has";
+const CHECK: &str = "check with `dynamokv token list` whether it was applied";
 
 /// A new token.
 #[derive(Debug, Serialize)]

@@ -176,7 +176,7 @@ async fn next_telling_outages<S>(watch: &mut Watch<S>) -> Option<dynamokv_client
                     "warning: the watch is interrupted, and keeps trying: {error}"
                 ));
             }
-            None if has_warned => note("the watch goes on"),
+            None if has_warned => note("the watch has resumed"),
             _ => {}
         }
         has_warned = outage.is_some();

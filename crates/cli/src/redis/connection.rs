@@ -114,7 +114,7 @@ impl Connection {
             Some("NOPERM") => Error::Refused(message)
                 .with_hint("give the user `+@read +@transaction +@connection +info`"),
             Some("LOADING" | "BUSY" | "MASTERDOWN") => {
-                Error::NotDone(message).with_hint("repeat the command when Redis is ready")
+                Error::NotDone(message).with_hint("retry the command when Redis is ready")
             }
             _ => Error::Refused(message)
                 .with_hint("name a database of a Redis server, not of a sentinel or a proxy"),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Info {
     /// The number of keys in each database that has any.
     pub(crate) keys: BTreeMap<u32, u64>,
-    /// Whether a field of some hash has a ttl of its own.
+    /// Whether a field of some hash has a TTL of its own.
     pub(crate) has_field_ttls: bool,
     pub(crate) is_cluster: bool,
     pub(super) is_replica: bool,

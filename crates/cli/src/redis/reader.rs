@@ -1,4 +1,4 @@
-//! Reads the values of keys, each with its ttl and as it was at one moment.
+//! Reads the values of keys, each with its TTL and as it was at one moment.
 //!
 //! Types and sizes come first. Small values are then read whole, many in one pipeline. A large one
 //! is read in pages, so that Redis serves its other clients meanwhile.
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
                 None if name == "none" => self.end(key, Ok(None)),
                 None => {
                     let name = Content::of(&name).on_one_line();
-                    let cause = format!("the type {name} is not served");
+                    let cause = format!("the type {name} is not supported");
                     self.outcomes.push((key, Outcome::Left(cause)));
                 }
             }
@@ -272,7 +272,9 @@ impl<'a> Reader<'a> {
         for (index, reply) in indexes.into_iter().zip(replies) {
             let cause = match reply {
                 Reply::Array(ttls) if !ttls.iter().any(expires) => continue,
-                Reply::Array(_) => "a field of the hash has a ttl, which is not served".to_owned(),
+                Reply::Array(_) => {
+                    "a field of the hash has a TTL, which is not supported".to_owned()
+                }
                 other => self.cause(&other),
             };
             self.outcomes[index].1 = Outcome::Left(cause);
@@ -313,7 +315,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Returns a transaction of a read and the ttl of its key.
+/// Returns a transaction of a read and the TTL of its key.
 fn with_ttl(read: Words, key: &Bytes) -> [Words; 4] {
     [
         words(&["MULTI"]),

@@ -30,8 +30,8 @@ impl FromStr for Url {
             "rediss" | "valkeys" => true,
             _ => {
                 return Err(
-                    "must be a file on this machine, or begin with redis:// or rediss://; a pipe \
-                     reaches other places",
+                    "must be a file on this machine, or begin with redis:// or rediss://; use a \
+                     pipe for remote files",
                 );
             }
         };

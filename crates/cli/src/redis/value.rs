@@ -85,7 +85,7 @@ impl Kind {
 pub(crate) struct Value {
     pub(crate) body: Bytes,
     pub(crate) media_type: Option<String>,
-    /// What was left of its ttl at `read_at`, or later.
+    /// What was left of its TTL at `read_at`, or later.
     pub(crate) ttl: Option<Duration>,
     pub(crate) read_at: Instant,
     /// The fields of a hash.

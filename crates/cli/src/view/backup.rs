@@ -94,10 +94,14 @@ impl ShownBackup {
             self.problem.clone(),
             self.base.as_ref().map(|base| format!("needs {base}")),
             list("only", &self.keyspaces),
-            self.tokens
-                .map(|count| format!("with {}", counted(count as u64, "token", "tokens"))),
+            self.tokens.map(|count| {
+                format!(
+                    "with {}",
+                    counted(count as u64, "access token", "access tokens")
+                )
+            }),
             (self.tokens_left_out > 0).then(|| {
-                let tokens = counted(self.tokens_left_out, "token", "tokens");
+                let tokens = counted(self.tokens_left_out, "access token", "access tokens");
                 format!("without the cluster's {tokens} (see --tokens)")
             }),
             list("cut short by a drop or clear of", &self.emptied),
@@ -242,7 +246,8 @@ impl View for Pruned {
         }
         text += &counted(self.kept as u64, "backup stays", "backups stay");
         if self.kept > self.keep {
-            text += ": the latest of each cluster and choice of keyspaces, the last complete one, and their full ones";
+            text += ": the latest for each cluster and selection of keyspaces, the last complete \
+                backup, and the full backups they depend on";
         }
         text + "\n"
     }
@@ -273,8 +278,8 @@ impl Tally {
     fn text(&self) -> String {
         let mut text = counted(self.written, "record written", "records written");
         for (count, what) in [
-            (self.replaced, "of them over other values"),
-            (self.unchanged, "left as they were"),
+            (self.replaced, "of them replacing other values"),
+            (self.unchanged, "unchanged"),
             (self.expired, "skipped as deleted or expired"),
             (self.rejected, "rejected"),
         ] {

@@ -141,7 +141,7 @@ impl Ordered {
     /// Returns what was ordered, as text.
     pub(crate) fn subject(&self) -> String {
         match self.replicas {
-            Some(replicas) => format!("{replicas} copies of each key"),
+            Some(replicas) => format!("{replicas} replicas of each key"),
             None => format!("{} of {} ({})", self.order, self.name, self.node),
         }
     }
@@ -158,7 +158,7 @@ impl View for Ordered {
         text.push_str(&match (self.ordered, self.finished) {
             (false, _) => format!("{of}: dry run, nothing was changed\n"),
             (true, _) if self.postponed => {
-                format!("{of}: ordered; made as soon as there are enough members\n")
+                format!("{of}: accepted; takes effect as soon as there are enough members\n")
             }
             (true, false) => format!(
                 "{of}: started; `dynamokv ring` and `dynamokv transfers` show its progress\n"

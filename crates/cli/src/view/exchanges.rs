@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{Unreachable, bytes, name_of, span, split_answers, unreachable_lines};
 use crate::output::{Ink, Tone, View, lines};
 
-/// How the copies of the owners compare.
+/// How the copies of the replicas compare.
 #[derive(Debug, Serialize)]
 pub(crate) struct Exchanges {
     nodes: Vec<Compared>,
@@ -28,7 +28,7 @@ struct Compared {
     bytes_pulled: u64,
     objects_pushed: u64,
     bytes_pushed: u64,
-    /// By the other owner; its partitions are summed up.
+    /// By the other replica; its partitions are summed up.
     peers: Vec<Peer>,
 }
 
@@ -138,7 +138,7 @@ impl View for Exchanges {
             "NAME",
             "WITH",
             "PARTITIONS",
-            "NEVER",
+            "UNCOMPARED",
             "DIFFERING",
             "COMPARED",
             "DIFFERS FOR",

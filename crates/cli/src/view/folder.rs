@@ -51,8 +51,9 @@ impl View for Rejoins {
     fn human(&self, _: Ink) -> String {
         let Self { data_dir, node } = self;
         format!(
-            "{data_dir} now belongs to the new node {node}: start it with --seed HOST:PORT, without `id` and --bootstrap; it then joins \
-             and transfers its data to the owners\n"
+            "{data_dir} now belongs to the new node {node}: start it with --seed HOST:PORT, \
+             without `id` and --bootstrap; it then joins and transfers its data to the \
+             replicas\n"
         )
     }
 }

@@ -65,7 +65,7 @@ impl View for Hints {
             .flat_map(|holder| holder.targets.iter().map(move |target| (holder, target)));
         let rows: Vec<_> = rows.collect();
         if rows.is_empty() {
-            let none = "no hints, and none since the start\n";
+            let none = "no hints have been stored since startup\n";
             return none.to_owned() + &unreachable_lines(&self.unreachable, ink);
         }
 

@@ -150,7 +150,7 @@ impl Keyspace {
             self.requests_per_second.map(|limit| {
                 quota(
                     None,
-                    counted(limit, "request a second", "requests a second"),
+                    counted(limit, "request per second", "requests per second"),
                 )
             }),
             self.ttl_max_s
@@ -171,7 +171,7 @@ impl View for Keyspaces {
             "W",
             "STAND-INS",
             "VALUES",
-            "LARGEST",
+            "MAX VALUE",
         ];
         if self.has_sizes {
             columns.extend(["KEYS", "SIZE", ""]);
@@ -247,7 +247,10 @@ impl View for Keyspaces {
         } in waiting
         {
             let what = if *pending { "created" } else { "dropped" };
-            let _ = writeln!(text, "{name} is being {what}: waits for {waits_for_names}");
+            let _ = writeln!(
+                text,
+                "{name} is being {what}: waiting for {waits_for_names}"
+            );
         }
         text
     }

@@ -20,7 +20,7 @@ pub(crate) struct Load {
 impl View for Load {
     fn human(&self, ink: Ink) -> String {
         let columns = [
-            "RUN", "ACTION", "A SECOND", "MEAN", "50 %", "90 %", "99 %", "99.9 %", "99.99 %", "MAX",
+            "RUN", "ACTION", "OPS/S", "MEAN", "50 %", "90 %", "99 %", "99.9 %", "99.99 %", "MAX",
         ];
         let mut table = ink.table(&columns);
 
@@ -131,7 +131,7 @@ fn comparison(compared: &[Difference], ink: Ink) -> String {
     if compared.is_empty() {
         return "no run has the same name as one of the compared results\n".to_owned();
     }
-    let mut table = ink.table(&["RUN", "ACTION", "A SECOND", "50 %", "99 %", "99.9 %"]);
+    let mut table = ink.table(&["RUN", "ACTION", "OPS/S", "50 %", "99 %", "99.9 %"]);
     for difference in compared {
         table.add_row([
             ink.cell(Tone::Plain, &difference.run),

@@ -10,14 +10,14 @@ use super::name_of;
 use crate::content::Content;
 use crate::output::{Ink, Tone, View, lines};
 
-/// The owners of a key, and each node's copy.
+/// The replicas of a key, and each node's copy.
 #[derive(Debug, Serialize)]
 pub(crate) struct Located {
     keyspace: String,
     key: Content,
     token: String,
     partition: u32,
-    /// Whether all owners answered and have equal copies.
+    /// Whether all replicas answered and have equal copies.
     agreed: bool,
     copies: Vec<Copy>,
     #[serde(skip)]
@@ -71,7 +71,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// The owners, the next owners, and as many stand-ins as there are owners; with `all`, every
+    /// The current and the next replicas, and one stand-in for each replica; with `all`, every
     /// node.
     pub(crate) fn of(location: &KeyLocation, members: &[Member], all: bool) -> Self {
         let fallbacks = if all {
@@ -188,7 +188,7 @@ fn agreed(copies: &[Copy]) -> bool {
 
 impl View for Located {
     fn human(&self, ink: Ink) -> String {
-        let mut text = format!("token {}, partition {}\n\n", self.token, self.partition);
+        let mut text = format!("key hash {}, partition {}\n\n", self.token, self.partition);
 
         let columns = [
             "ROLE", "NAME", "NODE", "LIVE", "STATE", "VALUES", "VERSIONS",
@@ -221,11 +221,12 @@ impl View for Located {
         text.push('\n');
 
         text.push_str(&if self.agreed {
-            ink.paint(Tone::Good, "all owners have equal copies")
+            ink.paint(Tone::Good, "all replicas have equal copies")
         } else {
             ink.paint(
                 Tone::Warn,
-                "the owners differ, or not all answered; anti-entropy repairs differences within seconds once all are live",
+                "the replicas differ, or not all answered; anti-entropy repairs differences \
+                 within seconds once all are live",
             )
         });
         text.push('\n');
@@ -233,7 +234,7 @@ impl View for Located {
         let mut held = self.copies.iter().filter_map(|place| place.copy.as_ref());
         if held.all(|held| held.state_hash.is_none()) {
             text.push_str(
-                "only the plain value is shown, no item, counter, set or map of the key\n",
+                "only the plain value is shown; the key may still hold items or a CRDT\n",
             );
         }
 
@@ -250,9 +251,9 @@ impl View for Located {
 impl Role {
     fn name(self) -> &'static str {
         match self {
-            Self::Owner => "owner",
-            Self::NextOwner => "next owner",
-            Self::Fallback => "fallback",
+            Self::Owner => "replica",
+            Self::NextOwner => "next replica",
+            Self::Fallback => "stand-in",
             Self::Other => "other",
         }
     }

@@ -97,16 +97,19 @@ fn remark(target: &Target) -> Option<&'static str> {
     let may_have_locks = target.is_linearizable && target.creation.is_none();
     match target.mode {
         _ if target.replaces => Some(
-            "the keys that it has now do not fit these settings; they become late keys, which only `dynamokv export --late-keys` shows",
+            "its existing keys do not fit these settings; they become late keys, which only \
+             `dynamokv export --late-keys` shows",
         ),
         Mode::Overwrite if may_have_locks => Some(
-            "a held lock gets the holder of the backup, and ends no earlier; --keep-leases leaves keys with an expiry untouched",
+            "a held lock reverts to the holder recorded in the backup, and its lease is not \
+             shortened; --keep-leases leaves keys with an expiry untouched",
         ),
         Mode::OverwriteKeepingLeases if may_have_locks => {
             Some("keys with an expiry stay untouched, sessions as well as locks")
         }
         Mode::ContinuedFill if target.is_linearizable => Some(
-            "values that clients have written since the interruption stay; --merge also keeps their deletes, --overwrite neither",
+            "values that clients have written since the interruption stay; --merge also keeps \
+             their deletes, and --overwrite undoes both",
         ),
         Mode::ContinuedFill => Some(
             "what clients have written or deleted since the interruption is merged; --overwrite undoes it instead",
@@ -126,9 +129,9 @@ impl RestoredRecords {
         let mut text = format!("{verdict}: {written}");
 
         for (count, what) in [
-            (self.replaced, "of them over other values"),
-            (self.unchanged - self.kept, "present already"),
-            (self.kept, "kept back by the mode"),
+            (self.replaced, "of them replacing other values"),
+            (self.unchanged - self.kept, "already present"),
+            (self.kept, "skipped as changed or in use"),
             (self.expired, "deleted or expired in the backup"),
             (self.rejected, "rejected"),
             (self.lost, "lost"),
@@ -190,10 +193,11 @@ impl View for Restoration {
             let _ = writeln!(text, "sets {name}={value}");
         }
         if self.tokens > 0 {
-            let tokens = counted(self.tokens as u64, "token", "tokens");
+            let tokens = counted(self.tokens as u64, "access token", "access tokens");
             let _ = writeln!(
                 text,
-                "adds {tokens}; those that the cluster or a backup of this place knows as revoked stay so"
+                "adds {tokens}; any that are revoked in the cluster or in a backup at this \
+                 location stay revoked"
             );
         }
         text
@@ -211,8 +215,9 @@ impl View for Abandoned {
         if self.abandoned.is_empty() {
             return "no restore of these keyspaces is unfinished\n".to_owned();
         }
-        let line =
-            |keyspace| format!("abandoned the restore of {keyspace}, which keeps what it has\n");
+        let line = |keyspace| {
+            format!("abandoned the restore of {keyspace}; the data restored so far is kept\n")
+        };
         self.abandoned.iter().map(line).collect()
     }
 }

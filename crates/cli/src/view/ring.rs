@@ -159,7 +159,8 @@ impl From<OpenChange> for Open {
 impl View for Ring {
     fn human(&self, ink: Ink) -> String {
         let mut text = format!(
-            "{} partitions with {} copies each; change {}, fingerprint {}; balance {:.3} (1 is perfect)\n\n",
+            "{} partitions with {} replicas each; change {}, fingerprint {}; balance {:.3} (1 is \
+             perfect)\n\n",
             self.partitions, self.replicas, self.change, self.fingerprint, self.balance
         );
 

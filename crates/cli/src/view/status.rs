@@ -10,8 +10,8 @@ use super::{
 };
 use crate::output::{Ink, Tone, View, lines};
 
-const PARTITIONED: &str =
-    "it runs, so the network is partitioned: repair the link between the two, and remove neither";
+const PARTITIONED: &str = "both nodes are running, so the network is partitioned: repair the link, and do not remove \
+     either node";
 
 /// The states of nodes.
 #[derive(Debug, Serialize)]

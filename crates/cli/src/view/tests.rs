@@ -16,6 +16,7 @@ use super::{
     ClusterSettings, Copies, DroppedKeyspace, Exchanges, Hints, Items, Keys, Keyspaces, Load,
     Located, Members, Ordered, Preview, Read, Ring, Statuses, Transfers, Workers, Wrote,
 };
+use crate::args::groups::command_list;
 use crate::content::Content;
 use crate::error::Error;
 use crate::output::{Ink, Tone, View, json};
@@ -68,14 +69,13 @@ fn problems(at: usize) -> impl Iterator<Item = Problem> {
             .to_owned(),
         help: "free space on the disk of the data directory; a restart is not needed".to_owned(),
         lasts_ms: 95_000,
-        not_ready: true,
         ..Problem::default()
     };
     let down = Problem {
         kind: "down".to_owned(),
         subject: C.to_owned(),
         what: "n3 is down".to_owned(),
-        help: "start it again, or `dynamokv remove n3` if it is gone for good".to_owned(),
+        help: "start it again, or `dynamokv remove n3` if it is permanently lost".to_owned(),
         lasts_ms: 260_000,
         ..Problem::default()
     };
@@ -97,7 +97,7 @@ fn status(at: usize) -> StatusResponse {
         durability: "sync".to_owned(),
         uptime_ms: 7_260_000,
         opened_clean: true,
-        ready: at != 1,
+        ready: true,
         replicas: 3,
         read_quorum: 2,
         write_quorum: 2,
@@ -532,6 +532,8 @@ fn examples() -> Vec<(String, String)> {
     examples.push(previewed);
     let [listed, _] = both("backup list", &super::BackupList::example());
     examples.push(listed);
+    let commands = command_list(&crate::command_line());
+    examples.push(("commands, text".to_owned(), commands.to_string()));
     examples.push(("errors, json".to_owned(), json(&error.shape()).unwrap()));
     examples
 }
@@ -565,11 +567,11 @@ fn docs_show_the_current_output() {
 }
 
 fn check_page(name: &str, examples: &[(String, String)]) {
-    let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
     let path = docs.join(name);
     let page = std::fs::read_to_string(&path).unwrap();
     let right = with_examples(&page, examples)
-        .unwrap_or_else(|example| panic!("docs/{name} has no block <!-- {example} -->"));
+        .unwrap_or_else(|example| panic!("docs/reference/{name} has no block <!-- {example} -->"));
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, right).unwrap();
         return;
@@ -582,7 +584,7 @@ fn check_page(name: &str, examples: &[(String, String)]) {
     }
     assert!(
         wrong.is_empty(),
-        "docs/{name} is outdated (UPDATE_DOCS=1 updates it):\n{wrong}"
+        "docs/reference/{name} is outdated (UPDATE_DOCS=1 updates it):\n{wrong}"
     );
 }
 

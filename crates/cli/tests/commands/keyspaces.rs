@@ -91,7 +91,7 @@ async fn an_order_names_the_members_that_lack_it_and_those_that_it_waits_for() {
     nodes[2].kill().await;
     let warnings = stderr(&shell, "keyspace drop carts --yes", 0).await;
     assert!(
-        warnings.contains("not in force yet on n3") && warnings.contains("discarded"),
+        warnings.contains("not yet applied on n3") && warnings.contains("discarded"),
         "{warnings}"
     );
     nodes[1].kill().await;
@@ -115,7 +115,7 @@ async fn late_keys_are_reported_exported_and_discarded() {
     nodes[1].restart().await.unwrap();
     let shell = Dynamokv::through([nodes[0].address()]);
     let warnings = stderr(&shell, "keyspace create locks --kind linearizable", 0).await;
-    assert!(warnings.contains("reports them"), "{warnings}");
+    assert!(warnings.contains("will report them"), "{warnings}");
     stderr(&shell, "put -k locks door new --if-absent", 0).await;
 
     nodes[2].restart().await.unwrap();

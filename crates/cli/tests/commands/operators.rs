@@ -31,7 +31,7 @@ async fn commands_show_the_cluster() {
         .map(|share| share["share"].as_f64().unwrap())
         .sum();
     assert!((sum - 1.0).abs() < 1e-9, "{ring}");
-    eventually("all owners hold the key", async || {
+    eventually("all replicas hold the key", async || {
         let located = shell.json(&["locate", "cart"]).await;
         assert_eq!(located["copies"].as_array().unwrap().len(), 3);
         located["agreed"] == true
@@ -287,5 +287,5 @@ async fn shells_get_completions_and_manual_pages() {
     let folder = tempfile::tempdir().unwrap();
     shell.text(&["man", folder.path().to_str().unwrap()]).await;
     let page = std::fs::read_to_string(folder.path().join("dynamokv-locate.1")).unwrap();
-    assert!(page.contains("Shows the owners of a key"), "{page}");
+    assert!(page.contains("Shows the replicas of a key"), "{page}");
 }

@@ -156,7 +156,7 @@ async fn workers_says_that_an_older_release_has_no_such_call() {
     assert_eq!(exit(&ended), 1, "{ended:?}");
     let message = String::from_utf8(ended.stderr).unwrap();
     assert!(
-        message.contains("has no call that lists workers"),
+        message.contains("cannot list workers"),
         "{message}"
     );
 }

@@ -260,7 +260,7 @@ async fn keys_that_are_left_are_named() {
         assert_says(&output, key);
     }
     if has_field_ttls {
-        assert_says(&output, "key \"fields\": a field of the hash has a ttl");
+        assert_says(&output, "key \"fields\": a field of the hash has a TTL");
     }
 
     let listed = fs::read_to_string(scene.folder.path().join("import.rejected.jsonl")).unwrap();
@@ -297,7 +297,7 @@ async fn keys_may_change_between_any_two_reads() {
     let output = scene
         .import_with_change("GET", "CLIENT KILL TYPE normal", 4)
         .await;
-    assert_says(&output, "repeat the command");
+    assert_says(&output, "retry the import");
 }
 
 #[tokio::test(flavor = "multi_thread")]

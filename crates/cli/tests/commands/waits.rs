@@ -140,7 +140,7 @@ async fn an_interrupted_wait_has_named_its_cause_and_says_that_the_order_stands(
     assert!(sent.await.unwrap().success());
     let mut told = String::new();
     errors.read_to_string(&mut told).await.unwrap();
-    assert!(told.contains("the order stands"), "{told}");
+    assert!(told.contains("the change continues"), "{told}");
     assert_eq!(child.wait().await.unwrap().code(), Some(5));
 
     restart_the_two(&mut nodes).await;

@@ -18,7 +18,7 @@ use crate::view::{Created, ShownBackup};
 const AT_ONCE: usize = 3;
 /// The metric is not worth a longer wait.
 const REPORT_TIME: Duration = Duration::from_secs(5);
-const AGAIN: &str = "the same command continues the backup";
+const AGAIN: &str = "run the same command again to resume the backup";
 
 pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<()> {
     let repository = open_above(&args.to).await?;

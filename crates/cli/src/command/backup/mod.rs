@@ -16,8 +16,7 @@ use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 use crate::view::{BackupList, Intact, Pruned, ShownBackup};
 
-const DISTURBED: &str =
-    "`dynamokv events` shows what has happened; repeat the command if it is still wanted";
+const DISTURBED: &str = "`dynamokv events` shows what has happened; retry if you still need to";
 
 pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<()> {
     match command {
@@ -76,7 +75,7 @@ async fn open_above(place: &str) -> Result<Repository> {
     match Repository::open(open_place(place)?).await? {
         (repository, None) => Ok(repository),
         (_, Some(_)) => Err(Error::Usage(format!("{place} is the folder of one backup"))
-            .with_hint("name the place above it")),
+            .with_hint("use its parent folder")),
     }
 }
 
@@ -131,10 +130,12 @@ impl From<dynamokv_backup::Error> for Error {
             Cause::Refused { advice, .. } => Self::Refused(message).with_hint(advice),
             Cause::Disturbed(_) => Self::NotDone(message).with_hint(DISTURBED),
             Cause::Access { .. } => Self::Failed(message).with_hint(
-                "check the place, its room and its permissions, for S3 the AWS_ variables; then repeat the command",
+                "check the path, free space and permissions, and for S3 the AWS_ variables; then \
+                 retry",
             ),
             Cause::NotFound(_) => Self::NotFound(message).with_hint(
-                "name the place that `backup create --to` had, and a backup that `backup list` shows; a snapshot needs `dynamokv restore`",
+                "use the location that you gave to `backup create --to`, and a name from `backup \
+                 list`; to restore a snapshot, use `dynamokv restore`",
             ),
             Cause::Ambiguous(_) => Self::Usage(message)
                 .with_hint("name one with --backup; `dynamokv backup list` shows all"),

@@ -206,7 +206,7 @@ impl Cluster for Remote<'_> {
             settings.to_owned()
         };
 
-        // The order can return while the members still search their data. The mere settings can be
+        // The call can return while the members still search their data. The mere settings can be
         // repeated, and fail if the creation cannot go on.
         loop {
             let answer = order::change_setting(

@@ -12,8 +12,8 @@ use crate::error::{Error, Result};
 use crate::output::{Format, Screen, note};
 use crate::view::{Abandoned, Restoration};
 
-pub(super) const REPEAT: &str =
-    "the same command continues the restore; `dynamokv status --all` shows what is wrong";
+pub(super) const REPEAT: &str = "run the same command again to resume the restore; `dynamokv status --all` shows what is \
+     wrong";
 
 pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result<()> {
     let (repository, backup) = open_chosen(&args.chosen).await?;
@@ -48,7 +48,8 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
     printed(screen.show(&shown))?;
     if outcome.account.kept > 0 && !args.overwrite {
         note(
-            "warning: the keys that are kept back were written or deleted by clients; --overwrite gives them the values of the backup",
+            "warning: some keys were not restored because clients have written or deleted them; \
+             use --overwrite to restore them too",
         );
     }
     check_complete(outcome)
@@ -72,7 +73,7 @@ fn options(args: &RestoreBackupArgs, backup: Option<String>) -> RestoreOptions {
     options
 }
 
-/// Tells all that a restore lacks, and fails with what a repeat could mend first.
+/// Tells all that a restore lacks, and fails with what a retry could mend first.
 fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
     if outcome.is_complete() {
         return Ok(());
@@ -91,10 +92,10 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
         return Err(error.with_hint(REPEAT));
     }
     Err(match outcome.account.rejected {
-        0 => Error::Failed("the restore lacks the records that are named as lost".to_owned())
+        0 => Error::Failed("the records listed as lost could not be restored".to_owned())
             .with_hint("an earlier backup may have them: restore it with --backup NAME --keyspaces OLD=NEW, and copy them"),
         count => Error::Refused(format!("the cluster has refused {count} records"))
-            .with_hint("raise the limit that the warnings name, and repeat the command"),
+            .with_hint("raise the limit that the warnings name, and retry the command"),
     })
 }
 

@@ -51,8 +51,8 @@ impl Duplicates {
         }
         if let Some(line) = self.full_from {
             note(&format!(
-                "warning: {input}, line {line}: from here on, duplicates are found only of the \
-                 first {KEYS_MAX} keys"
+                "warning: {input}, line {line}: from here on, duplicates are detected only for \
+                 the first {KEYS_MAX} keys"
             ));
         }
     }

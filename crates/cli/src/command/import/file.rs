@@ -84,7 +84,7 @@ async fn check_release(args: &ImportArgs, element: &Record) -> Result<()> {
         Err(dynamokv_client::Error::Precondition(refusal))
             if refusal.reason == Reason::FeatureOff =>
         {
-            let hint = "earlier rows may be written; repeat the command after the upgrade";
+            let hint = "earlier rows may have been written; retry the command after the upgrade";
             Err(Error::Refused(refusal.message).with_hint(hint))
         }
         // The import needs no role to read, and reports other failures itself.
@@ -94,9 +94,9 @@ async fn check_release(args: &ImportArgs, element: &Record) -> Result<()> {
 
 fn advise(error: Error) -> Error {
     match error.is_not_done() {
-        true => {
-            error.with_hint("some rows may be written; repeat the command, which adds no siblings")
-        }
+        true => error.with_hint(
+            "some rows may have been written; retry the import, which creates no siblings",
+        ),
         false => error,
     }
 }

@@ -91,7 +91,7 @@ impl Input {
                 }
                 self.duplicates.summarize(&self.name);
 
-                let hint = "the rest of the input is not read; correct it, and repeat the command";
+                let hint = "the rest of the input is not read; correct it, and retry the command";
                 self.failure = failure.map(|error| unreadable(&self.name, error).with_hint(hint));
             }
             None => self.failure = Some(Error::Failed(format!("{}: reading failed", self.name))),

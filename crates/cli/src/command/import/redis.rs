@@ -22,7 +22,7 @@ use crate::view::{ImportedDatabase, ImportedRedis, Tally, counted};
 pub(super) async fn import(url: &Url, args: &ImportArgs, screen: &Screen) -> Result<()> {
     if let Some(option) = args.option_of_files() {
         return Err(Error::Usage(format!(
-            "--{option}: only an import of a file takes it"
+            "--{option}: this option applies only when importing a file"
         )));
     }
     let (connection, info) = Connection::open(url, args.connect.timeout()).await?;
@@ -79,7 +79,9 @@ fn check_complete(imported: ImportedRedis, rejected: u64) -> Result<()> {
     }
 
     let message = format!("{}: {}", imported.source, gaps.join(". Also, "));
-    Err(Error::Usage(message).with_hint("keep that Redis until the rest is moved or not needed"))
+    Err(Error::Usage(message).with_hint(
+        "keep the Redis server until you have moved the remaining data or no longer need it",
+    ))
 }
 
 fn advise(error: Error) -> Error {
@@ -87,7 +89,8 @@ fn advise(error: Error) -> Error {
         return error;
     }
     error.with_hint(
-        "some keys may be written; remove the cause and repeat the command, which replaces them",
+        "some keys may have been written; fix the cause and retry the import, which overwrites \
+         them",
     )
 }
 

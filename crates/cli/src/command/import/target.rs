@@ -17,7 +17,7 @@ use crate::redis::{Value, exceeded_limit, on_key};
 const PROBE_SUFFIX: &[u8] = b"\0dynamokv import probe";
 const PROBE_PREFIX_BYTES_MAX: usize = 1_024;
 const PROBE_TTL_MS: u64 = 1_000;
-/// About 1,000 years. The Redis port cuts a longer ttl to that too.
+/// About 1,000 years. The Redis port cuts a longer TTL to that too.
 const TTL_MAX: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);
 
 pub(super) struct Target {
@@ -91,7 +91,7 @@ pub(super) async fn is_database(nodes: &Nodes, keyspace: &str) -> Result<bool> {
     }
 }
 
-/// Sends a program that can be repeated, and returns its answer.
+/// Sends a program that can be retried, and returns its answer.
 async fn send<A: Message + Default>(
     nodes: &Nodes,
     keyspace: &str,

@@ -104,7 +104,7 @@ impl Nodes {
     pub(super) fn all(&self) -> Vec<Shown> {
         let mut slots = self.slots.lock();
         let show = |(shown, node): &mut (Shown, Option<Running>)| {
-            // It has left or was removed, by an order from a terminal.
+            // It has left or was removed, by an admin command from a terminal.
             node.take_if(|node| node.ended().now_or_never().is_some());
             Shown {
                 is_running: node.is_some(),
@@ -151,7 +151,7 @@ impl Nodes {
         };
         let node = self.start(&shown).await?;
         let said = format!(
-            "{} asks to join. Changes shows its progress, or what it waits for.",
+            "{} asks to join. Follow its progress under Changes.",
             shown.name
         );
         self.slots.lock().push((shown, Some(node)));
@@ -166,9 +166,7 @@ impl Nodes {
             .iter()
             .filter(|(shown, node)| shown.name != name && node.is_some());
         if others.count() == 0 {
-            return Err(failed(
-                "the last node must stay, for there to be anything to see",
-            ));
+            return Err(failed("the last node must stay running"));
         }
         slots[at].1 = None;
         Ok(format!(
@@ -196,7 +194,7 @@ impl Nodes {
             .collect();
         let half = running.len().div_ceil(2);
 
-        // A side without an owner of the cart could add to it, but not read what it had.
+        // A side without a replica of the cart could add to it, but not read what it had.
         let last_owner = running.iter().rposition(|node| self.owns_cart(&node.name));
         if let Some(owner) = last_owner.filter(|owner| *owner < half && half < running.len()) {
             running.swap(owner, half);
