@@ -249,7 +249,7 @@ def check_mistakes(setup: Setup) -> None:
     place.url = "s3://missing/backups"
     assert "NoSuchBucket" in place.create(1)
     place.url = "s3://<bucket>/backups"
-    assert "no name of a bucket" in place.create(2)
+    assert "not a valid bucket name" in place.create(2)
 
 
 def outage(verdict: Verdict, trigger: str) -> Rule:

@@ -308,8 +308,8 @@ fn row(scene: &str, verdict: &str, checks: &str, time: &str) -> String {
     format!("  {scene:<34} {verdict:<10} {checks:>8} {time:>9}")
 }
 
-const LEGEND: &str = "Everything is asked of them over gRPC. \"do\" is what is done, \"see\" what they answer, \"ok\" a \
-    claim that was checked, \"how\" the mechanism behind it.";
+const LEGEND: &str = "The demo talks to them over gRPC. \"do\" is an action, \"see\" is their \
+    answer, \"ok\" is a claim that was checked, and \"how\" explains the mechanism.";
 const TEXT_WIDTH: usize = 92;
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(10);

@@ -35,7 +35,7 @@ pub enum Error {
         reason: &'static str,
     },
     /// A saved part of the trees cannot be read. Rebuild it.
-    #[error("saved hash tree is damaged: {reason}")]
+    #[error("saved Merkle tree is damaged: {reason}")]
     BadSaved {
         /// What is wrong with it.
         reason: &'static str,

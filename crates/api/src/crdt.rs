@@ -222,8 +222,8 @@ impl Crdt {
             (_, Action::Kinds) => return Ok(()),
             (None, _) => "kind: missing; name counter, set or map",
             (_, Action::Add { .. }) if is_retried => {
-                "idempotency_key: an addition takes none, since a repeat would count twice; \
-                 use `increment` in a linearizable keyspace to retry safely"
+                "idempotency_key: an addition takes none, since a retry would count twice; use \
+                 `increment` in a linearizable keyspace to retry safely"
             }
             (Some(Kind::Set), Action::Add { .. }) => "amount: a set has no numbers; use a map",
             (Some(Kind::Set), Action::Put { entries, .. }) if entries.iter().any(has_bytes) => {

@@ -186,7 +186,7 @@ impl Mutation {
                 _ => Ok(()),
             },
             Action::Settle if self.attempt.idempotency_key.is_empty() => Err(Failure::malformed(
-                "idempotency_key: missing; send that of the write to settle",
+                "idempotency_key: missing; send the idempotency key of the write to settle",
             )),
             Action::Program(_) => self.action.check_unused(&[
                 ("if_version", self.if_version.is_some()),

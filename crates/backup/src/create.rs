@@ -96,7 +96,7 @@ pub async fn create<C: Cluster>(
         .await?;
     if let Err(error) = Draft::tidy(&backup.place).await {
         cluster.tell(&format!(
-            "warning: the files of the progress stay, and do no harm: {error}"
+            "warning: the progress files were not deleted, which is harmless: {error}"
         ));
     }
     Ok(backup.manifest().clone())
@@ -118,7 +118,7 @@ fn note_changes(manifest: &mut Manifest, now: Manifest) -> Result<(), Error> {
             manifest.emptied.insert(name.clone());
         } else if before.is_linearizable(name) != after.is_linearizable(name) {
             return Err(Error::Disturbed(format!(
-                "keyspace {name:?} has got another kind during the backup"
+                "the kind of keyspace {name:?} changed during the backup"
             )));
         }
     }

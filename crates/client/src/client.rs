@@ -175,7 +175,7 @@ impl<T: Transport> Client<T> {
     /// Returns a handle whose writes change the value alone: the new one expires when the present
     /// one does, or the last of several. A write with an empty context replaces all values.
     ///
-    /// A key without a value is created only with the ttl of
+    /// A key without a value is created only with the TTL of
     /// [`expiring_after`](Self::expiring_after). Otherwise the write fails with
     /// [`Reason::NotFound`](dynamokv_api::Reason::NotFound).
     #[must_use]

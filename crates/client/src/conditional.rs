@@ -56,11 +56,11 @@ impl<T: Transport> Client<T> {
         written(completed.reply, completed.attempts)
     }
 
-    /// Gives all values of a key the ttl of [`expiring_after`](Self::expiring_after), or else that
+    /// Gives all values of a key the TTL of [`expiring_after`](Self::expiring_after), or else that
     /// of the keyspace, without sending them. Returns `None` if the key has no value.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if neither has a ttl, and those of [`put_with`](Self::put_with).
+    /// [`Error::Invalid`] if neither has a TTL, and those of [`put_with`](Self::put_with).
     pub async fn touch(&self, key: impl Into<Bytes>) -> Result<Option<Written>> {
         match self.renew(key.into(), None).await {
             Err(Error::Precondition(details)) if details.reason == Reason::NotFound => Ok(None),

@@ -25,7 +25,8 @@ impl<T: Transport> Client<T> {
     /// Reads what a [`put`](Self::put) replaces; `None` if the values are [lost](Error::Damaged).
     ///
     /// If too few replicas answer within half of the timeout, the result is empty and
-    /// [degraded](Seen::degraded), unless the handle is strict or [keeps the ttl](Self::keeping_ttl).
+    /// [degraded](Seen::degraded), unless the handle is strict or [keeps the
+    /// TTL](Self::keeping_ttl).
     ///
     /// # Errors
     /// As for [`get`](Self::get).

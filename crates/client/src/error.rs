@@ -39,7 +39,7 @@ pub enum Error {
     /// Too few replicas answered. Nothing was written or read: retry later.
     #[error("{0}")]
     NotApplied(Details),
-    /// The write may be applied now or later, since some replicas may have it. Repeat it by
+    /// The write may be applied now or later, since some replicas may have it. Retry it by
     /// [`Client::repeat_of`](crate::Client::repeat_of). A write to a linearizable key can also be
     /// [settled](crate::Client::settle). An [addition](crate::Counter::add) allows neither.
     #[error("{0}")]

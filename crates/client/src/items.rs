@@ -53,8 +53,8 @@ pub struct ItemPage {
 }
 
 impl<T: Transport> Client<T> {
-    /// Returns a handle for the items of a partition key: its keys are sort keys. All items have the
-    /// same owners, and can be read [in order](Self::range).
+    /// Returns a handle for the items of a partition key: its keys are sort keys. All items have
+    /// the same replicas, and can be read [in order](Self::range).
     ///
     /// ```no_run
     /// use dynamokv_client::{Client, ItemRange};
@@ -172,8 +172,8 @@ impl<T: Transport> Client<T> {
     /// number lacks the items of an attempt whose response was lost.
     ///
     /// # Errors
-    /// See [`Error`](crate::Error). The outcome is *unknown* if some items may be deleted. The
-    /// call can be repeated.
+    /// See [`Error`](crate::Error). The outcome is *unknown* if some items may be deleted. The call
+    /// can be retried.
     pub async fn delete_range(&self, range: ItemRange) -> Result<u64> {
         let key = self.partition_key.clone().unwrap_or_default();
         let mut from = range.from;

@@ -15,7 +15,7 @@ use self::wait::{is_free, until_free};
 use crate::{Client, Details, Error, NewValue, Result, Transport};
 
 /// A lock on one key of a linearizable keyspace. It renews itself in the background after a third
-/// of its ttl, so the ttl only limits how long a holder that has died blocks the others.
+/// of its TTL, so the TTL only limits how long a holder that has died blocks the others.
 ///
 /// Dropping it stops the renewals, and releases it in the background while the runtime runs.
 ///
@@ -107,14 +107,14 @@ impl Lock {
         }
     }
 
-    /// Takes the lock if it is free. `holder` becomes the value of the key, for its readers; it need
-    /// not be unique. `ttl` is at least 1 ms. A lock whose ttl is shorter than a write takes is
-    /// [lost](Self::lost) at once.
+    /// Takes the lock if it is free. `holder` becomes the value of the key, for its readers; it
+    /// need not be unique. `ttl` is at least 1 ms. A lock whose TTL is shorter than a write takes
+    /// is [lost](Self::lost) at once.
     ///
     /// If the future is dropped or fails, a lock that it has taken is released in the background.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the keyspace is not linearizable or the ttl is out of range, and those
+    /// [`Error::Invalid`] if the keyspace is not linearizable or the TTL is out of range, and those
     /// of [`Client::put_with`].
     pub async fn try_acquire<T: Transport>(
         client: &Client<T>,
@@ -123,7 +123,7 @@ impl Lock {
         ttl: Duration,
     ) -> Result<Option<Self>> {
         if ttl < TTL_MIN {
-            let message = format!("ttl: {ttl:?}, but that of a lock must be at least 1 ms");
+            let message = format!("ttl: {ttl:?}, but the TTL of a lock must be at least 1 ms");
             return Err(Error::Invalid(Details::of(Failure::malformed(message), 0)));
         }
         let (acquired, result) = oneshot::channel();
@@ -131,14 +131,14 @@ impl Lock {
         result.await.unwrap_or_else(|_| Err(interrupted()))
     }
 
-    /// A number that is greater than that of every earlier holder; renewals do not change it. A
-    /// holder can be paused beyond its ttl, so the resource must refuse numbers below the greatest
-    /// that it has seen.
+    /// Returns the fencing token, which is greater than that of every earlier holder. Renewals do
+    /// not change it. A holder can be paused beyond its TTL, so the protected resource must refuse
+    /// tokens below the highest that it has seen.
     pub fn fencing_number(&self) -> u64 {
         self.fencing_number
     }
 
-    /// Returns whether no rival can have the lock now. That holds for 99 % of the ttl, counted on
+    /// Returns whether no rival can have the lock now. That holds for 99 % of the TTL, counted on
     /// the monotonic clock from the first attempt of the write that took or last renewed it. Once
     /// it is `false`, it stays so.
     pub fn is_held(&self) -> bool {
@@ -163,7 +163,7 @@ impl Lock {
     ///
     /// # Errors
     /// Those of [`Client::put_with`]. The release then goes on in the background, and the lock is
-    /// free after its ttl in any case.
+    /// free after its TTL in any case.
     pub async fn release(self) -> Result<()> {
         let (released, result) = oneshot::channel();
         self.release.send(released).map_err(|_| interrupted())?;
@@ -172,7 +172,7 @@ impl Lock {
 }
 
 fn interrupted() -> Error {
-    let message = "the runtime of the lock has stopped; the lock is free after its ttl";
+    let message = "the runtime of the lock has stopped; the lock is free after its TTL";
     let failure = Failure::new(ErrorKind::Unknown, Reason::Other, message);
     Error::Unknown(Details::of(failure, 0))
 }

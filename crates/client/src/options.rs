@@ -18,13 +18,13 @@ pub struct Options {
     pub mode: QuorumMode,
     /// Longest duration of a call with all its attempts.
     pub timeout: Option<Duration>,
-    /// How a write can be repeated safely.
+    /// How a write can be retried safely.
     pub idempotency: Idempotency,
     /// Whether a slow read is also sent to a second replica.
     pub hedge: bool,
 }
 
-/// How a write can be repeated safely when its outcome is unknown.
+/// How a write can be retried safely when its outcome is unknown.
 ///
 /// A linearizable key applies a write once, whichever nodes its attempts reach. In other keyspaces
 /// the node that coordinated a write applies it once per key, as long as it remembers the key. If
@@ -37,10 +37,10 @@ pub enum Idempotency {
     /// [has it](crate::Details::idempotency_key).
     #[default]
     Automatic,
-    /// This key of 1 to 64 bytes, for a caller that may repeat the write itself. Use it for one
+    /// This key of 1 to 64 bytes, for a caller that may retry the write itself. Use it for one
     /// write only; another write with it is refused.
     Key(Bytes),
-    /// No key: a write with an unknown outcome is not repeated.
+    /// No key: a write with an unknown outcome is not retried.
     Off,
 }
 

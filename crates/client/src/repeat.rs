@@ -20,15 +20,17 @@ impl<T: Transport> Client<T> {
         client
     }
 
-    /// Returns a handle whose writes are repeats of a first attempt that was sent `age` ago. The
+    /// Returns a handle whose writes are retries of a first attempt that was sent `age` ago. The
     /// handle keeps counting from now on. It needs the [`Idempotency::Key`] of that attempt.
     ///
-    /// A linearizable key answers a repeat as it has answered the first attempt, or applies it now.
-    /// A repeat that reaches no majority stays [`Error::Unknown`]. [`Error::Invalid`] and
-    /// [`Error::Denied`] refuse the repeat alone, and tell nothing of the first attempt.
+    /// If the first attempt was applied, a linearizable key returns its result again. Otherwise it
+    /// applies the write now. A retry that reaches no majority stays [`Error::Unknown`].
+    /// [`Error::Invalid`] and [`Error::Denied`] concern only the retry, and say nothing about the
+    /// first attempt.
     ///
-    /// In a last-writer keyspace, a repeat succeeds only after the timeout of one attempt, when no
-    /// earlier attempt can begin any more. Give it timeouts that are no shorter than theirs.
+    /// In a last-writer-wins keyspace, a retry succeeds only after the timeout of one attempt has
+    /// passed, so that no earlier attempt can still begin. Do not use shorter timeouts for the
+    /// retry than for the earlier attempts.
     #[must_use]
     pub fn repeating(&self, age: Duration) -> Self {
         let mut client = self.clone();
@@ -36,9 +38,9 @@ impl<T: Transport> Client<T> {
         client
     }
 
-    /// Returns a handle that [repeats](Self::repeating) the write that has failed with `error`: make
-    /// the same call on it. Returns `None` if the outcome is known, or the write had no idempotency
-    /// key.
+    /// Returns a handle that [retries](Self::repeating) the write that has failed with `error`:
+    /// make the same call on it. Returns `None` if the outcome is known, or the write had no
+    /// idempotency key.
     pub fn repeat_of(&self, error: &Error) -> Option<Self> {
         let write = error.details()?.unresolved.as_deref()?;
         let mut client = self.with_idempotency_key(write.idempotency_key.clone());

@@ -15,7 +15,7 @@ use crate::{Client, Options, Result};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Requests that were repeated.
+    /// Requests that were retried.
     pub retries: u64,
     /// Reads that were also sent to another replica because the first was slow.
     pub hedges: u64,

@@ -17,8 +17,8 @@ use crate::{Client, Options};
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
 /// if that is safe. The keyspace and options of this handle do not apply: the requests have their
-/// own. A write without an idempotency key gets one, so that it can be repeated. The age of a
-/// repeat grows by the time that it spends here. No attempt has a later
+/// own. A write without an idempotency key gets one, so that it can be retried. The age of a retry
+/// grows by the time that it spends here. No attempt has a later
 /// [deadline](dynamokv_api::Attempt::deadline_ms) than the request.
 ///
 /// An addition to a counter gets no key, and is never sent again once it may have arrived.

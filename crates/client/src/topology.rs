@@ -31,7 +31,7 @@ pub struct Node {
     pub address: String,
     /// The failure domain.
     pub zone: Zone,
-    /// The relative capacity; 100 is an ordinary node.
+    /// The relative capacity; the default is 100.
     pub weight: NonZeroU32,
     /// The membership status.
     pub status: pb::NodeStatus,
@@ -132,8 +132,8 @@ impl Topology {
         &self.names
     }
 
-    /// The ring of owners; `None` behind a gateway, or if this release computes another ring than
-    /// the cluster.
+    /// The ring that maps keys to replicas; `None` behind a gateway, or if this release computes a
+    /// different ring than the cluster.
     pub fn ring(&self) -> Option<&PartitionRing> {
         self.ring.as_ref()
     }

@@ -82,8 +82,9 @@ impl<T: Transport> Client<T> {
     /// error is [`Error::VersionDiffers`] if another client was faster each time.
     ///
     /// It goes on after a [degraded](Versions::degraded) read, and after a failed one if the handle
-    /// [allows that](Self::allowing_unread). Neither holds where an unseen value could be lost: with
-    /// a last-writer keyspace or resolver, or if the handle [keeps the ttl](Self::keeping_ttl).
+    /// [allows that](Self::allowing_unread). Neither holds where an unseen value could be lost:
+    /// with a last-writer-wins keyspace or resolver, or if the handle [keeps the
+    /// TTL](Self::keeping_ttl).
     ///
     /// # Errors
     /// Those of a read, with nothing written; those of [`put_with`](Self::put_with);

@@ -20,7 +20,7 @@ test("a page goes on when its node is killed", async (t) => {
   await reloaded;
   await see("All 3 nodes are up");
   await n1.kill();
-  await see("n1 is down; each key still has 2 of 3 owners.");
+  await see("n1 is down; each key still has 2 of 3 replicas.");
   await see(/through 127\.0\.0\.1:\d+/);
 
   await page.getByRole("link", { name: "Data" }).click();

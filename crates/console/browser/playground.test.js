@@ -13,13 +13,13 @@ test("the playground shows a crash, a join that goes on, a hot key and siblings,
   const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
   const hints = async () => Number(await page.getByRole("row", { name: /^n3 / }).getByRole("cell").nth(6).innerText());
 
-  await see("All 5 nodes are up, and each key has 3 owners.");
+  await see("All 5 nodes are up, and each key has 3 replicas.");
   await page.getByRole("row", { name: /^n1 .* [MG]iB .* free/ }).waitFor();
   const http = /for HTTP on (\S+)/.exec(playground.said.out)?.[1];
   assert.equal(await (await fetch(`http://${http}/v1/keyspaces/exact/keys/orders?increment=1`, { method: "POST" })).text(), "1");
 
   await press("Kill n3");
-  await see("n3 is down; each key still has 2 of 3 owners.");
+  await see("n3 is down; each key still has 2 of 3 replicas.");
   await see(/n3 has been away since \d\d:\d\d:\d\d, for \d+ s/);
   await see("dynamokv remove n3");
   await eventually("hints pile up", async () => (await hints()) > 5);

@@ -47,15 +47,17 @@ impl Findings<'_> {
             let cut_off = are(&self.cut_off);
             let down = down.unwrap_or_default();
             let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
-            let help = "check the network between the nodes; `dynamokv status --all` shows whom each one misses";
+            let help = "check the network between the nodes; `dynamokv status --all` shows which \
+                members each node cannot reach";
             ("bad", sentence, Some(help.to_owned()))
         } else if !self.down.is_empty() {
             let help = match self.down.as_slice() {
                 [only] => format!(
-                    "start {only} again, or `dynamokv remove {only}` if it is gone for good"
+                    "start {only} again, or run `dynamokv remove {only}` if it is permanently lost"
                 ),
                 several => format!(
-                    "start {} again, or `dynamokv remove NODE` for each that is gone for good",
+                    "start {} again, or run `dynamokv remove NODE` for each node that is \
+                     permanently lost",
                     list(several)
                 ),
             };
@@ -93,7 +95,7 @@ impl Findings<'_> {
             let replicas = self.replicas;
             (
                 "good",
-                format!("All {members} nodes are up, and each key has {replicas} owners."),
+                format!("All {members} nodes are up, and each key has {replicas} replicas."),
                 None,
             )
         };
@@ -109,14 +111,14 @@ impl Findings<'_> {
         let all = self.replicas;
         match self.owners_left {
             None => ("warn", String::new()),
-            Some(0) => ("bad", ", and some keys have no live owner".to_owned()),
+            Some(0) => ("bad", ", and some keys have no live replica".to_owned()),
             Some(left) if left * 2 <= all => (
                 "bad",
-                format!(", and requests can fail: some keys have only {left} of {all} owners"),
+                format!(", and requests can fail: some keys have only {left} of {all} replicas"),
             ),
             Some(left) => (
                 "warn",
-                format!("; each key still has {left} of {all} owners"),
+                format!("; each key still has {left} of {all} replicas"),
             ),
         }
     }
@@ -163,25 +165,25 @@ mod tests {
                 vec![],
                 3,
                 "good",
-                "All 9 nodes are up, and each key has 3 owners.",
+                "All 9 nodes are up, and each key has 3 replicas.",
             ),
             (
                 vec!["a"],
                 2,
                 "warn",
-                "a is down; each key still has 2 of 3 owners.",
+                "a is down; each key still has 2 of 3 replicas.",
             ),
             (
                 vec!["a", "b"],
                 1,
                 "bad",
-                "a and b are down, and requests can fail: some keys have only 1 of 3 owners.",
+                "a and b are down, and requests can fail: some keys have only 1 of 3 replicas.",
             ),
             (
                 vec!["a"; 7],
                 0,
                 "bad",
-                "a, a and 5 others are down, and some keys have no live owner.",
+                "a, a and 5 others are down, and some keys have no live replica.",
             ),
         ] {
             let findings = Findings {
@@ -200,7 +202,7 @@ mod tests {
     #[test]
     fn the_help_names_each_node_that_is_down() {
         for (down, expected) in [
-            (vec!["a"], "start a again, or `dynamokv remove a`"),
+            (vec!["a"], "start a again, or run `dynamokv remove a`"),
             (vec!["a", "b"], "start a and b again"),
         ] {
             let findings = Findings {

@@ -282,7 +282,7 @@ struct Node {
 async fn workers(State(shared): With, Query(Node { node }): Query<Node>) -> Answer {
     let members = shared.cluster.members().await?;
     let member = members.iter().find(|member| member.node == node);
-    let member = member.ok_or_else(|| Error::Refused("node: is no member".to_owned()))?;
+    let member = member.ok_or_else(|| Error::Refused("node: is not a member".to_owned()))?;
     let listed = shared.cluster.ask(
         &member.address,
         pb::ListWorkersRequest {},

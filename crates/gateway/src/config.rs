@@ -15,74 +15,75 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct GatewayConfig {
-    /// Addresses of cluster nodes, each `host:port`. One that answers is enough to find the others.
+    /// Addresses of cluster nodes, each as `host:port`. The gateway discovers the other nodes as
+    /// soon as one seed answers.
     pub seeds: Vec<String>,
-    /// Zone in which the gateway runs. Requests go to the replicas in that zone first. By default
-    /// they go to all replicas alike.
+    /// Zone in which the gateway runs. If set, the gateway prefers replicas in this zone.
     pub zone: Option<String>,
-    /// Address of the HTTP port, `host:port`; port 0 selects a free one. It also serves `/livez`
-    /// and `/readyz`.
+    /// Address of the HTTP API, as `host:port`. It also serves `/livez` and `/readyz`. Use port 0
+    /// to pick a free port.
     pub http_listen: String,
-    /// Address of the gRPC port, `host:port`. By default there is none.
+    /// Address of the gRPC port, as `host:port`. Disabled if unset.
     pub grpc_listen: Option<String>,
-    /// Address of the port for Redis clients, `host:port`. By default there is none.
+    /// Address of the port for Redis clients, as `host:port`. Disabled if unset.
     pub redis_listen: Option<String>,
-    /// Keyspaces that Redis clients select by a number, each as `NUMBER=KEYSPACE`. Database 0 is
-    /// `redis`, unless it is named here.
+    /// Mapping from Redis database numbers to keyspaces, each as `NUMBER=KEYSPACE`. Database 0 uses
+    /// the keyspace `redis` unless you map it here.
     pub redis_databases: Vec<String>,
-    /// Whether Redis clients may send Lua scripts.
+    /// Allow Lua scripts from Redis clients.
     pub redis_scripts: bool,
-    /// Whether the writes in a Redis pipeline may overlap with its commands on other keys. That is
-    /// faster, but they then take effect in any order.
+    /// Run the writes of a Redis pipeline concurrently with its commands on other keys. This is
+    /// faster, but commands on different keys may take effect out of order.
     pub redis_overlap_writes: bool,
-    /// Address of the admin port, `host:port`, with `/livez`, `/readyz` and `/metrics`. By default
-    /// there is none.
+    /// Address of the monitoring port, as `host:port`. It serves `/livez`, `/readyz` and `/metrics`
+    /// over HTTP. Disabled if unset.
     pub admin_listen: Option<String>,
-    /// Certificate of this gateway in PEM format, with the role `gateway`. It enables TLS on all
-    /// ports and to the nodes. The file is watched: a new certificate is used without a restart.
+    /// Path of this gateway's certificate in PEM format, with the role `gateway`. Setting it
+    /// enables TLS on all ports and to the nodes. The gateway reloads the file when it changes.
     pub tls_cert: Option<PathBuf>,
-    /// Private key of the certificate. By default it has the same name with the ending `.key`.
+    /// Path of the certificate's private key. Defaults to `tls-cert` with the extension `.key`.
     pub tls_key: Option<PathBuf>,
-    /// Certificates of the authorities that are trusted. By default `ca.crt` in the folder of the
-    /// certificate.
+    /// Path of the file with the trusted certificate authorities (CAs). Defaults to `ca.crt` in the
+    /// directory of `tls-cert`.
     pub tls_ca: Option<PathBuf>,
-    /// TLS to the nodes. By default `required` with a certificate, and `off` without.
+    /// Whether connections to the nodes must use TLS. Defaults to `required` if `tls-cert` is set,
+    /// and otherwise to `off`.
     pub tls_nodes: Option<TlsMode>,
-    /// TLS and identities of clients. By default `required` with a certificate, and `off` without.
+    /// Whether clients must use TLS and authenticate. Defaults to `required` if `tls-cert` is set,
+    /// and otherwise to `off`.
     pub tls_clients: Option<TlsMode>,
-    /// Roles of certificates that state none, by their DNS names: `NAME=ROLE`, such as
-    /// `*.shop.example.org=write/carts`.
+    /// Roles for certificates that contain no role, such as those from your own CA. Each entry maps
+    /// a DNS name to a role as `NAME=ROLE`, for example `*.shop.example.org=write/carts`.
     pub tls_roles: Vec<String>,
-    /// Host names under which the HTTP ports are reached, beside `localhost` and IP addresses. If
-    /// set, a port that does not require identities refuses other names, as a page in a browser
-    /// would use them.
+    /// Host names that HTTP requests may use, in addition to `localhost` and IP addresses. If set,
+    /// ports without authentication refuse all other names, which protects against DNS rebinding.
     pub allowed_hosts: Vec<String>,
-    /// State that ports beyond this machine are open to everyone on purpose. There is no warning
-    /// then.
+    /// Silence the warning about ports that other machines can reach without authentication. Set it
+    /// only on a network that you trust.
     pub insecure: bool,
-    /// Longest duration of a request in milliseconds, with all its attempts, if the request sets no
-    /// other.
+    /// Default timeout of a request in milliseconds, including all retries. A request can override
+    /// it.
     #[schemars(range(min = 1, max = 60_000))]
     pub timeout_ms: u64,
-    /// Longest time in milliseconds to connect to a node by TCP; it must exceed the round trip.
-    /// With TLS, connecting may take four times as long. An attempt of a request may take twice as
-    /// long, and at least 1 s.
+    /// Timeout in milliseconds for opening a TCP connection to a node. It must exceed the network's
+    /// round-trip time. A TLS connection may take four times as long. Each attempt of a request may
+    /// take twice this timeout, or 1 s if that is longer.
     #[schemars(range(min = 1, max = 10_000))]
     pub connect_timeout_ms: u64,
-    /// Requests in progress, counted separately for HTTP and gRPC. Further ones are refused as
-    /// overloaded.
+    /// Maximum number of requests in progress, counted separately for HTTP and gRPC. Further
+    /// requests are refused as overloaded.
     #[schemars(range(min = 1))]
     pub in_flight_max: usize,
-    /// Open connections, counted separately for each port.
+    /// Maximum number of open connections on each port.
     #[schemars(range(min = 1))]
     pub connections_max: usize,
-    /// Greatest value that may be written, in bytes. The limit of the nodes applies too.
+    /// Maximum size of a value in bytes. The limit of the nodes applies too.
     #[schemars(range(min = 1, max = 67_108_864))]
     pub value_bytes_max: usize,
-    /// Log filter: `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `dynamokv=info`.
-    /// Used by the program that runs the gateway.
+    /// Log level: `error`, `warn`, `info`, `debug` or `trace`, or a filter such as `dynamokv=info`.
+    /// A program that embeds the gateway must apply it itself.
     pub log: String,
-    /// Log in JSON, one object per line.
+    /// Write the log as JSON, one object per line.
     pub log_json: bool,
 }
 

@@ -98,15 +98,17 @@ macro_rules! metrics {
 metrics! {
     BUILD: Gauge "build" "Always 1; the label has the release of the gateway"
     UPTIME: Gauge "uptime_seconds" "Seconds since the gateway was started"
-    OPEN_PORTS: Gauge "open_ports" "Ports that other machines reach and that do not ask who calls; 0 if `insecure` states that this is meant"
-    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the certificate of this gateway expires, or one of its chain; missing without TLS"
+    OPEN_PORTS: Gauge "open_ports" "Ports that other machines can reach without authentication; 0 \
+        if `insecure` is set"
+    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the first certificate \
+        in this gateway's chain expires; absent without TLS"
     NODES: Gauge "nodes" "Known members of the cluster; 0 until the gateway has connected"
     NODES_AVOIDED: Gauge "nodes_avoided" "Known members that failed recently; they are used only if no other is left"
     REQUESTS: Counter "requests" "Requests forwarded by the gateway, by operation and outcome"
     REQUEST_SECONDS: Histogram "request_duration_seconds" "Latency of requests in seconds, including all attempts, by operation"
     REDIS_CONNECTIONS: Gauge "redis_connections" "Open connections of Redis clients"
     REDIS_CONNECTIONS_REFUSED: Counter "redis_connections_refused" "Connections of Redis clients that were refused at `connections-max`"
-    RETRIES: Counter "retries" "Requests that the gateway repeated"
+    RETRIES: Counter "retries" "Requests that the gateway retried"
     HEDGES: Counter "hedges" "Reads that were also sent to another replica because the first was slow"
     BUDGET: Gauge "memory_budget_bytes" "Memory for requests being read and replies not yet sent; 0 without a memory limit"
     BUDGET_USED: Gauge "memory_budget_used_bytes" "Part of the memory budget that is in use or reserved"

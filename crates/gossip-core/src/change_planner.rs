@@ -434,8 +434,8 @@ impl fmt::Display for WaitReason {
             ),
             WaitReason::Owners { removed } => write!(
                 f,
-                "without {removed} some data would lose most of its owners, with other removed nodes \
-                 or with owners that have not caught up"
+                "without {removed} some data would lose most of its replicas, counting other \
+                 removed nodes and replicas that have not caught up"
             ),
         }
     }

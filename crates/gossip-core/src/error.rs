@@ -141,8 +141,8 @@ pub enum Error {
     /// Too few members would remain. Bring others back, or repeat the removal without regard to the
     /// majority if they are gone for good. Data that only the removed nodes had may be lost then.
     #[error(
-        "without {id} only {} of {members} members would remain ({}), but {} are needed: bring others back, or remove it without a \
-         majority if all the others are gone for good",
+        "without {id} only {} of {members} members would remain ({}), but {} are needed: bring \
+         others back, or remove it without a majority if all the others are permanently lost",
         remaining.len(),
         names(remaining),
         members / 2 + 1
@@ -167,8 +167,8 @@ pub enum Error {
     /// A feature cannot be switched on before all members support it. Upgrade the node, or remove
     /// it if it is gone for good.
     #[error(
-        "{feature}: node {node} does not support this feature, or was not seen since this node started: upgrade or start it, or remove it \
-         if it is gone for good"
+        "{feature}: node {node} does not support this feature, or was not seen since this node \
+         started: upgrade or start it, or remove it if it is permanently lost"
     )]
     FeatureUnknown {
         /// Name of the feature.
@@ -221,8 +221,9 @@ pub enum Error {
     /// The removal could lose acknowledged writes to data that needs most of its owners. Bring a
     /// node back, or accept the loss.
     #[error(
-        "without {id} some data loses a majority of its owners, with those that are removed or have not caught up, and so perhaps its last writes: bring one of the \
-         nodes back, or accept the loss and remove it without a majority"
+        "without {id} some data loses a majority of its replicas, counting those that are removed \
+         or have not caught up, and may lose its latest writes: bring one of the nodes back, or \
+         accept the loss and remove it without a majority"
     )]
     OwnersLost {
         /// The node to be removed.

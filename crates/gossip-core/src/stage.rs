@@ -94,11 +94,12 @@ impl Stage {
             Stage::Double => {
                 "no competing change can win, and requests that do not know of it are refused"
             }
-            Stage::Streamed => "every write acknowledged from now on is on W owners of each ring",
-            Stage::ReadNew => "every acknowledged write is on W owners of the next ring",
+            Stage::Streamed => "every write acknowledged from now on is on W replicas of each ring",
+            Stage::ReadNew => "every acknowledged write is on W replicas of the next ring",
             Stage::SingleNew => "no node reads from the current ring",
             Stage::Finished => {
-                "no node uses the old ring: a node may delete data that it no longer owns once the owners have it"
+                "no node uses the old ring: a node may delete data that it no longer owns once \
+                 the new replicas have it"
             }
         }
     }

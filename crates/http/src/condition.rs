@@ -112,8 +112,10 @@ impl Conditions {
                 // A key knows a write again by its idempotency key together with its version.
                 if only.is_none() && !mutation.attempt.idempotency_key.is_empty() {
                     return Err(Failure::malformed(
-                        "idempotency-key: the condition allows several versions, so a repeat could be applied again; send `if-match` with one etag, or no idempotency key",
-                    ).into());
+                        "idempotency-key: the condition allows several versions, so a retry could \
+                         be applied again; send `if-match` with one etag, or no idempotency key",
+                    )
+                    .into());
                 }
                 mutation.if_version = Some(version);
                 mutation.attempt.repeated &= version != NO_VERSION;

@@ -36,8 +36,10 @@ impl AllowedHosts {
             let from = origin.split_once("://").map(|(_, from)| from);
             let is_own = |from: &str| text(HOST).is_some_and(|to| to.eq_ignore_ascii_case(from));
             if !from.is_some_and(|from| is_own(from) || self.lists(host_of(from))) {
-                return Err("origin: a page of another host may not use this port; \
-                            add its name to `allowed-hosts` if that is meant");
+                return Err(
+                    "origin: a page of another host may not use this port; add its name to \
+                    `allowed-hosts` if this is intended",
+                );
             }
         }
         if !self.0.is_empty() && text(HOST).is_some_and(|host| !self.knows(host)) {

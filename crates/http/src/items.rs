@@ -60,9 +60,10 @@ pub(crate) struct DeleteOptions {
     /// The `cursor` of the last response; omitted or empty in the first request.
     #[serde(default)]
     cursor: String,
-    /// Number of owners that must list the items, 1 to N; by default that of the nodes.
+    /// Number of replicas that must list the items, 1 to N; by default as configured on the nodes.
     r: Option<u32>,
-    /// Number of owners that must have each delete, 1 to N; by default that of the nodes.
+    /// Number of replicas that must have each delete, 1 to N; by default as configured on the
+    /// nodes.
     w: Option<u32>,
     /// Longest wait in milliseconds; by default that of the nodes.
     timeout_ms: Option<u32>,

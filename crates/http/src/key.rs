@@ -35,7 +35,7 @@ pub(crate) enum Mode {
     /// Stand-ins for unreachable replicas count too.
     #[default]
     Sloppy,
-    /// Only the owners of the key.
+    /// Only the replicas of the key.
     Strict,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct WriteOptions {
     /// Whether an earlier attempt with this idempotency key has an unknown outcome.
     #[serde(default, deserialize_with = "crate::flag::parse")]
     repeated: bool,
-    /// In a repeat: milliseconds since the first attempt was sent.
+    /// In a retry: milliseconds since the first attempt was sent.
     age_ms: Option<u64>,
     /// Whether the write replaces all values that the key has, without a context.
     #[serde(default, deserialize_with = "crate::flag::parse")]
@@ -93,8 +93,8 @@ pub(crate) struct WriteOptions {
 /// The response has the context for the next write of the key. `HEAD` returns the same without the
 /// body.
 ///
-/// A key with more than 17 MiB of values is read in pages. If a response has `dynamokv-more`,
-/// repeat the request with its context as `dynamokv-after`. The context of a page covers that page
+/// A key with more than 17 MiB of values is read in pages. If a response has `dynamokv-more`, send
+/// the request again with its context as `dynamokv-after`. The context of a page covers that page
 /// and all before it, so a write with it replaces only values that were read.
 pub(crate) async fn get_key(
     backend: Backend,
@@ -216,7 +216,7 @@ pub(crate) async fn put_key(
 
 /// Renew a key.
 ///
-/// All its values get the ttl, and otherwise stay.
+/// All its values get the TTL, and otherwise stay.
 pub(crate) async fn touch_key(
     backend: Backend,
     uri: Uri,
@@ -228,7 +228,7 @@ pub(crate) async fn touch_key(
     let path = KeyPath::of_object(&uri)?;
     if !body.is_end_stream() {
         let detail =
-            "body: PATCH changes only the ttl; PUT with `?keep_ttl=true` changes only the value";
+            "body: PATCH changes only the TTL; PUT with `?keep_ttl=true` changes only the value";
         return Err(Problem::bad_request(detail));
     }
 
@@ -257,10 +257,10 @@ pub(crate) async fn delete_key(
 ) -> Result<Response, Problem> {
     let options = query(options)?;
     if options.ttl_ms.is_some() {
-        return Err(Problem::bad_request("ttl_ms: a delete has none"));
+        return Err(Problem::bad_request("ttl_ms: a delete has no TTL"));
     }
     if options.keep_ttl {
-        return Err(Problem::bad_request("keep_ttl: a delete has no ttl"));
+        return Err(Problem::bad_request("keep_ttl: a delete has no TTL"));
     }
     let path = KeyPath::of_object(&uri)?;
     let conditions = Conditions::of_write(&headers)?;

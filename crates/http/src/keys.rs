@@ -25,7 +25,7 @@ pub(crate) struct ListOptions {
     cursor: Option<String>,
     /// Another name of `cursor`.
     after: Option<String>,
-    /// Number of owners that must list each key, 1 to N; by default that of the nodes.
+    /// Number of replicas that must list each key, 1 to N; by default as configured on the nodes.
     r: Option<u32>,
     /// Longest wait in milliseconds; by default that of the nodes.
     timeout_ms: Option<u32>,

@@ -57,7 +57,7 @@ pub(crate) async fn post_key(
     let mutation = options.mutation(&headers, &conditions)?;
 
     if !body.is_end_stream() {
-        let detail = "body: POST to a key has none; PUT writes a value";
+        let detail = "body: must be empty in a POST to a key; use PUT to write a value";
         return Err(Problem::bad_request(detail));
     }
     // A browser sends a form to any host, with the certificate of its user. Before a request with

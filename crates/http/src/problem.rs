@@ -36,7 +36,7 @@ pub(crate) struct Problem {
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_ms: Option<u64>,
     /// The idempotency key that the server has chosen for an increment or a write with a condition,
-    /// if the outcome is unknown. Repeat or settle the write with it.
+    /// if the outcome is unknown. Retry or settle the write with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     idempotency_key: Option<Box<str>>,
 }
@@ -48,7 +48,7 @@ pub(crate) struct Problem {
 pub(crate) enum Outcome {
     /// Nothing was changed, and nothing will be.
     NotApplied,
-    /// A write may be applied now or later: repeat it with its idempotency key, or settle it.
+    /// A write may be applied now or later: retry it with its idempotency key, or settle it.
     Unknown,
 }
 
@@ -137,9 +137,11 @@ impl From<Failed> for Problem {
         let mut problem = Self::from(failure);
         if let Some(key) = &chosen_key {
             problem.detail = format!(
-                "{}; send `idempotency-key: {key}` and `age_ms` in a repeat, or in `POST ...?settle`",
+                "{}; send `idempotency-key: {key}` and `age_ms` in a retry, or in \
+                 `POST ...?settle`",
                 problem.detail
-            ).into();
+            )
+            .into();
         }
         problem.idempotency_key = chosen_key;
         problem

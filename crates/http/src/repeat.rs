@@ -67,7 +67,10 @@ pub(crate) fn deadline_ms(headers: &HeaderMap) -> Result<Option<u64>, Failure> {
 /// Refuses a write that refers to an earlier attempt, but does not name it in `field`.
 pub(crate) fn check_key(field: &str, mutation: &Mutation) -> Result<(), Failure> {
     if mutation.attempt.idempotency_key.is_empty() && mutation.asks_for_outcome() {
-        let message = format!("{field}: missing; send that of the write to repeat or settle");
+        let message = format!(
+            "{field}: missing; send the idempotency key of the write to retry \
+            or settle"
+        );
         return Err(Failure::malformed(message));
     }
     Ok(())

@@ -279,7 +279,7 @@ fn open(field: &'static str, token: &Bytes, key: &ObjectKey) -> Result<CausalCon
 pub(crate) fn check_idempotency_key(attempt: &Attempt) -> Result<(), Failure> {
     let bytes = attempt.idempotency_key.len();
     if attempt.age.is_some() && bytes == 0 {
-        let message = "age_ms: a repeat needs the idempotency key of its first attempt";
+        let message = "age_ms: a retry needs the idempotency key of its first attempt";
         return Err(Failure::malformed(message));
     }
 

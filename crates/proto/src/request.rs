@@ -81,7 +81,7 @@ impl TryFrom<Request> for KvRequest {
                     .settling_if(write.settle),
                 )),
                 None if write.touch => {
-                    return Err(Failure::malformed("touch: a delete has no ttl"));
+                    return Err(Failure::malformed("touch: a delete has no TTL"));
                 }
                 None if write.increment.is_some() || write.settle || write.is_program => {
                     return Err(Failure::malformed("value: must be empty, not missing"));

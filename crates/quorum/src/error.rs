@@ -49,7 +49,8 @@ pub enum QuorumError {
     },
     /// Fewer than W copies are known. **Unknown**: some replicas may have the write, and then all
     /// will get it. A value that merges can be written again.
-    #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); repeat it if it merges", list(.answers))]
+    #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); \
+        retry it if merging it twice is harmless", list(.answers))]
     Unknown {
         /// W.
         needed: usize,
@@ -108,7 +109,7 @@ pub enum ErrorKind {
     Precondition,
     /// Not applied; retry later.
     NotApplied,
-    /// May be applied. Read before retrying.
+    /// May be applied, now or later, so a read cannot tell. Retry with the same idempotency key.
     Unknown,
     /// Nothing was done; back off.
     Overloaded,

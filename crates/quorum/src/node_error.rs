@@ -77,7 +77,8 @@ pub enum Error {
         /// The answers of the nodes.
         answers: Vec<Answer>,
     },
-    /// See [`QuorumError::Unknown`]. Read the key before retrying: a second write is a sibling.
+    /// See [`QuorumError::Unknown`]. Retry with the same idempotency key. Without one, the retry is
+    /// a second write, and may become a sibling of the first.
     #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); repeat it, with its idempotency key if it has one", list(.answers))]
     Unknown {
         /// W.

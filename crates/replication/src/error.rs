@@ -16,7 +16,10 @@ pub enum SetupError {
     #[error(transparent)]
     Hints(#[from] outbox::Error),
     /// The store of the hints has messages to this receiver. Use another one.
-    #[error("the outbox has messages to {0:?}, which is no node; give hints a store of their own")]
+    #[error(
+        "the outbox has messages to {0:?}, which is not a node; give hints a store of their \
+        own"
+    )]
     ForeignMessages(String),
     /// The store of the values has failed. The cause says what to do.
     #[error("the store has failed: {0}")]

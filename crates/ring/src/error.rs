@@ -52,7 +52,8 @@ pub enum Error {
     /// [`TokenRing::checked`] has found a member with too few tokens for its share. Multiply all
     /// weights by 100, or raise `vnodes`. Either moves keys; [`TokenRing::new`] keeps them in place.
     #[error(
-        "the weight {weight} is too small for a token ring, where an ordinary node has {ordinary}: multiply all weights by {ordinary}",
+        "the weight {weight} is too small for a token ring, where a default node has {ordinary}: \
+         multiply all weights by {ordinary}",
         ordinary = Member::ORDINARY_WEIGHT
     )]
     SmallWeights {

@@ -56,7 +56,7 @@ pub struct RaiseVersionsRequest {
     #[prost(uint64, tag = "1")]
     pub floor: u64,
 }
-/// Most owners of each partition have the floor.
+/// Most replicas of each partition have the floor.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseVersionsResponse {}
 /// The progress of a restore.
@@ -130,7 +130,7 @@ pub mod backups_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Makes and restores backups. A caller needs the role `operate`, unless a call names another one.
-    /// Each call can be repeated.
+    /// Each call can be retried.
     #[derive(Debug, Clone)]
     pub struct BackupsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -428,7 +428,7 @@ pub mod backups_server {
         >;
     }
     /// Makes and restores backups. A caller needs the role `operate`, unless a call names another one.
-    /// Each call can be repeated.
+    /// Each call can be retried.
     #[derive(Debug)]
     pub struct BackupsServer<T> {
         inner: Arc<T>,
@@ -1002,8 +1002,8 @@ pub mod keyspaces_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Counts the keys of all keyspaces in a part of the ring, on one owner of each partition. Call it
-        /// until `next` is empty, and add up the results.
+        /// Counts the keys of all keyspaces in a part of the ring, on one replica of each partition. Call
+        /// it until `next` is empty, and add up the results.
         pub async fn count_keyspaces(
             &mut self,
             request: impl tonic::IntoRequest<super::CountKeyspacesRequest>,
@@ -1043,8 +1043,8 @@ pub mod keyspaces_server {
     /// Generated trait containing gRPC methods that should be implemented for use with KeyspacesServer.
     #[async_trait]
     pub trait Keyspaces: std::marker::Send + std::marker::Sync + 'static {
-        /// Counts the keys of all keyspaces in a part of the ring, on one owner of each partition. Call it
-        /// until `next` is empty, and add up the results.
+        /// Counts the keys of all keyspaces in a part of the ring, on one replica of each partition. Call
+        /// it until `next` is empty, and add up the results.
         async fn count_keyspaces(
             &self,
             request: tonic::Request<super::CountKeyspacesRequest>,
@@ -1307,13 +1307,13 @@ pub struct ClusterEvent {
     /// `start`, `down`, `back`, `join`, `leave`, `order`, `problem` or `resolved`.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
-    /// The id of the node that it is about; empty for an order.
+    /// The id of the node that it is about; empty for an admin command.
     #[prost(string, tag = "4")]
     pub node: ::prost::alloc::string::String,
     /// What happened, for people.
     #[prost(string, tag = "5")]
     pub text: ::prost::alloc::string::String,
-    /// For an order: the identity that gave it, or else its address.
+    /// For an admin command: the identity of the caller, or else its address.
     #[prost(string, tag = "6")]
     pub by: ::prost::alloc::string::String,
 }
@@ -5160,7 +5160,7 @@ pub mod recovery_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Completes the service `Backups`. Each call can be repeated.
+    /// Completes the service `Backups`. Each call can be retried.
     #[derive(Debug, Clone)]
     pub struct RecoveryClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5317,7 +5317,7 @@ pub mod recovery_server {
             tonic::Status,
         >;
     }
-    /// Completes the service `Backups`. Each call can be repeated.
+    /// Completes the service `Backups`. Each call can be retried.
     #[derive(Debug)]
     pub struct RecoveryServer<T> {
         inner: Arc<T>,

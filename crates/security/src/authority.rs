@@ -92,7 +92,7 @@ impl Authority {
         let certificate = file("crt");
         let key = file("key");
         if certificate == self.folder.join(AUTHORITY) {
-            return Err(Error::text(name, "the authority has this name"));
+            return Err(Error::text(name, "the certificate authority has this name"));
         }
 
         let failed = |error: rcgen::Error| Error::certificate(&certificate, error);

@@ -141,7 +141,7 @@ impl Chain {
         let authority = self.authority.iter();
         std::iter::once(("it", &self.own))
             .chain(intermediates.map(|link| ("an intermediate certificate of its chain", link)))
-            .chain(authority.map(|link| ("the certificate of its authority", link)))
+            .chain(authority.map(|link| ("the certificate of its CA", link)))
     }
 }
 

@@ -198,10 +198,10 @@ fn explain_rare(error: &(dyn std::error::Error + 'static)) -> String {
     match error.downcast_ref() {
         // Programs such as `openssl req -x509` make certificates of authorities by default.
         Some(webpki::Error::CaUsedAsEndEntity) => {
-            "it belongs to an authority, which can only sign others".to_owned()
+            "it is a CA certificate, which can only sign other certificates".to_owned()
         }
         Some(webpki::Error::EndEntityUsedAsCa) => {
-            "it was signed by a certificate that is no authority".to_owned()
+            "it was signed by a certificate that is not a CA".to_owned()
         }
         Some(webpki::Error::UnsupportedCertVersion) => {
             "it is not of X.509 version 3; issue it with a subject alternative name".to_owned()

@@ -193,7 +193,7 @@ impl fmt::Display for Kind {
             Self::Float { min: None } => f.write_str("a number"),
             Self::Float { min: Some(min) } => write!(f, "a number of at least {min}"),
             Self::Switch => f.write_str("`true` or `false`"),
-            Self::List => f.write_str("a list of texts"),
+            Self::List => f.write_str("a list of strings"),
         }
     }
 }

@@ -221,7 +221,7 @@ pub enum Error {
     },
 
     /// A restore into the folder is in progress or was interrupted. It has no complete data yet.
-    #[error("{} holds an unfinished restore: wait for its end, or repeat it", path.display())]
+    #[error("{} holds an unfinished restore: wait for it to finish, or retry it", path.display())]
     Unfinished {
         /// The folder.
         path: Arc<Path>,

@@ -17,7 +17,7 @@ pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<(),
     };
     let Some(other) = place.fallbacks.first() else {
         return Err(Failure::new(
-            "one node is no replica of the key",
+            "one node is not a replica of the key",
             "a fourth node",
             "none",
         ));
@@ -63,7 +63,7 @@ pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<(),
     )?;
 
     stage.act(format_args!(
-        "a third client reads through {other}, which is no replica of the key"
+        "a third client reads through {other}, which is not a replica of the key"
     ));
     let both = cluster.node(other)?.get(KEY).await?;
     tell(cluster, stage, &both);

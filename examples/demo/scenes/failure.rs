@@ -12,8 +12,9 @@ use dynamokv::rpc::pb::AnswerKind;
 use tonic::Code;
 
 pub(crate) const TITLE: &str = "A node fails";
-pub(crate) const IDEA: &str = "Writes are not refused because a node is down: the next node in the ring's ranking stores \
-    the copy in its place, with a hint that says for whom. That is a sloppy quorum.";
+pub(crate) const IDEA: &str = "A write succeeds even when a replica is down: the next node on the \
+    ring stores the copy as a stand-in, with a hint that names the missing replica. This is a \
+    sloppy quorum.";
 /// The value written while the node is down.
 pub(crate) const LATEST: &str = "paid";
 

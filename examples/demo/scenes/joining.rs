@@ -64,8 +64,9 @@ pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<(),
     };
     takes_part(cluster, stage, user).await?;
     stage.how(
-        "gossip: n2 told the others. The membership change is itself gossiped and walks through stages: writes go to the \
-         old and the new replicas, n4 streams its ranges, reads switch over, the old ones hand over what is left and let go.",
+        "gossip: n2 told the others. The membership change is gossiped too, and runs in stages: \
+         writes go to the old and the new replicas, n4 streams its ranges, reads switch over, and \
+         the old replicas hand over what is left and delete their copies.",
     );
     Ok(())
 }

@@ -7,8 +7,9 @@ use crate::stage::{Failure, Stage};
 use dynamokv::rpc::pb::AnswerKind;
 
 pub(crate) const TITLE: &str = "Replication and quorum";
-pub(crate) const IDEA: &str = "Each key is kept by N=3 nodes, its replicas. A write is done when W=2 of them have stored \
-    it, a read when R=2 have answered: of any two and any two out of three, one is the same, so the read meets the write.";
+pub(crate) const IDEA: &str = "Each key is stored on N=3 nodes, its replicas. A write succeeds \
+    when W=2 of them have stored it, and a read when R=2 have answered. Any two pairs out of \
+    three nodes overlap, so the read sees the write.";
 
 pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<(), Failure> {
     stage.act("start n1, which creates a cluster; start n2 and n3, which know n1's address and nothing else");

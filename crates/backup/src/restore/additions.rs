@@ -28,7 +28,8 @@ impl Additions {
             readable.extend(found.manifest());
             if found.manifest().is_none() && backup.catalog.tokens.is_some() {
                 cluster.tell(&format!(
-                    "warning: backup {name} cannot be read; a token that only it knows as revoked is valid again"
+                    "warning: backup {name} cannot be read; access tokens whose revocation is \
+                     recorded only there are valid again"
                 ));
             }
         }

@@ -264,7 +264,7 @@ pub(super) fn warn(
                 text => format!("`{text}`"),
             };
             cluster.tell(&format!(
-                "warning: keyspace {name:?} keeps its settings; those of the backup are {saved}"
+                "warning: keyspace {name:?} keeps its settings; the backup has {saved}"
             ));
         }
     }

@@ -17,8 +17,8 @@ impl<T: Transport> Counter<T> {
     ///
     /// # Errors
     /// After [`Error::Unknown`](crate::Error::Unknown) the addition counts once or not at all, and
-    /// another call could count it twice; [`increment`](crate::Client::increment) can be repeated.
-    /// A client with a ttl or an idempotency key is refused. Also those of [`get`](Self::get).
+    /// another call could count it twice; [`increment`](crate::Client::increment) can be retried. A
+    /// client with a TTL or an idempotency key is refused. Also those of [`get`](Self::get).
     pub async fn add(&self, amount: i64) -> Result<i64> {
         self.0.add(Bytes::new(), amount).await
     }
@@ -42,7 +42,8 @@ impl<T: Transport> Counter<T> {
         })
     }
 
-    /// Takes away the additions that a read finds, and returns whether there were any.
+    /// Resets the counter by removing the additions that a read finds. Returns whether there were
+    /// any.
     ///
     /// # Errors
     /// As for [`Set::add`](crate::Set::add).

@@ -188,7 +188,7 @@ impl<T: Transport> Handle<T> {
                 "ttl: counters cannot expire; add through a handle without `expiring_after`"
             }
             Action::Put { .. } if client.keeps_ttl => {
-                "keep_ttl: a member or field cannot keep its ttl; use `expiring_after` alone"
+                "keep_ttl: a member or field cannot keep its TTL; use `expiring_after` alone"
             }
             _ => return Ok(()),
         };

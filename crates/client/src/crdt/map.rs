@@ -13,8 +13,8 @@ use crate::{Grpc, Result, Transport, Watch};
 pub struct Map<T = Grpc>(pub(super) Handle<T>);
 
 impl<T: Transport> Map<T> {
-    /// Sets a field with the ttl of [`expiring_after`](crate::Client::expiring_after), and returns
-    /// whether it is new. Of concurrent bytes, the last ones win.
+    /// Sets a field with the TTL of [`expiring_after`](crate::Client::expiring_after), and returns
+    /// whether it is new. If several clients set it concurrently, the last writer wins.
     ///
     /// # Errors
     /// As for [`Set::add`](crate::Set::add).

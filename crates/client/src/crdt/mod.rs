@@ -34,12 +34,12 @@ impl<T: Transport> Client<T> {
         Counter(Handle::new(self, key.into(), Some(Kind::Counter)))
     }
 
-    /// Returns the set of a key, with the keyspace, options and ttl of this handle. Sends nothing.
+    /// Returns the set of a key, with the keyspace, options and TTL of this handle. Sends nothing.
     pub fn set(&self, key: impl Into<Bytes>) -> Set<T> {
         Set(Handle::new(self, key.into(), Some(Kind::Set)))
     }
 
-    /// Returns the map of a key, with the keyspace, options and ttl of this handle. Sends nothing.
+    /// Returns the map of a key, with the keyspace, options and TTL of this handle. Sends nothing.
     pub fn map(&self, key: impl Into<Bytes>) -> Map<T> {
         Map(Handle::new(self, key.into(), Some(Kind::Map)))
     }

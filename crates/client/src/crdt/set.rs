@@ -16,12 +16,12 @@ use crate::{Grpc, Result, Transport, Watch};
 pub struct Set<T = Grpc>(pub(super) Handle<T>);
 
 impl<T: Transport> Set<T> {
-    /// Adds members with the ttl of [`expiring_after`](crate::Client::expiring_after), and returns
+    /// Adds members with the TTL of [`expiring_after`](crate::Client::expiring_after), and returns
     /// how many are new.
     ///
     /// # Errors
     /// Those of [`Counter::get`](crate::Counter::get). The outcome is *unknown* if a part may be
-    /// done. The call can be repeated.
+    /// done. The call can be retried.
     pub async fn add(&self, members: impl IntoIterator<Item: Into<Bytes>>) -> Result<u64> {
         let members = members.into_iter().map(Into::into).collect();
         let put = |part: Vec<Bytes>| self.0.put(part.into_iter().map(Entry::member).collect());

@@ -26,7 +26,8 @@ impl Definition {
             name: "expiry",
             feature: Some(Feature::Expiry),
             default: OFF,
-            meaning: "on: values can expire; switched on by itself as soon as all members support it",
+            meaning: "on: values can expire; switched on automatically as soon as all members \
+                support it",
         },
         Definition {
             name: FEATURE_DELAY,
@@ -38,25 +39,29 @@ impl Definition {
             name: "items",
             feature: Some(Feature::Items),
             default: OFF,
-            meaning: "on: a partition key can have items; switched on by itself as soon as all members support it",
+            meaning: "on: a partition key can have items; switched on automatically as soon as \
+                all members support it",
         },
         Definition {
             name: "keyspace-drops",
             feature: Some(Feature::KeyspaceDrops),
             default: OFF,
-            meaning: "on: keyspaces can be dropped; switched on by itself as soon as all members support it",
+            meaning: "on: keyspaces can be dropped; switched on automatically as soon as all \
+                members support it",
         },
         Definition {
             name: "keyspace-limits",
             feature: Some(Feature::KeyspaceLimits),
             default: OFF,
-            meaning: "on: keyspaces can have quotas and a longest ttl; switched on by itself as soon as all members support it",
+            meaning: "on: keyspaces can have quotas and a maximum TTL; switched on automatically \
+                as soon as all members support it",
         },
         Definition {
             name: "linearizable",
             feature: Some(Feature::Linearizable),
             default: OFF,
-            meaning: "on: keyspaces can be linearizable; switched on by itself as soon as all members support it",
+            meaning: "on: keyspaces can be linearizable; switched on automatically as soon as all \
+                members support it",
         },
         Definition {
             name: "named-messages",
@@ -68,7 +73,8 @@ impl Definition {
             name: REPLICAS,
             feature: Some(Feature::Replicas),
             default: "1",
-            meaning: "number of copies of each key (N), 1 to 16; takes effect once there are that many members, and never goes back to 1",
+            meaning: "number of replicas of each key (N), 1 to 16; takes effect once there are \
+                that many members, and never goes back to 1",
         },
         Definition {
             name: "catalog",
@@ -86,13 +92,17 @@ impl Definition {
             name: "write-order",
             feature: Some(Feature::WriteOrder),
             default: OFF,
-            meaning: "on: records keep only the last writer's value where it wins, and recognize repeated writes; switched on by itself after `catalog`, and cannot be switched off",
+            meaning: "on: last-writer-wins keyspaces store only the latest value, and keys \
+                recognize retried writes; switched on automatically after `catalog`, and cannot \
+                be switched off",
         },
         Definition {
             name: "receipts",
             feature: Some(Feature::Receipts),
             default: OFF,
-            meaning: "on: linearizable keys answer repeated writes, can be incremented, and serve all waiting writes in one round; switched on by itself after `catalog`, and cannot be switched off",
+            meaning: "on: linearizable keys recognize retried writes, can be incremented, and \
+                serve all waiting writes in one round; switched on automatically after `catalog`, \
+                and cannot be switched off",
         },
     ];
 }
@@ -123,7 +133,7 @@ fn check_switch(value: &str) -> Option<&'static str> {
 
 fn check_replicas(value: &str) -> Option<&'static str> {
     let is_valid = (1..=REPLICAS_MAX).any(|replicas| replicas.to_string() == value);
-    (!is_valid).then_some("must be a number of copies, 1 to 16")
+    (!is_valid).then_some("must be a number of replicas, 1 to 16")
 }
 
 fn check_seconds(value: &str) -> Option<&'static str> {

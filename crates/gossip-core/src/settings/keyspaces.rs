@@ -140,7 +140,7 @@ impl KeyspaceSettings {
         let quorums = [self.read_quorum, self.write_quorum];
         let mut quorums = quorums.into_iter().flatten();
         if quorums.any(|quorum| quorum.get() as usize > copies) {
-            return Some("a quorum must not exceed the number of copies of each key");
+            return Some("a quorum must not exceed the number of replicas of each key");
         }
         if self.dropped.is_some() && !cluster.is_on(Feature::KeyspaceDrops) {
             return Some(
@@ -166,7 +166,8 @@ impl KeyspaceSettings {
         let is_short = ttls.into_iter().flatten().any(|s| s < EARLIER_TTL_S_MIN);
         if is_short && !cluster.is_on(Feature::WriteOrder) {
             return Some(
-                "a ttl below 5 s needs `write-order=on`, which `dynamokv settings` shows with the members that prevent it",
+                "a TTL below 5 s needs `write-order=on`, which `dynamokv settings` shows with the \
+                 members that prevent it",
             );
         }
         let expires = self.ttl_s.is_some() || self.ttl_max_s.is_some();

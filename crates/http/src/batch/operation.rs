@@ -205,7 +205,9 @@ impl Fields {
             ("max", self.max.is_some(), increment),
         ];
         match fields.iter().find(|(_, given, used)| *given && !used) {
-            Some((name, ..)) => Err(Failure::malformed(format!("{name}: this `op` has none"))),
+            Some((name, ..)) => Err(Failure::malformed(format!(
+                "{name}: not allowed with this `op`"
+            ))),
             None => Ok(()),
         }
     }

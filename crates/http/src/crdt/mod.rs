@@ -80,7 +80,8 @@ impl Call {
         crdt.attempt.repeated = options.repeated;
         crdt.check()?;
         if options.repeated && crdt.attempt.idempotency_key.is_empty() {
-            let detail = "idempotency-key: missing; send that of the write to repeat";
+            let detail = "idempotency-key: missing; a retry needs the idempotency key of its \
+                first attempt";
             return Err(Problem::bad_request(detail));
         }
 
@@ -120,7 +121,7 @@ impl Call {
 
         match fields.iter().find(|(_, given, used)| *given && !used) {
             Some((name, ..)) => Err(Failure::malformed(format!(
-                "{name}: this request takes none; see /openapi.json"
+                "{name}: not allowed in this request; see /openapi.json"
             ))),
             None => Ok(()),
         }

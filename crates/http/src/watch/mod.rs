@@ -116,7 +116,8 @@ impl Call {
 
         match fields.iter().find(|(_, given, used)| *given && !used) {
             Some((name, ..)) => Err(Failure::malformed(format!(
-                "{name}: this watch takes none; check its `type`, and see /openapi.json"
+                "{name}: not allowed for this `type` of watch; the types are `key` (the default), \
+                 `range`, `counter`, `set` and `map`"
             ))),
             None => Ok(()),
         }
@@ -151,4 +152,5 @@ fn problem(failure: Failure) -> Problem {
     }
 }
 
-const BAD_TOKEN: &str = "token: not base64url; send that of the last response unchanged, or none";
+const BAD_TOKEN: &str = "token: not base64url; send the watch token of the last response \
+    unchanged, or leave it out";

@@ -168,7 +168,7 @@ async fn an_unclear_request_does_not_reach_the_store() {
     let many = json!({"op": "put", "type": "set", "key": "a", "elements": vec![json!({}); 1001]});
     for (line, cause) in [
         ("DELETE sets/a", "?all"),
-        ("DELETE sets/a?all&member=m", "takes none"),
+        ("DELETE sets/a?all&member=m", "not allowed in this request"),
         ("DELETE maps/a?member=m", "unknown parameter"),
         ("PUT sets/a", "1 to 1000"),
         ("PUT sets/a?member=m body", "body"),

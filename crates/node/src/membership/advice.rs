@@ -9,12 +9,13 @@ use dynamokv_gossip::{Error, Gossip, WaitReason};
 pub(crate) fn on_refusal(error: &Error) -> String {
     match error {
         Error::NoMajority { .. } => {
-            format!("{error}: repeat the command with `--without-majority` then")
+            format!("{error}: in that case, run the command again with `--without-majority`")
         }
         Error::OwnersLost { id } => format!(
-            "without {id} some linearizable keys lose a majority of their owners, with those that \
-             are removed or have not caught up, and so perhaps their last writes: bring one of the \
-             nodes back, or accept the loss with `dynamokv remove --without-majority`"
+            "without {id} some linearizable keys lose a majority of their replicas, counting \
+             those that are removed or have not caught up, and may lose their latest writes: \
+             bring one of the nodes back, or accept the loss with \
+             `dynamokv remove --without-majority`"
         ),
         _ => error.to_string(),
     }
@@ -49,5 +50,5 @@ pub(crate) fn on_minority(gossip: &Gossip) -> Option<String> {
     })
 }
 
-const OWNERS: &str = "linearizable keys would lose most of their owners, with other removed nodes \
-                      or with owners that have not caught up";
+const OWNERS: &str = "linearizable keys would lose most of their replicas, counting other removed \
+    nodes and replicas that have not caught up";

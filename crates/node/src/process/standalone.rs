@@ -39,7 +39,7 @@ impl Standalone {
         config.connections_max = OpenFiles::share(&config).connections;
         let (guard, _) = config.load_security()?;
         if !config.insecure && guard.leaves_open(&config.listen, false) {
-            let help = "set `tls-cert`, or `insecure = true` if that is meant";
+            let help = "set `tls-cert`, or `insecure = true` if this is intended";
             tracing::warn!(address = config.listen, help, "port open to everyone");
         }
         let (listener, address) = process::listen(&config.listen).await?;

@@ -51,7 +51,7 @@ pub(crate) fn open_store(
     let observers = Observers::new(Arc::new(HashTrees::new(false)), agenda);
     let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, observers.clone())?;
     if !hash_trees::load(&observers.trees, &store) {
-        tracing::debug!("hash trees must be rebuilt");
+        tracing::debug!("Merkle trees must be rebuilt");
     }
     Ok((store, observers))
 }

@@ -25,8 +25,8 @@ const PAUSES: Backoff = Backoff {
 /// Reports that synced writes are missing, until this node is refilled.
 pub(crate) fn report_loss(base: &Base) {
     if unknown_loss::needs_refill(base.store.engine().as_ref()) {
-        let what = "the disk has lost some: this node counts in no read of a partition until it has \
-         compared it with the other owners";
+        let what = "the disk has lost some: this node does not count in reads of a partition \
+            until it has compared that partition with the other replicas";
         base.problems.set(Kind::Disk, LOST_WRITES, what);
     }
 }

@@ -142,7 +142,7 @@ impl<'a> Survey<'a> {
             silent.retain(|owner| responses.iter().all(|(node, _)| node != owner));
             let silent = self.electorate.registers.cluster.names(silent);
             return Err(ReplicaError::Failed(format!(
-                "too few owners answer: it waits for {silent}"
+                "too few replicas answer: it waits for {silent}"
             )));
         }
 

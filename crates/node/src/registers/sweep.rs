@@ -94,7 +94,7 @@ async fn sweep(
     let live = electorate.live();
     let due_ms = due(registers).map(|due| (due.expired_ms, due.deleted_ms));
     if !electorate.owners.could_decide(&live) {
-        return Err(ReplicaError::Failed("too few owners are live".to_owned()));
+        return Err(ReplicaError::Failed("too few replicas are live".to_owned()));
     }
 
     let all_owners = count_owners(view, group[0]);

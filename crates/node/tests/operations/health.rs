@@ -46,7 +46,7 @@ const TABLE: &[(Accident, &[Told])] = &[
     (
         Accident::FullDisk,
         &[
-            (Who::Victim, "disk-full", None, "enlarge it"),
+            (Who::Victim, "disk-full", None, "enlarge the disk"),
             (Who::First, "exchange", Some(Who::Victim), "status --all"),
             (Who::First, "hints", Some(Who::Victim), "status --all"),
         ],
@@ -78,7 +78,7 @@ const TABLE: &[(Accident, &[Told])] = &[
     (
         Accident::CopiedDisk,
         &[
-            (Who::Guest, "id-in-use", None, "stop it"),
+            (Who::Guest, "id-in-use", None, "stop the node"),
             (Who::First, "id-conflict", Some(Who::Victim), "members"),
         ],
     ),

@@ -309,4 +309,4 @@ impl Order for pb::RevokeTokenRequest {
 /// The subject of an order about the node that writes the event.
 const THIS_NODE: &str = "node";
 const DONE: &str = "done";
-const UNKNOWN: &str = "unknown: the node stopped or failed during the order";
+const UNKNOWN: &str = "unknown: the node stopped or failed during the admin command";

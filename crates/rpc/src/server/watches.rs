@@ -164,7 +164,8 @@ impl Watches {
 
     fn check_room(&self, id: u64) -> Result<(), Failure> {
         if self.waiting.contains_key(&id) {
-            let message = format!("id: {id} is that of a watch that still waits; use another one");
+            let message =
+                format!("id: {id} belongs to a watch that is still waiting; use another one");
             return Err(Failure::malformed(message));
         }
         if self.waiting.len() < WATCHES_MAX {

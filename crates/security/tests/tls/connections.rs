@@ -236,7 +236,7 @@ fn unusable_files_are_refused_with_a_reason() {
             Some(authority.clone()),
             "not signed by a trusted authority",
         ),
-        (&authority, None, None, "ca.crt: it belongs to an authority"),
+        (&authority, None, None, "ca.crt: it is a CA certificate"),
         (&empty, key(&good), None, "empty.crt: has no certificate"),
         (
             &good,

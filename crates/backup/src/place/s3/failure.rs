@@ -32,7 +32,10 @@ impl From<object_store::Error> for Failure {
 
         let cause = match find(&error) {
             Some(rustls::Error::InvalidCertificate(_)) => {
-                reason.push_str("; check the endpoint, or name its authority in AWS_CA_BUNDLE");
+                reason.push_str(
+                    "; check the endpoint, or set AWS_CA_BUNDLE to the certificate of \
+                    its CA",
+                );
                 Cause::Permanent
             }
             _ => cause_without_answer(&error),

@@ -72,7 +72,7 @@ impl Path {
             return Err("name a bucket: s3://BUCKET/PATH".to_owned());
         }
         if bucket.contains(|c: char| c.is_whitespace() || c.is_control() || "<>`".contains(c)) {
-            return Err(format!("{bucket:?} is no name of a bucket"));
+            return Err(format!("{bucket:?} is not a valid bucket name"));
         }
 
         Ok(Self {

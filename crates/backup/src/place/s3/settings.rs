@@ -89,6 +89,6 @@ fn check_endpoint(endpoint: &str) -> Result<(), String> {
 
     match reqwest::Url::parse(endpoint) {
         Ok(_) => Ok(()),
-        Err(error) => Err(format!("is no URL: {error}")),
+        Err(error) => Err(format!("is not a URL: {error}")),
     }
 }

@@ -15,11 +15,11 @@ pub(crate) const CRDTS: &str = "crdts";
 pub(crate) const ADDED: &[AddedSetting] = &[
     AddedSetting::switch(
         ABSENT_MEMBERS,
-        "Whether membership changes and other work of the cluster go on without members that are down: \
-     on or off. It cannot be switched off again.",
+        "on: membership changes and other cluster-wide work continue without members that are \
+         down; cannot be switched off",
     ),
     AddedSetting::switch(
         CRDTS,
-        "Whether counters, sets and maps can be used: on or off. It cannot be switched off again.",
+        "on: CRDTs (counters, sets and maps) can be used; cannot be switched off",
     ),
 ];

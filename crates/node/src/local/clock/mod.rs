@@ -291,7 +291,7 @@ impl Clock {
             Basis::Majority if uncertainty <= NOTABLE => None,
             Basis::Majority => Some(format!("most clocks agree only within {uncertainty:?}")),
             Basis::Kept => Some(format!(
-                "{disputed}; the node counts on, and deletes nothing"
+                "{disputed}; the node keeps its own time, and deletes nothing"
             )),
             Basis::Unheard => Some("no other member's clock is known; nothing is deleted".into()),
             Basis::Disputed => Some(format!("{disputed}; requests for such values are refused")),

@@ -59,7 +59,7 @@ impl Settings for NodeConfig {
                 }),
                 format!(
                     "is {}, but must exceed `idempotency-window-s` ({}) by more than the \
-                     {timeout_max_s} seconds that a request may take: a repeated write would \
+                     {timeout_max_s} seconds that a request may take: a retried write would \
                      otherwise bring back what was deleted",
                     self.tombstone_grace_s,
                     self.idempotency_window().as_secs(),

@@ -28,7 +28,8 @@ pub(crate) use self::quorums::Quorums;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum EngineKind {
-    /// The engine of the existing store; for a new one RocksDB if it is built in, else `log`.
+    /// Keep the engine of an existing data directory. For a new one, use RocksDB if it is built in,
+    /// and otherwise `log`.
     #[default]
     Auto,
     /// RocksDB in the data directory. Needs the feature `rocksdb`.
@@ -59,12 +60,12 @@ impl std::str::FromStr for EngineKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum DurabilityMode {
-    /// After the next group commit. Survives a power loss.
+    /// After the write is synced to disk, so that it survives a power loss.
     #[default]
     Sync,
-    /// When the operating system has it. An fsync follows every `sync-interval-ms`.
+    /// Once the operating system has the write. The node syncs every `sync-interval-ms`.
     Interval,
-    /// When the operating system has it, which decides when to write it to the disk.
+    /// Once the operating system has the write. The operating system decides when to sync.
     Os,
 }
 
@@ -75,217 +76,235 @@ pub enum DurabilityMode {
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct NodeConfig {
-    /// Display name in logs and listings. The node's id if empty.
+    /// Name of the node in logs and command output. If empty, the node's id is shown.
     #[schemars(extend("x-section" = "The node"), length(max = 64))]
     pub name: String,
-    /// Id of the node, 16 hexadecimal digits. If unset it is drawn at random at the first start and
-    /// kept in the data directory.
+    /// Id of the node, as 16 hexadecimal digits. You rarely need to set it: the node picks a random
+    /// id at its first start, and stores it in the data directory.
     pub id: Option<String>,
-    /// Address to listen on, `host:port`. Port 0 takes a free port; host `0.0.0.0` listens on all
-    /// addresses of the machine.
+    /// Address of the gRPC port for clients and other nodes, as `host:port`. Use the host `0.0.0.0`
+    /// to listen on all interfaces, or port 0 to pick a free port.
     pub listen: String,
-    /// Address at which other nodes and clients reach this node, if it differs from `listen`. If
-    /// unset, a node that listens on all addresses (`0.0.0.0`) advertises its host name.
+    /// Address that other nodes and clients use to reach this node. Set it if it differs from
+    /// `listen`, for example behind NAT. If unset, a node that listens on `0.0.0.0` advertises its
+    /// host name.
     pub advertise: Option<String>,
-    /// Address of the HTTP port for operators' tools, `host:port`, with `/livez`, `/readyz` and
-    /// `/metrics`. If unset there is no such port.
+    /// Address of the monitoring port, as `host:port`. It serves `/livez`, `/readyz` and `/metrics`
+    /// over HTTP. Disabled if unset.
     pub admin_listen: Option<String>,
-    /// Address at which keys are served by plain HTTP, `host:port`, as by a gateway. If unset there
-    /// is no such port.
+    /// Address of the HTTP API, as `host:port`. The Python and TypeScript clients connect here.
+    /// Disabled if unset.
     pub http_listen: Option<String>,
-    /// Address of the console for browsers, `host:port`. If unset there is no such port.
+    /// Address of the web console, as `host:port`. Disabled if unset.
     pub console_listen: Option<String>,
-    /// Address of the port for Redis clients, `host:port`. If unset there is no such port.
+    /// Address of the port for Redis clients, as `host:port`. Disabled if unset.
     pub redis_listen: Option<String>,
-    /// Keyspaces that Redis clients select by a number, each as `NUMBER=KEYSPACE`. Database 0 is
-    /// `redis`, unless it is named here.
+    /// Mapping from Redis database numbers to keyspaces, each as `NUMBER=KEYSPACE`. Database 0 uses
+    /// the keyspace `redis` unless you map it here.
     pub redis_databases: Vec<String>,
-    /// Whether this node runs the Lua scripts of Redis clients: those that arrive at its port, and
-    /// those for its keys.
+    /// Allow Lua scripts from Redis clients. This covers both scripts sent to this node's Redis
+    /// port and scripts that other nodes forward for keys stored here.
     pub redis_scripts: bool,
-    /// Whether the writes in a Redis pipeline may overlap with its commands on other keys. That is
-    /// faster, but they then take effect in any order.
+    /// Run the writes of a Redis pipeline concurrently with its commands on other keys. This is
+    /// faster, but commands on different keys may take effect out of order.
     pub redis_overlap_writes: bool,
-    /// Failure zone. The replicas of a key are in different zones if there are enough.
+    /// Failure zone of the node, such as its rack or availability zone. The replicas of a key are
+    /// placed in different zones if there are enough zones.
     pub zone: String,
-    /// Share of the data relative to other nodes. 100 is an ordinary node.
+    /// Share of the data that this node stores, relative to other nodes. A node with weight 200
+    /// gets up to twice as much as one with the default of 100.
     pub weight: NonZeroU32,
     /// Log level: `error`, `warn`, `info`, `debug` or `trace`, or a filter such as `dynamokv=info`.
-    /// Applied by the program that runs the node.
+    /// A program that embeds the node must apply it itself.
     pub log: String,
-    /// Log as JSON, one object per line.
+    /// Write the log as JSON, one object per line.
     pub log_json: bool,
-    /// Certificate of this node in PEM format. It enables TLS on all ports and between nodes. The
-    /// file is watched: a new certificate is used without a restart.
+    /// Path of this node's certificate in PEM format. Setting it enables TLS on all ports and
+    /// between nodes. The node reloads the file when it changes.
     #[schemars(extend("x-section" = "Security"))]
     pub tls_cert: Option<PathBuf>,
-    /// Private key of the certificate. By default it has the same name with the ending `.key`.
+    /// Path of the certificate's private key. Defaults to `tls-cert` with the extension `.key`.
     pub tls_key: Option<PathBuf>,
-    /// Certificates of the authorities that are trusted. By default `ca.crt` in the folder of the
-    /// certificate.
+    /// Path of the file with the trusted certificate authorities (CAs). Defaults to `ca.crt` in the
+    /// directory of `tls-cert`.
     pub tls_ca: Option<PathBuf>,
-    /// TLS and identities between nodes. `optional` is for the time in which a running cluster
-    /// changes over. By default `required` with a certificate, and `off` without.
+    /// Whether nodes must use TLS and authenticate to each other. Use `optional` while you switch a
+    /// running cluster to TLS. Defaults to `required` if `tls-cert` is set, and otherwise to `off`.
     pub tls_nodes: Option<TlsMode>,
-    /// TLS and identities of clients. By default `required` with a certificate, and `off` without.
+    /// Whether clients must use TLS and authenticate. Defaults to `required` if `tls-cert` is set,
+    /// and otherwise to `off`.
     pub tls_clients: Option<TlsMode>,
-    /// Roles of certificates that state none, by their DNS names: `NAME=ROLE`, such as
-    /// `*.kv.example.org=node`.
+    /// Roles for certificates that contain no role, such as those from your own CA. Each entry maps
+    /// a DNS name to a role as `NAME=ROLE`, for example `*.kv.example.org=node`.
     pub tls_roles: Vec<String>,
-    /// Host names under which the HTTP ports are reached, beside `localhost` and IP addresses. If
-    /// set, a port that does not require identities refuses other names, as a page in a browser
-    /// would use them. The console always does.
+    /// Host names that HTTP requests may use, in addition to `localhost` and IP addresses. If set,
+    /// ports without authentication refuse all other names, which protects against DNS rebinding.
+    /// The console refuses other names even if the list is empty.
     pub allowed_hosts: Vec<String>,
-    /// State that ports beyond this machine are open to everyone on purpose. There is no warning
-    /// then.
+    /// Silence the warning about ports that other machines can reach without authentication. Set it
+    /// only on a network that you trust.
     pub insecure: bool,
-    /// Data directory: the files of the engine.
+    /// Directory where the node stores its data. Each node needs its own.
     #[schemars(extend("x-section" = "Storage"))]
     pub data_dir: PathBuf,
-    /// Directory for snapshots, each in a folder of its own. A snapshot on the disk of the data
-    /// needs little space. If unset there are no snapshots.
+    /// Directory where `dynamokv snapshot` writes snapshots, each in its own subdirectory.
+    /// Snapshots take little space if they are on the same file system as `data-dir`. Snapshots are
+    /// disabled if unset.
     pub snapshot_dir: Option<PathBuf>,
     /// Storage engine.
     pub engine: EngineKind,
-    /// Memory limit of the process in MiB. The node warns before it, and then refuses new keys. The
-    /// limits of the control group and of `RLIMIT_DATA` count too, also if this is unset. 0 ignores
-    /// all limits.
+    /// Memory limit of the process in MiB. The node warns as it approaches the limit, and then
+    /// refuses new keys. It also respects the limits of its cgroup and `RLIMIT_DATA`, even if this
+    /// is unset. Use 0 to ignore all limits.
     pub memory_limit_mib: Option<usize>,
-    /// Memory of RocksDB in MiB: blocks, filters, indices and write buffers. If it is not set, it
-    /// grows like `cache-mib`, and shrinks to a quarter of a small memory limit.
+    /// Memory in MiB for RocksDB's blocks, filters, indices and write buffers. If unset, it grows
+    /// with the available memory as `cache-mib` does, and shrinks to a quarter of a small memory
+    /// limit.
     #[schemars(range(min = 4))]
     pub memory_mib: usize,
-    /// Memory in MiB for recently used records, beside that of the engine. 0 disables this cache.
-    /// If it is not set, it is a tenth of the memory limit, and without a limit grows to a
-    /// twentieth of the machine.
+    /// Size in MiB of the cache of recently used records, in addition to the engine's memory. Use 0
+    /// to disable it. If unset, it is a tenth of the memory limit; without a limit, it grows to a
+    /// twentieth of the machine's memory.
     pub cache_mib: usize,
-    /// When a write is acknowledged. With `interval` and `os`, a power loss counts as the loss of the
-    /// disk.
+    /// When a replica acknowledges a write. With `interval` and `os`, a power loss can erase
+    /// acknowledged writes from this node, so it counts as the loss of a disk.
     pub durability: DurabilityMode,
     /// Milliseconds between fsyncs with `durability = "interval"`.
     #[schemars(range(min = 1, max = 60_000))]
     pub sync_interval_ms: u64,
-    /// Name of the cluster. Nodes with another name are refused.
+    /// Name of the cluster. Use the same name on all nodes: a node with a different name cannot
+    /// join.
     #[schemars(extend("x-section" = "The cluster"), length(min = 1, max = 64))]
     pub cluster: String,
-    /// Create a new cluster with this node as its first member, unless it is a member already. With
-    /// `seeds`, only the first of them creates one, and only when all others have answered that
-    /// they know none. So all nodes can have the same settings.
+    /// Create a new cluster, unless this node already belongs to one. If `seeds` is also set, only
+    /// the first seed creates the cluster, after all other seeds have confirmed that they belong to
+    /// none. You can therefore use the same settings on all nodes.
     pub bootstrap: bool,
-    /// Create a cluster of this node alone with one copy of each key, as `bootstrap` with `replicas
-    /// = 1` does.
+    /// Create a single-node cluster. This is short for `bootstrap` with `replicas = 1`.
     pub single: bool,
-    /// Addresses of members to join through, `host:port` each.
+    /// Addresses of nodes to contact in order to join the cluster, each as `host:port`.
     pub seeds: Vec<String>,
-    /// Id of a dead member to replace, 16 hexadecimal digits. One membership change removes that
-    /// member and adds this node. Ignored once this node is a member.
+    /// Id of a permanently lost member that this node replaces, as 16 hexadecimal digits. The
+    /// cluster removes that member and adds this node in one step. Ignored once this node has
+    /// joined.
     pub replace: Option<String>,
-    /// Q: number of partitions of the ring, a power of two. Fixed when the cluster is created.
+    /// Number of partitions (Q) that the keys are divided into. It must be a power of two, and
+    /// cannot be changed after the cluster is created.
     #[schemars(range(min = 1, max = 65_536))]
     pub partitions: u32,
-    /// N: number of replicas of each key when the cluster is created. `dynamokv set-replicas` changes it.
+    /// Number of nodes that store each key (N). It applies only when the cluster is created; use
+    /// `dynamokv set-replicas` to change it later.
     #[schemars(range(min = 1, max = 16))]
     pub replicas: usize,
-    /// Longest time in milliseconds to connect to a node by TCP; it must exceed the round trip.
-    /// With TLS, connecting may take four times as long.
+    /// Timeout in milliseconds for opening a TCP connection to a node. It must exceed the network's
+    /// round-trip time. A TLS connection may take four times as long.
     #[schemars(range(min = 1, max = 10_000))]
     pub connect_timeout_ms: u64,
-    /// Milliseconds between gossip rounds.
+    /// Milliseconds between gossip rounds, in which nodes exchange heartbeats and membership
+    /// information.
     #[schemars(range(min = 1, max = 60_000))]
     pub gossip_interval_ms: u64,
-    /// Phi threshold of the failure detector. A higher value detects failures later and with fewer
-    /// false alarms.
+    /// Suspicion level (phi) at which the failure detector declares a node down. A higher value
+    /// gives fewer false alarms, but detects failures later.
     #[schemars(range(min = 1.0))]
     pub phi_threshold: f64,
-    /// R: replicas that must answer a read if the request does not say. 0 means a majority of the
-    /// cluster's `replicas`.
+    /// Default number of replicas that must answer a read (R); 0 means a majority. A keyspace or a
+    /// request can override it.
     #[schemars(extend("x-section" = "Reads and writes"), range(min = 0, max = 16))]
     pub read_quorum: usize,
-    /// W: replicas that must store a write if the request does not say. 0 means a majority of the
-    /// cluster's `replicas`.
+    /// Default number of replicas that must store a write (W); 0 means a majority. A keyspace or a
+    /// request can override it.
     #[schemars(range(min = 0, max = 16))]
     pub write_quorum: usize,
-    /// Timeout of a request in milliseconds if the request does not say.
+    /// Default timeout of a request in milliseconds. A request can override it.
     #[schemars(range(min = 1, max = 60_000))]
     pub timeout_ms: u64,
-    /// Milliseconds to wait for a replica before another node is asked as well.
+    /// Milliseconds to wait for a slow replica before sending the request to another node as well.
     #[schemars(range(min = 1, max = 60_000))]
     pub slow_ms: u64,
-    /// Seconds for which a write with an idempotency key is recognised if it is sent again.
-    /// `tombstone-grace-s` must exceed it by more than the 60 seconds that a request may take. If
-    /// unset it is 120, or half of `tombstone-grace-s` if that is below 240.
+    /// Seconds during which a retry with the same idempotency key is recognised as the same write.
+    /// Defaults to 120, or to half of `tombstone-grace-s` if that is less. `tombstone-grace-s` must
+    /// exceed this window by more than 60 seconds, the longest that a request can take.
     #[schemars(range(min = 1, max = 86_400))]
     pub idempotency_window_s: Option<u64>,
-    /// Whether a request for a linearizable key fails rather than count an owner that has started
-    /// and not yet compared its disk with the others. Set it on all nodes if a disk may be reset to
-    /// a snapshot without `dynamokv restore`.
+    /// Keep a restarted replica from voting on linearizable keys until it has caught up with the
+    /// other replicas, even if requests fail as a result. Set it on all nodes if a disk might be
+    /// rolled back without `dynamokv restore`, for example to a snapshot of a virtual machine.
     pub require_catch_up: bool,
-    /// Number of siblings of one key at which a warning is logged.
+    /// Number of siblings (concurrent values of one key) at which the node logs a warning.
     pub siblings_soft: usize,
-    /// Number of siblings of one key at which further concurrent writes are refused.
+    /// Maximum number of siblings of one key. Further concurrent writes are refused until a client
+    /// merges the siblings.
     #[schemars(range(min = 1))]
     pub siblings_hard: usize,
-    /// Greatest size in bytes of all siblings of one key, or `value-bytes-max` if that is greater.
-    /// A write that exceeds it and adds to the size is refused; merges and deletes are not.
+    /// Maximum total size in bytes of the siblings of one key; `value-bytes-max` applies instead if
+    /// it is larger. Writes that grow a key beyond the limit are refused. Merges and deletes are
+    /// still accepted.
     #[schemars(range(min = 1, max = 1_073_741_824))]
     pub siblings_bytes_max: usize,
-    /// Milliseconds between two comparisons of the replicas of a key (anti-entropy).
+    /// Milliseconds between rounds of anti-entropy, in which replicas compare their data and repair
+    /// the differences.
     #[schemars(extend("x-section" = "Repair and deletes"), range(min = 1, max = 60_000))]
     pub exchange_interval_ms: u64,
-    /// Greatest rate in bytes per second at which this node sends and receives objects to repair
-    /// replicas, and reads its disk to rebuild hash trees. Requests of other nodes do not count.
+    /// Rate limit in bytes per second for the anti-entropy repairs that this node starts, and for
+    /// reading its disk to rebuild Merkle trees. Repairs started by other nodes do not count.
     pub exchange_bytes_per_second: NonZeroU64,
-    /// Milliseconds until members are asked again about a tombstone that one did not confirm.
+    /// Milliseconds between attempts to have all members confirm a tombstone (the record of a
+    /// delete), so that it can be removed.
     #[schemars(range(min = 1, max = 60_000))]
     pub tombstone_interval_ms: u64,
-    /// Seconds for which a tombstone is kept after all members have confirmed that they hold
-    /// nothing older. An older snapshot must not be restored. Must exceed `hint-age-max-s`, and
-    /// `idempotency-window-s` by more than the 60 seconds that a request may take.
+    /// Seconds to keep a tombstone after all members have confirmed the delete. Do not restore a
+    /// snapshot older than this, because deleted keys could come back. It must exceed
+    /// `hint-age-max-s`, and must exceed `idempotency-window-s` by more than 60 seconds.
     #[schemars(range(min = 1, max = 31_536_000))]
     pub tombstone_grace_s: u64,
-    /// Greatest number of keys with a hint for one unreachable node. Further hints are kept for
-    /// whole ranges of keys.
+    /// Maximum number of hints for one unreachable node. A hint records a key whose write that node
+    /// has missed. Beyond this limit, hints cover whole ranges of keys.
     #[schemars(extend("x-section" = "Handoff and transfers"), range(min = 1, max = 10_000_000))]
     pub hints_max: u64,
-    /// Greatest number of hinted objects delivered per second, to all nodes together.
+    /// Maximum number of keys per second that hinted handoff delivers, to all nodes together.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub hint_rate: u64,
-    /// Greatest age of a hint in seconds. Older hints go to the other owners of the key.
+    /// Maximum age of a hint in seconds. After that, the write is delivered to the other replicas
+    /// of the key instead.
     #[schemars(range(min = 1, max = 31_536_000))]
     pub hint_age_max_s: u64,
-    /// Greatest rate in MiB per second at which this node receives data that it gains in a
-    /// membership change. 0 means no limit.
+    /// Rate limit in MiB per second for the data that this node receives during a membership
+    /// change, such as a join. Use 0 for no limit.
     pub transfer_mib_per_second: u32,
-    /// Approximate size in KiB of a page of such data. Up to four pages are requested at a time.
+    /// Approximate size in KiB of each page of data transferred during a membership change. The
+    /// node requests up to four pages at a time.
     #[schemars(range(min = 1, max = 4_096))]
     pub transfer_page_kib: u32,
-    /// Greatest number of client requests in progress. One more is refused as overloaded, with
-    /// nothing done.
+    /// Maximum number of client requests in progress. Further requests are refused as overloaded,
+    /// and are safe to retry.
     #[schemars(extend("x-section" = "Limits"), range(min = 1))]
     pub in_flight_max: usize,
-    /// Greatest number of requests from other nodes in progress, without gossip. One more is
-    /// refused, and counts there as a slow replica.
+    /// Maximum number of requests in progress from other nodes, not counting gossip. Further
+    /// requests are refused, and their sender treats this node as a slow replica.
     #[schemars(range(min = 1))]
     pub peer_in_flight_max: usize,
-    /// Greatest number of open connections of clients and nodes, limited to a quarter of the files
-    /// that the process may open. One more closes the connection that has been idle for longest.
+    /// Maximum number of open connections from clients and nodes, capped at a quarter of the
+    /// process's limit of open files. At the maximum, a new connection replaces the one that has
+    /// been idle longest.
     #[schemars(range(min = 1))]
     pub connections_max: usize,
-    /// Greatest number of concurrent streams on one connection. Further requests wait at the
-    /// client. All requests of another node share one connection.
+    /// Maximum number of concurrent HTTP/2 streams on one connection. Further requests wait at the
+    /// client. All requests from another node share one connection.
     #[schemars(range(min = 1))]
     pub streams_max: u32,
-    /// Greatest size in bytes of a value written by a client. The same on all nodes.
+    /// Maximum size of a value in bytes. Use the same limit on all nodes.
     #[schemars(range(min = 1, max = 67_108_864))]
     pub value_bytes_max: usize,
-    /// Greatest message between nodes in MiB, but at least the greatest value and 17 MiB. Larger
-    /// data is sent in parts. The same on all nodes.
+    /// Maximum size in MiB of a message between nodes; larger data is sent in parts. The effective
+    /// limit is at least `value-bytes-max` plus 17 MiB. Use the same limit on all nodes.
     #[schemars(range(min = 1, max = 2_047))]
     pub peer_message_mib_max: usize,
-    /// Serve only the raw key-value service of a single node, without a cluster.
-    #[schemars(extend("x-section" = "A node alone"))]
+    /// Serve only the raw gRPC key-value service, without replication or keyspaces. To run a normal
+    /// cluster of one node, use `single` instead.
+    #[schemars(extend("x-section" = "Standalone mode"))]
     pub standalone: bool,
-    /// Column families of the raw service beside `default`, `lock` and `write`.
+    /// Column families of the raw service, in addition to `default`, `lock` and `write`.
     pub families: Vec<String>,
 }
 

@@ -1,6 +1,8 @@
 //! The problems of this node: what does not work, since when, and what helps.
 
 pub(crate) mod bisection;
+#[cfg(test)]
+mod page;
 pub(crate) mod redaction;
 pub(crate) mod retries;
 
@@ -64,7 +66,7 @@ macro_rules! kinds {
     };
 }
 
-// `docs/reference/operations.md` has a table made from these texts. `NODE` is replaced by the subject.
+// `docs/reference/problems.md` is generated from these texts. `NODE` is replaced by the subject.
 kinds! {
     NoCluster "no-cluster" NotReady after 3:
         "this node knows no cluster"
@@ -72,29 +74,30 @@ kinds! {
          the address of a member"
     Joining "joining" NotReady after 3:
         "this node is waiting to join the cluster"
-        => "`dynamokv ring`, sent to a member, shows what it waits for"
+        => "run `dynamokv ring` against a member to see what the join is waiting for"
     Leaving "leaving" NotReady after 3:
         "this node has left the ring, and stops when it has handed over its data"
-        => "keep it running; start the members that are down, or `dynamokv remove` those that \
-         are gone for good"
+        => "keep this node running; start any members that are down, or run `dynamokv remove` for \
+         those that are permanently lost"
     Start "start" NotReady after 3:
-        "this node has started, and serves no requests until the other members accept that"
+        "this node has just started, and serves no requests until the other members acknowledge \
+         its start"
         => "check the network between the nodes"
     Catalog "catalog" NotReady after 3:
-        "this node has no copy of the catalog, and serves no requests until it has fetched one"
+        "this node has no copy of the catalog of keyspaces, access tokens and settings, and \
+         serves no requests until it has fetched one"
         => "check the network between the nodes; start the members that are down"
     OnlyCopy "only-copy" NotReady after 3:
-        "this node has the only copy of its keys, and serves no reads until it counts again \
-         after its start"
-        => "nothing: that takes up to `exchange-interval-ms`, or until an open \
-         membership change ends"
+        "this node has the only copy of its keys, and serves no reads until its startup checks \
+         have finished"
+        => "wait for up to `exchange-interval-ms`, or until the current membership change ends"
     IdInUse "id-in-use" NotReady after 3:
-        "another live node has the same id: this one serves no requests until the other is silent"
-        => "one of the two runs on a copy of the other's data directory: stop it, and start a \
-         new node with an empty one and without `id`"
+        "another live node has the same id: this node serves no requests until the other one stops"
+        => "stop the node that runs on a copy of the other's data directory, and start a new node \
+         with an empty data directory and without `id`"
     Quorum "quorum" NotReady after 3:
-        "this node reaches too few members for its default quorums, and serves only requests \
-         that need fewer"
+        "this node reaches too few members for its default quorums, and serves only requests with \
+         a smaller R or W"
         => "check the network between the nodes; start the members that are down"
     DiskFailed "disk-failed" NotReady after 0:
         "an fsync failed: this node refuses writes until it is restarted, which `dynamokv serve` does automatically"
@@ -106,20 +109,21 @@ kinds! {
         "this node cannot read its disk"
         => "check the disk (`dmesg`); stop the node, and run `dynamokv verify` to find damaged data"
     CertificateExpired "certificate-expired" NotReady after 0:
-        "a certificate in the chain of this node has expired: no caller connects with TLS"
-        => "replace its files; the node uses them without a restart"
+        "a certificate in the chain of this node has expired: TLS connections to the node fail"
+        => "replace the certificate files; the node reloads them without a restart"
     CertificateUsage "certificate-usage" NotReady after 0:
-        "the certificate of this node lacks the extended key usage serverAuth: no caller \
-         connects with TLS"
-        => "replace its files; the node uses them without a restart"
+        "the certificate of this node lacks the extended key usage serverAuth: TLS connections to \
+         the node fail"
+        => "replace the certificate files; the node reloads them without a restart"
     DiskFull "disk-full" Degraded after 0:
         "the disk is full: this node refuses writes other than deletes until there is room"
-        => "clear a keyspace, delete large values or snapshots on that disk, or enlarge it; no \
-         restart is needed. Deleted small values keep their room until their tombstones go"
+        => "clear a keyspace, delete large values or snapshots, or enlarge the disk; no restart \
+         is needed. Deleting small values frees no space until their tombstones are removed"
     MemoryFull "memory-full" Degraded after 0:
         "the memory limit is reached: this node refuses new keys"
-        => "raise the memory limit, lower `cache-mib`, add nodes, or clear a keyspace; a deleted \
-         key frees its memory only with its tombstone. Restart the node if a clear frees none"
+        => "raise the memory limit, lower `cache-mib`, add nodes, or clear a keyspace. Deleting a \
+         key frees no memory until its tombstone is removed. Restart the node if clearing a \
+         keyspace does not help"
     MemoryLow "memory-low" Degraded after 0:
         "the memory limit is near: this node will refuse new keys"
         => "raise the memory limit, lower `cache-mib`, or add nodes"
@@ -128,64 +132,69 @@ kinds! {
         => "start the node with a higher limit of open files (`ulimit -n`, `LimitNOFILE=`), or a lower `connections-max`"
     Disk "disk" Degraded after 0:
         "the disk has lost or damaged data"
-        => "check the disk (`dmesg`); the other owners replace lost data if there is room for it"
+        => "check the disk (`dmesg`); the other replicas restore the lost data if the disk has \
+         room for it"
     Lost "lost" Degraded after 0:
         "the values of some keys are lost, and no replica has them"
         => "write or delete each key (`dynamokv put`, `dynamokv delete`), or restore a \
          backup or snapshot; the log names all keys"
     LinearizableLoss "linearizable-loss" Observed after 0:
-        "most owners of some linearizable keys have lost their disks: acknowledged writes may \
+        "most replicas of some linearizable keys have lost their disks: acknowledged writes may \
          be undone"
-        => "check the locks and counters of your applications, then run `dynamokv settings \
-         linearizable-loss=accepted`; with `require-catch-up` these keys wait for that"
+        => "check the locks and counters of your applications, then run \
+         `dynamokv settings linearizable-loss=accepted`; with `require-catch-up`, these keys are \
+         unavailable until you do"
     Compaction "compaction" Degraded after 3:
         "compaction does not advance, so the data directory grows"
-        => "check the disk (`dmesg`, `df`), and make room if it is full; compaction then goes \
-         on by itself"
+        => "check the disk (`dmesg`, `df`), and free some space if it is full; compaction then \
+         resumes automatically"
     Damage "damage" Degraded after 0:
         "damaged records were found"
-        => "live owners replace them; if it happens again, stop the node, and run `dynamokv \
-         verify` to find damaged data"
+        => "the other replicas repair these records automatically; if it happens again, stop the \
+         node, and run `dynamokv verify` to find damaged data"
     Seeds "seeds" Observed after 1:
         "a seed cannot be reached"
         => "correct `seeds`, or start the missing node; if it is far away, raise \
          `connect-timeout-ms`"
     Settings "settings" Observed after 0:
         "a setting has no effect"
-        => "the cluster keeps a value of its own: remove the setting"
+        => "remove the setting from this node; the value stored in the cluster takes precedence"
     Certificate "certificate" Observed after 3:
         "the certificate of this node needs attention"
-        => "replace its files; the node uses them without a restart"
+        => "replace the certificate files; the node reloads them without a restart"
     OpenPort "open-port" Observed after 0:
-        "a port beyond this machine is open to everyone"
-        => "set `tls-cert`, or `insecure = true` if that is meant"
+        "a port that other machines can reach is open to everyone"
+        => "set `tls-cert`, or `insecure = true` if this is intended"
     Clock "clock" Degraded after 3:
         "the clock of this node is wrong"
         => "correct the clock, and keep it synchronised (`timedatectl`, `chronyc tracking`)"
     Expiry "expiry" Degraded after 3:
         "the time is uncertain by more than a second: values may expire late"
         => "keep the clocks of all members synchronised (`timedatectl`, `chronyc tracking`), and \
-         start those that are down"
+         start the members that are down"
     HashTrees "hash-trees" Degraded after 3:
-        "replicas cannot be compared: the hash trees are incomplete"
+        "replicas cannot be compared: the Merkle trees are incomplete"
         => "check the disk; stop the node, and run `dynamokv verify` to find damaged data"
     Transfers "transfers" Degraded after 3:
-        "partitions that this node gains are not transferred"
-        => "`dynamokv status --all` shows problems of the sources, `dynamokv transfers` the progress"
+        "partitions that are moving to this node cannot be transferred"
+        => "run `dynamokv status --all` to find problems on the sending nodes, and \
+         `dynamokv transfers` to see the progress"
     Strays "strays" Degraded after 3:
-        "data that this node no longer owns cannot be sent to its owners"
-        => "`dynamokv status --all` shows problems of the owners"
+        "this node cannot hand over data that now belongs on other nodes"
+        => "run `dynamokv status --all` to find problems on the receiving nodes"
     Refill "refill" Degraded after 0:
-        "partitions are not refilled: this node does not count in reads of them"
-        => "nothing, while their other owners are live: `dynamokv exchanges` shows the progress. \
-         Start an owner that is down, or `dynamokv remove` it if it is gone for good"
+        "partitions are not refilled from the other replicas yet: this node does not count \
+         towards their read quorums"
+        => "wait if the other replicas are up; `dynamokv exchanges` shows the progress. If a \
+         replica is down, start it, or run `dynamokv remove` if it is permanently lost"
     Down "down" Observed after 3:
         "NODE is down"
-        => "start it again, or `dynamokv remove NODE` if it is gone for good"
+        => "start it again, or run `dynamokv remove NODE` if it is permanently lost"
     Displaced "displaced" Observed after 3:
         "a node with another id runs at the address of NODE"
-        => "`dynamokv remove NODE` if its data is gone: a node that returns empty is a new member. \
-         Otherwise start it on its data directory, at any address"
+        => "run `dynamokv remove NODE` if its data is lost, because a node that restarts without \
+         data joins as a new member. Otherwise start it with its original data directory, at any \
+         address"
     Unreached "unreached" Observed after 10:
         "NODE sends heartbeats, but cannot be reached at its address"
         => "start it with `--advertise HOST:PORT` if other machines cannot resolve its host \
@@ -195,57 +204,61 @@ kinds! {
         => "check its disk, and the network between it and the other nodes"
     IdConflict "id-conflict" Observed after 8:
         "two nodes have the id of NODE"
-        => "stop the one that runs on a copy of the other's data directory, and start it with \
-         an empty one and without `id`; `dynamokv members` shows the addresses"
+        => "stop the node that runs on a copy of the other's data directory, and start it with an \
+         empty data directory and without `id`; `dynamokv members` shows the addresses"
     Change "change" Observed after 3:
         "the membership change waits for NODE"
-        => "start it again if it is down, or `dynamokv remove NODE` if it is gone for good; \
-         `dynamokv status --all` shows its other problems"
+        => "start it again if it is down, or run `dynamokv remove NODE` if it is permanently \
+         lost; `dynamokv status --all` shows its other problems"
     Pending "pending" Observed after 3:
         "the membership change requested for NODE cannot begin"
-        => "resolve what it waits for; `dynamokv ring` shows it as well"
+        => "run `dynamokv ring` to see what blocks the change, and resolve that first"
     Exchange "exchange" Observed after 3:
-        "replicas cannot be compared with another owner"
-        => "`dynamokv status --all` shows problems of that node, `dynamokv exchanges` the comparisons"
+        "anti-entropy cannot compare data with another replica"
+        => "run `dynamokv status --all` to find problems on that replica, and \
+         `dynamokv exchanges` to see the comparisons"
     Hints "hints" Observed after 3:
         "hints cannot be delivered"
-        => "`dynamokv status --all` shows problems of the recipient, `dynamokv hints` how many are waiting"
+        => "run `dynamokv status --all` to find problems on the receiving node, and \
+         `dynamokv hints` to see how many hints are waiting"
     HintRanges "hint-ranges" Observed after 0:
         "there are more than `hints-max` hints for NODE: whole ranges of keys will be sent"
-        => "start the node soon, or `dynamokv remove NODE` if it is gone for good"
+        => "start the node soon, or run `dynamokv remove NODE` if it is permanently lost"
     Worker "worker" Observed after 3:
         "a background worker fails repeatedly"
-        => "`dynamokv workers` shows its errors; it is tried again automatically"
+        => "run `dynamokv workers` to see its errors; the node retries the work automatically"
     Creation "creation" Observed after 3:
         "a keyspace is being created, and refuses requests until more members are up"
-        => "start them, or cancel the creation with `dynamokv keyspace drop`"
+        => "start the members that are down, or cancel the creation with `dynamokv keyspace drop`"
     LateKeys "late-keys" Observed after 0:
         "keys were written before their keyspace was created or restored"
-        => "clients do not see them: save them with `dynamokv export --late-keys -k NAME`, then \
-         run `dynamokv keyspace discard NAME`"
+        => "clients cannot see these keys: save them with `dynamokv export --late-keys -k NAME`, \
+         then run `dynamokv keyspace discard NAME`"
     Restore "restore" Observed after 0:
         "the restore of a keyspace is unfinished"
-        => "wait for `dynamokv backup restore`, or repeat it if it has stopped; with `--abandon` \
-         it leaves the keyspace as it is"
+        => "wait for `dynamokv backup restore`, or run it again if it has stopped; add \
+         `--abandon` to give up and leave the keyspace as it is"
     CatalogRoom "catalog-room" Observed after 0:
         "the catalog is nearly full"
-        => "drop keyspaces or revoke tokens that are not needed"
+        => "drop keyspaces or revoke access tokens that you no longer need"
     Copies "copies" Observed after 8:
         "there are too few members"
         => "start more nodes with `--seed`"
     SingleCopy "single-copy" Observed after 8:
         "there are several nodes, but only one copy of each key"
-        => "the data of a node is lost with its disk: `dynamokv set-replicas 3`"
+        => "run `dynamokv set-replicas 3`; until then, losing a disk loses the data on it"
     Siblings "siblings" Observed after 0:
         "keys have too many siblings"
         => "make clients write with the context of their last read, which merges siblings; \
          `dynamokv get KEY` shows them"
     RedisRefused "redis-refused" Observed after 0:
         "commands of Redis clients are refused"
-        => "libraries may hide the error; this warning ends 10 minutes after the last refusal"
+        => "check your application, because Redis libraries may hide the error; this warning ends \
+         10 minutes after the last refusal"
     Deletes "deletes" Observed after 120:
-        "tombstones are kept until NODE confirms that it holds nothing older"
-        => "nothing, if it comes back; `dynamokv remove NODE` if it is gone for good"
+        "tombstones cannot be removed until NODE confirms that it has none of the deleted values"
+        => "wait for the node to come back, or run `dynamokv remove NODE` if it is permanently \
+         lost"
 }
 
 /// The subject of [`Kind::Disk`] for a node that lacks synced writes.
@@ -446,8 +459,6 @@ impl Problems {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     const INTERVAL: Duration = Duration::from_secs(1);
@@ -485,41 +496,11 @@ mod tests {
         assert_eq!(reported(&problems)[1..], ["n2 is down", "n3 is down"]);
         assert_eq!(
             problems.all()[1].help(),
-            "start it again, or `dynamokv remove n2` if it is gone for good"
+            "start it again, or run `dynamokv remove n2` if it is permanently lost"
         );
         problems.replace(Kind::Down, (0..1_000).map(|id| (id, "")));
         assert_eq!(reported(&problems).len(), 1 + SUBJECTS_MAX);
         problems.replace(Kind::Down, None::<(&str, &str)>);
         assert_eq!(reported(&problems).len(), 1);
-    }
-
-    const BEGINS: &str = "| kind | ready | what it says | what helps |\n|---|---|---|---|\n";
-
-    #[test]
-    fn the_manual_lists_every_kind() {
-        let rows = Kind::ALL.iter().map(|kind| {
-            let ready = match kind.effect() {
-                Effect::NotReady => "no",
-                Effect::Degraded | Effect::Observed => "yes",
-            };
-            let name = kind.name();
-            let what = kind.what();
-            let help = kind.help();
-            format!("| `{name}` | {ready} | {what} | {help} |\n")
-        });
-        let table = rows.collect::<String>();
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/operations.md");
-        let page = std::fs::read_to_string(&path).unwrap();
-        let (before, rest) = page.split_once(BEGINS).unwrap();
-        let end = rest.find("\n\n").unwrap() + 1;
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            let page = [before, BEGINS, &table, &rest[end..]].concat();
-            std::fs::write(&path, page).unwrap();
-            return;
-        }
-        assert!(
-            rest[..end] == table,
-            "docs/reference/operations.md lists other kinds: UPDATE_DOCS=1 cargo test --workspace --lib problems"
-        );
     }
 }

@@ -81,7 +81,7 @@ async fn read(
         .await
     {
         Err(ReplicaError::Failed(_)) if is_future => {
-            tracing::debug!(%owner, "future owner skipped in repair");
+            tracing::debug!(%owner, "future replica skipped in repair");
             Ok(None)
         }
         answer => answer.map(Some),

@@ -150,8 +150,8 @@ impl Seen {
             return Ok(None);
         }
 
-        let message = "token: damaged, or not from a watch of this key; send that of the last \
-                       response, or none to get the present state";
+        let message = "token: damaged, or not from a watch of this key; send the watch token of \
+            the last response, or leave it out to get the current state";
         let seen = Self::decode(token, key);
         seen.map(Some).ok_or_else(|| Failure::malformed(message))
     }

@@ -105,7 +105,8 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
 
     for late in table.late().filter(|late| is_wanted(late.as_str())) {
         let name = format!("{}{late}", late_keys::PREFIX);
-        let meaning = "keys of members that were away: see `dynamokv keyspace discard`";
+        let meaning = "keys written on members that missed the creation of the keyspace: see \
+            `dynamokv keyspace discard`";
         settings.push(with_usage(core, &late, set(name, "kept", meaning)));
     }
 
@@ -114,7 +115,7 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         set(
             Name::Certificate(serial),
             DENIED,
-            "a certificate that identifies no caller",
+            "a denied certificate, which no caller can authenticate with",
         )
     }));
     settings.sort_by(|one, other| one.name.cmp(&other.name));
@@ -183,7 +184,7 @@ fn of_cluster(gossip: &Gossip) -> Vec<pb::ClusterSetting> {
         ClusterSettings::LAST_DROP => Some(set(
             name,
             value,
-            "version that ordered the last finished drop of a keyspace",
+            "version of the settings that started the last finished drop of a keyspace",
         )),
         ClusterSettings::HAS_LINEARIZABLE => None,
         _ if Definition::KNOWN.iter().any(|known| known.name == name) => None,

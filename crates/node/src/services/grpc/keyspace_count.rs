@@ -63,7 +63,7 @@ pub(super) async fn count(
     }
 
     Err(AdminError::Unavailable(format!(
-        "no owner of a partition has counted its keys: {failure}"
+        "no replica of a partition has counted its keys: {failure}"
     )))
 }
 

@@ -334,7 +334,8 @@ fn data_loss(ring: &dyn Placement, removed: &BTreeSet<NodeId>, density: &Density
     if without_majority > 0 {
         let amount = amount(without_majority);
         warnings.push(format!(
-            "{amount} keep a copy, but lose most of their owners: their latest writes may be lost"
+            "{amount} keep a copy, but lose most of their replicas: their latest writes may be \
+             lost"
         ));
     }
     warnings

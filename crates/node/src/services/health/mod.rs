@@ -237,7 +237,7 @@ fn refill(health: &HealthChecks, view: &View, left: &BTreeSet<PartitionId>) -> S
     let count = left.len();
     match health.cluster.names(down).as_str() {
         "" => format!("{count} are left"),
-        names => format!("{count} are left; owners that are down: {names}"),
+        names => format!("{count} are left; replicas that are down: {names}"),
     }
 }
 

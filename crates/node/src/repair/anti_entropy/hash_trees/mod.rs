@@ -86,7 +86,7 @@ pub(crate) async fn maintain(
     let mut rebuilding = !trees.is_ready();
     let mut buckets_a_step = 64;
     let mut scrub = Scrub::new(&base.store, trees, acceptor, interval);
-    let mut retries = Retries::new(Kind::HashTrees, "hash trees of", PAUSES, &base.problems);
+    let mut retries = Retries::new(Kind::HashTrees, "Merkle trees of", PAUSES, &base.problems);
     let mut unreadable: BTreeSet<usize> = BTreeSet::new();
 
     loop {
@@ -131,7 +131,7 @@ pub(crate) async fn maintain(
             rebuilding = false;
             let keys = trees.keys(Prefix::ROOT);
             let took = began.elapsed();
-            tracing::info!(keys, ?took, "hash trees rebuilt");
+            tracing::info!(keys, ?took, "Merkle trees rebuilt");
         }
 
         // With nothing to rebuild, scrub.

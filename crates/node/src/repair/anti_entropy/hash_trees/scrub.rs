@@ -153,7 +153,7 @@ impl<'a> Scrub<'a> {
         let count = buckets.len();
         let (recounted, bytes) = recount(self.store, trees, buckets)?;
         if recounted.corrected > 0 {
-            tracing::info!(leaves = recounted.corrected, "hash trees corrected");
+            tracing::info!(leaves = recounted.corrected, "Merkle trees corrected");
         }
         let bytes = bytes + self.check_registers(ring, range)?;
         self.buckets = fitting(count, bytes);
