@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks each cell of the table in docs/guides/failures.md on five nodes, with the Python client.
 
-Each call is made on each side of each fault, for each number of owners that a key can have there.
+Each call is made on each side of each fault, for each number of replicas that a key can have there.
 It must succeed where its cell says so, and fail everywhere else.
 """
 
@@ -24,17 +24,18 @@ Side = frozenset[int]
 Handle = TypeVar("Handle", kv.Counter, kv.Set, kv.Map)
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/guides/failures.md"
+HEADING = "## Which calls keep working"
 ZONES = ["a", "a", "b", "b", "c"]
-# A key has one owner in each zone.
-PLACEMENTS = [frozenset(owners) for owners in product((0, 1), (2, 3), (4,))]
+# A key has one replica in each zone.
+PLACEMENTS = [frozenset(replicas) for replicas in product((0, 1), (2, 3), (4,))]
 # The groups of nodes that reach each other. All other nodes are killed.
 FAULTS = {
-    "one node down": [Side({1, 2, 3, 4})],
-    "two nodes down": [Side({1, 3, 4})],
-    "a partition": [Side({0, 2}), Side({1, 3, 4})],
-    "a zone lost": [Side({2, 3, 4})],
+    "One node down": [Side({1, 2, 3, 4})],
+    "Two nodes down": [Side({1, 3, 4})],
+    "Network partition": [Side({0, 2}), Side({1, 3, 4})],
+    "One zone down": [Side({2, 3, 4})],
 }
-OWNERS_NEEDED = {"yes": 0, "1 owner": 1, "2 owners": 2, "no": 4}
+REPLICAS_NEEDED = {"yes": 0, "needs 1 replica": 1, "needs 2 replicas": 2, "no": 4}
 READ_QUORUM = 2
 # A client tries until its timeout, so this is the duration of a call that is to fail.
 FAILURE_TIMEOUT_S = 1.0
@@ -152,11 +153,13 @@ CALLS = {
     "map set": of_map(lambda cart: cart.set(NEW, NEW)),
     "map fields": of_map(lambda cart: list(cart.fields()), [kv.Field(OLD, number=1)]),
     "map delete": of_map(lambda cart: cart.delete()),
-    "last-writer put": Call(put, "latest"),
-    "last-writer delete": Call(delete, "latest"),
-    "last-writer get": Call(get, "latest", reads=[OLD]),
+    "last-writer-wins put": Call(put, "latest"),
+    "last-writer-wins delete": Call(delete, "latest"),
+    "last-writer-wins get": Call(get, "latest", reads=[OLD]),
     # Not even this option lets it replace a value that it has not read.
-    "last-writer update": Call(lambda client, key: update(client, key, True), "latest"),
+    "last-writer-wins update": Call(
+        lambda client, key: update(client, key, True), "latest"
+    ),
     "strict get": Call(get, "strict", reads=[OLD]),
     "strict range": Call(read_range, "strict", sort="item", reads=[OLD]),
     "strict put": Call(put, "strict"),
@@ -174,19 +177,19 @@ KEYSPACES = {
 
 @dataclass
 class Check:
-    """One call on one side, for a key that has so many `owners` there."""
+    """One call on one side, for a key that has so many `replicas` there."""
 
     name: str
     side: Side
-    owners: int
+    replicas: int
     key: str
     is_to_work: bool
 
 
 def read_table() -> dict[str, dict[str, str]]:
     """Returns the cells by call and fault."""
-    first_section = PAGE.read_text().split("\n## ")[1]
-    lines = first_section.replace("`", "").splitlines()
+    section = PAGE.read_text().split(HEADING)[1].split("\n## ")[0]
+    lines = section.replace("`", "").splitlines()
     head, *rows = [
         line.strip("| ").split(" | ") for line in lines if line.startswith("| ")
     ]
@@ -201,40 +204,40 @@ def read_table() -> dict[str, dict[str, str]]:
 
 
 class Keys:
-    """Finds unused keys by the number of their owners on a side."""
+    """Finds unused keys by the number of their replicas on a side."""
 
     def __init__(self, nodes: Site) -> None:
         self._nodes = nodes
         self._numbers = count()
         self._unused: defaultdict[tuple[str, Side], list[str]] = defaultdict(list)
 
-    def take(self, keyspace: str, side: Side, owners: int) -> str:
+    def take(self, keyspace: str, side: Side, replicas: int) -> str:
         while True:
             for placement in PLACEMENTS:
                 unused = self._unused[keyspace, placement]
-                if unused and len(placement & side) == owners:
+                if unused and len(placement & side) == replicas:
                     return unused.pop()
 
             key = f"k{next(self._numbers)}"
             placement = self._nodes.owners(keyspace, key)
-            assert placement in PLACEMENTS, f"{key} has the owners {placement}"
+            assert placement in PLACEMENTS, f"{key} has the replicas {placement}"
             self._unused[keyspace, placement].append(key)
 
 
 def checks_of_cell(name: str, fault: str, cell: str, keys: Keys) -> list[Check]:
     checks = []
     for side in FAULTS[fault]:
-        for owners in {len(placement & side) for placement in PLACEMENTS}:
-            key = keys.take(CALLS[name].keyspace, side, owners)
-            checks.append(Check(name, side, owners, key, owners >= OWNERS_NEEDED[cell]))
+        for replicas in {len(placement & side) for placement in PLACEMENTS}:
+            key = keys.take(CALLS[name].keyspace, side, replicas)
+            checks.append(Check(name, side, replicas, key, replicas >= REPLICAS_NEEDED[cell]))
 
     if cell != "yes" and all(check.is_to_work for check in checks):
-        raise SystemExit(f"FAILED: {name}, {fault}: every key has {cell}; write yes")
+        raise SystemExit(f"FAILED: {name}, {fault}: works for every key; write yes")
     return checks
 
 
 def store(client: kv.Client, check: Check) -> None:
-    """Gives each owner a copy of the key, and no stand-in."""
+    """Gives each replica a copy of the key, and no stand-in."""
     call = CALLS[check.name]
     client = client.with_options(keyspace=call.keyspace, timeout=PATIENCE_S)
     if call.keyspace != "exact":
@@ -257,14 +260,14 @@ def expect_success(client: kv.Client, check: Check) -> str | None:
     assert isinstance(result, kv.Entry)
     if texts(result) != call.reads:
         return f"has read {texts(result)}"
-    if check.owners < READ_QUORUM:
+    if check.replicas < READ_QUORUM:
         return None if result.degraded else "is not degraded"
 
     def is_full() -> bool:
         again = call.make(client, check.key)
         return isinstance(again, kv.Entry) and not again.degraded
 
-    # A slow owner can make a single read degraded.
+    # A slow replica can make a single read degraded.
     await_that(f"{check} is not degraded", is_full)
     return None
 
@@ -314,7 +317,7 @@ def run_column(nodes: Site, fault: str, checks: list[Check]) -> list[str]:
         findings = list(threads.map(run, checks))
 
     return [
-        f"{fault}: {check.name} with {check.owners} owners in {len(check.side)} nodes {finding}"
+        f"{fault}: {check.name} with {check.replicas} replicas in {len(check.side)} nodes {finding}"
         for check, finding in zip(checks, findings)
         if finding
     ]
