@@ -350,7 +350,7 @@ class WithoutNode(unittest.TestCase):
             client = kv.Client(f"127.0.0.1:{server.server_port}", timeout=NEVER_S)
             for call in (client.get, lambda key: list(client.keys(key))):
                 for key in ("found", "missing"):
-                    with self.assertRaisesRegex(kv.RefusedError, "no answer of Dyn"):
+                    with self.assertRaisesRegex(kv.RefusedError, "not from Dyn"):
                         call(key)
             server.shutdown()
 

@@ -32,7 +32,7 @@ export class Client {
     this.#cluster = new Cluster(new Network(addresses, options), options);
   }
 
-  /** Returns a client with the same connections. */
+  /** Returns a client with different options that shares this client's connections. */
   withOptions(options: Options): Client {
     checkOptions(options, OPTIONS);
     const other = new Client();
@@ -46,7 +46,7 @@ export class Client {
     return this.#resolved(await this.#cluster.perform(ops.get(key, options)));
   }
 
-  /** Writes a value in place of those that the key has. A concurrent write stays as a sibling. */
+  /** Replaces all values of a key. A concurrent write stays as a sibling. */
   async put(key: Key, value: Data, options?: ops.PutOptions): Promise<Written> {
     return this.#cluster.perform(ops.put(key, value, options));
   }
@@ -56,7 +56,7 @@ export class Client {
     return this.#cluster.perform(ops.delete(key, options));
   }
 
-  /** Gives a key a new ttl. Returns `undefined` if it has no value. */
+  /** Gives a key a new TTL. Returns `undefined` if it has no value. */
   async touch(key: Key, options?: ops.TouchOptions): Promise<Written | undefined> {
     return this.#cluster.perform(ops.touch(key, options));
   }
@@ -73,11 +73,11 @@ export class Client {
   }
 
   /**
-   * Replaces the values of a key by what `merge` makes of them. Without `ttlMs`, theirs stays.
+   * Replaces the values of a key with the result of `merge`. By default, the TTL is kept.
    * `merge` can also return `DELETE`, which deletes these values, or `KEEP`, which writes nothing.
    *
    * A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
-   * update is atomic instead, and `merge` is called again if another write came first.
+   * update is a compare-and-set, and `merge` is called again if another write came first.
    *
    * Values that a degraded read has missed stay as siblings too. Where the last writer wins, the
    * update rejects with `NotAppliedError` instead.
@@ -87,7 +87,7 @@ export class Client {
     return this.#resolved(await update(this.#cluster, key, merge, options));
   }
 
-  /** Follows a key, or an item of it. Each state is what `get` returns. */
+  /** Watches a key, or an item of it. Each state is what `get` returns. */
   watch(key: Key, options?: ops.GetOptions): Watch<Entry> {
     const { fields } = ops.get(key, options);
     return new Watch(this.#cluster, fields, async (reply, cluster) =>
@@ -95,7 +95,7 @@ export class Client {
     );
   }
 
-  /** Follows the first page of a range: at most `limit` items, 1,000 items, and about 1 MiB. */
+  /** Watches the first page of a range: at most `limit` items, 1,000 items, and about 1 MiB. */
   watchRange(key: Key, options: RangeOptions = {}): Watch<Page<Item>> {
     checkOptions(options, "from to reverse limit");
     const { reverse, limit } = options;
@@ -110,28 +110,28 @@ export class Client {
     });
   }
 
-  /** Returns the counter of a key, which merges concurrent writes itself. */
+  /** Returns the counter of a key, a CRDT that merges concurrent writes. */
   counter(key: Key): CrdtCounter {
     return new CrdtCounter(new Requests(this.#cluster, key, "counter"));
   }
 
-  /** Returns the set of a key, which merges concurrent writes itself. */
+  /** Returns the set of a key, a CRDT that merges concurrent writes. */
   set(key: Key): CrdtSet {
     return new CrdtSet(new Requests(this.#cluster, key, "set"));
   }
 
-  /** Returns the map of a key, which merges concurrent writes itself. */
+  /** Returns the map of a key, a CRDT that merges concurrent writes. */
   map(key: Key): CrdtMap {
     return new CrdtMap(new Requests(this.#cluster, key, "map"));
   }
 
-  /** Returns which of these three a key is: several after concurrent writes. */
+  /** Returns the CRDT types of a key. After concurrent writes, it can have several. */
   async types(key: Key): Promise<CrdtType[]> {
     const { types } = await new Requests(this.#cluster, key).send("types");
     return types as CrdtType[];
   }
 
-  /** Runs any number of `ops` in few requests, those of one key in order. It is no transaction. */
+  /** Runs many `ops` in few requests, in order for each key. A batch is not a transaction. */
   async batch<const T extends readonly ops.Operation<unknown>[]>(all: T): Promise<Results<T>> {
     const results = (await batch(this.#cluster, all)).map((result) => this.#resolved(result));
     const errors = results.filter((result) => result instanceof Error);
@@ -140,12 +140,12 @@ export class Client {
     throw Object.assign(new BatchError(message, { cause: errors[0] }), { results });
   }
 
-  /** Sends the write of an error again, within two minutes. It is applied once. */
+  /** Retries the write that failed with `error`. Within two minutes, it is applied only once. */
   async repeat(error: UnknownOutcomeError): Promise<unknown> {
     return this.#cluster.one(() => callOf(error));
   }
 
-  /** Returns whether the linearizable write of an error was applied. If not, it never will be. */
+  /** Returns whether a failed linearizable write was applied. If not, it never will be. */
   async settle(error: UnknownOutcomeError): Promise<boolean> {
     return this.#cluster.one(() => callOf(error).settlement()).catch((still: Error) => {
       if (unresolved.has(still)) unresolved.set(still, callOf(error));
@@ -210,7 +210,7 @@ export class Client {
     return deleted;
   }
 
-  /** Runs `work` with the lock of a linearizable key, which renews itself until then. */
+  /** Runs `work` while holding a lock on a linearizable key. The lease is renewed automatically. */
   async lock<T>(key: Key, work: (lock: Lock) => T, options: LockOptions = {}): Promise<Awaited<T>> {
     checkOptions(options, "ttlMs waitMs holder onUnavailable");
     const lease = new Lease(this.#cluster, key, options);
@@ -240,7 +240,7 @@ function between(op: Fields["op"], key: Key, { from, to }: Bounds): Fields {
 function callOf(error: Error): Call<unknown> {
   const call = unresolved.get(error);
   if (call && !call.isRepeatable) {
-    throw new TypeError("error: an addition cannot be repeated or settled; `increment` can");
+    throw new TypeError("error: an addition cannot be retried or settled; `increment` can");
   }
   if (call && !["deleteRange", "crdtWrite"].includes(call.fields.op)) return call;
   throw new TypeError("error: not the unknown outcome of one value's write; make the call again");

@@ -11,23 +11,23 @@ import { TIMER_MS_MAX, pauseMs, pollSockets, sleep } from "./waits.js";
 /** The options of a client's calls. */
 export interface Options {
   keyspace?: string;
-  /** For a request with all its attempts; 10 s by default. */
+  /** Timeout of a request, including all retries; 10 s by default. */
   timeoutMs?: number;
   /** Merges the siblings that a read finds. */
   resolver?: Resolver;
   /** The replicas that must answer a read, and store a write. */
   r?: number;
   w?: number;
-  /** Whether stand-ins do not count towards these. */
+  /** If true, only replicas count towards `r` and `w`, and stand-ins do not. */
   strict?: boolean;
-  /** Ends calls with its reason. A write that is aborted may still be applied. */
+  /** Aborts calls with the signal's reason. A write that is aborted may still be applied. */
   signal?: AbortSignal;
 }
 
 export interface ClientOptions extends Options {
-  /** With a token, addresses without a scheme use TLS. */
+  /** An access token. If it is set, addresses without a scheme use TLS. */
   token?: string;
-  /** In place of the global one, such as one with a client certificate. */
+  /** Replaces the global `fetch`, for example to send a client certificate. */
   fetch?: typeof fetch;
 }
 
@@ -214,7 +214,7 @@ export class Cluster {
   #accepted(reply: Reply): Reply {
     if (!(this.options.strict && reply.degraded && reply.items)) return reply;
 
-    const detail = "too few owners have answered for a strict range: try again later";
+    const detail = "too few replicas have answered for a strict range: try again later";
     return { status: 503, problem: { detail, outcome: "not_applied", reason: "unreadable" } };
   }
 

@@ -13,12 +13,12 @@ export type CrdtType = "counter" | "set" | "map";
 export type Names = Key | Iterable<Key>;
 
 export interface TtlOptions {
-  /** By default that of the keyspace; `Infinity` means never. */
+  /** Defaults to the TTL of the keyspace; `Infinity` means never. */
   ttlMs?: number;
 }
 
 export interface PageOptions {
-  /** The least name. */
+  /** The name at which the page starts. */
   from?: Key;
   /** By default and at most 1,000. */
   limit?: number;
@@ -144,7 +144,7 @@ abstract class Handle {
     return this.requests.degraded;
   }
 
-  /** Removes all that a read finds. Concurrent writes stay. */
+  /** Deletes the current contents. Concurrent writes are kept. */
   async delete(): Promise<void> {
     await this.requests.count("delete");
   }
@@ -159,7 +159,7 @@ abstract class Collection<T> extends Handle {
     return this.#asPage(await this.requests.send("list", extent(options)));
   }
 
-  /** Follows what `page` returns. */
+  /** Watches what `page` returns. */
   watch(options: PageOptions = {}): Watch<Page<T>> {
     return this.requests.watch((reply) => this.#asPage(reply), extent(options));
   }
@@ -172,7 +172,7 @@ abstract class Collection<T> extends Handle {
     };
   }
 
-  /** Removes what a read finds of these members or fields. Concurrent writes stay. */
+  /** Removes these members or fields. Concurrent writes to them are kept. */
   async remove(...names: Names[]): Promise<void> {
     await this.requests.count("remove", parts(names));
   }
@@ -192,7 +192,7 @@ abstract class Collection<T> extends Handle {
   }
 }
 
-/** The sum of the additions that no delete has seen. */
+/** A CRDT counter: concurrent additions all count, also after a network partition. */
 export class CrdtCounter extends Handle {
   /**
    * Adds, and returns the number: with all 64 bits for a bigint. After an `UnknownOutcomeError`
@@ -214,7 +214,7 @@ export class CrdtCounter extends Handle {
     return BigInt((await this.requests.send("get")).number!);
   }
 
-  /** Follows the number. Rejects beyond 53 bits. */
+  /** Watches the number. Rejects beyond 53 bits. */
   watch(): Watch<number> {
     return this.requests.watch(({ number }) => exact(BigInt(number!), "watchBigInt"));
   }
@@ -225,9 +225,9 @@ export class CrdtCounter extends Handle {
   }
 }
 
-/** A set in which an add wins over a concurrent remove. */
+/** A CRDT set in which an add wins over a concurrent remove. */
 export class CrdtSet extends Collection<string> {
-  /** Adds any number of members. Those that are present get the new ttl. */
+  /** Adds any number of members. Existing members get the new TTL. */
   async add(...members: Names[] | [...Names[], TtlOptions]): Promise<void> {
     const last = members.at(-1);
     const hasOptions = members.length > 1 && typeof last === "object" && !(Symbol.iterator in last);
@@ -252,9 +252,9 @@ export class CrdtSet extends Collection<string> {
   }
 }
 
-/** A map whose fields are bytes or counters. */
+/** A CRDT map whose fields are bytes or counters. */
 export class CrdtMap extends Collection<Field> {
-  /** Sets the bytes of a field. Of concurrent ones, the last wins. */
+  /** Sets the bytes of a field. Among concurrent writes, the last writer wins. */
   async set(field: Key, value: string | Uint8Array, options: TtlOptions = {}): Promise<void> {
     const element = { ...named(field), base64: toBase64(asValue(value).bytes) };
     await this.requests.send("put", { elements: [element], ...ttlOf(options) });

@@ -13,12 +13,12 @@ export class NotAppliedError extends DynamoKVError {
   override name = "NotAppliedError";
 }
 
-/** The request had no effect, and the same would be refused again: correct it. */
+/** The request had no effect, and a retry would be refused too: correct the request. */
 export class RefusedError extends DynamoKVError {
   override name = "RefusedError";
 }
 
-/** The key has another `version`, or `0n` if it has no value: read it again. */
+/** A compare-and-set failed: read the key again. Its `version` is `0n` if it has no value. */
 export class ConditionError extends RefusedError {
   override name = "ConditionError";
   version = 0n;
@@ -43,7 +43,7 @@ export class SiblingsError extends DynamoKVError {
   override name = "SiblingsError";
 }
 
-/** The lease ended before the work did, so a rival may have had the lock meanwhile. */
+/** The lease ended before the work did, so another client may have held the lock meanwhile. */
 export class LockLostError extends DynamoKVError {
   override name = "LockLostError";
 }

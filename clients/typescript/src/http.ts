@@ -236,7 +236,7 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
 }
 
 function ofAnotherServer(status: number, text: string, isCrdt: boolean): Reply {
-  const detail = `status ${status}, which is no answer of DynamoKV's HTTP interface`;
+  const detail = `status ${status}, which is not from DynamoKV's HTTP interface`;
   // A proxy may have passed the request on before its own timeout.
   const mayBeApplied = status >= 500 || (isCrdt && [200, 408].includes(status));
 

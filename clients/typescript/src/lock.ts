@@ -22,13 +22,13 @@ const NOT_TAKEN = "the lock was not taken";
 
 export interface Lock {
   /**
-   * Greater than that of every earlier holder. A holder can be paused beyond its ttl, so the
-   * resource must refuse a number below the greatest that it has seen.
+   * The fencing token, which grows with each new holder. A holder can be paused beyond its TTL, so
+   * the protected resource must refuse tokens below the highest it has seen.
    */
   readonly fencingNumber: bigint;
-  /** Whether no rival can have the lock now. */
+  /** Whether the lease is still valid, so that no other client can hold the lock. */
   readonly held: boolean;
-  /** Aborts with `LockLostError` when that ends. */
+  /** Aborts with `LockLostError` when the lease is lost. */
   readonly signal: AbortSignal;
 }
 
@@ -40,7 +40,7 @@ export interface LockOptions {
    * default it waits for ever, also in an outage.
    */
   waitMs?: number;
-  /** The value of the key, for its readers. */
+  /** Stored as the value of the key, so that others can see who holds the lock. */
   holder?: Data;
   /** Called when the wait meets an outage, and goes on. By default it warns on the console. */
   onUnavailable?: (error: LockUnavailableError) => void;
@@ -68,7 +68,7 @@ export class Lease implements Lock {
     const { ttlMs = 30_000, holder = "", onUnavailable = warn } = options;
     // A shorter lease would be over before its write is answered.
     if (!(ttlMs >= 100 && ttlMs <= TIMER_MS_MAX)) {
-      throw new RangeError(`ttlMs: ${ttlMs}, but that of a lock must be 100 to ${TIMER_MS_MAX}`);
+      throw new RangeError(`ttlMs: ${ttlMs}, but a lock's TTL must be 100 to ${TIMER_MS_MAX}`);
     }
     // A renewal must find time to leave a node that hangs.
     this.#timeoutMs = Math.min(cluster.timeoutMs, Math.max(ttlMs, 1000));
@@ -120,7 +120,7 @@ export class Lease implements Lock {
 
         isFree = this.#version > 0n;
         failure = isFree
-          ? new LockUnavailableError(`${NOT_TAKEN}: a write takes longer than its ttl`)
+          ? new LockUnavailableError(`${NOT_TAKEN}: a write takes longer than its TTL`)
           : new LockHeldError(`${NOT_TAKEN}: another client holds it`);
       } catch (cause) {
         if (!(cause instanceof DynamoKVError)) throw cause;

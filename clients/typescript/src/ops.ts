@@ -17,14 +17,14 @@ export interface GetOptions {
 
 export interface WriteOptions {
   /**
-   * Calls with the same one are one write, but only while the key remembers the first: for two
-   * minutes by default, and less if it has many other writes. A later call is applied again.
+   * Calls with the same idempotency key count as one write, for two minutes by default, or less if
+   * the key has many other writes. A later call is applied again.
    */
   idempotencyKey?: string;
 }
 
 export interface TouchOptions extends GetOptions, WriteOptions {
-  /** By default that of the keyspace. `Infinity` means never. */
+  /** Defaults to the TTL of the keyspace. `Infinity` means never. */
   ttlMs?: number;
   /** The version that a linearizable key must have; `0n` stands for a key without a value. */
   ifVersion?: bigint;
@@ -32,7 +32,7 @@ export interface TouchOptions extends GetOptions, WriteOptions {
 
 export interface DeleteOptions extends Omit<TouchOptions, "ttlMs"> {
   /**
-   * That of a read: only the values that it has seen are replaced. A linearizable key that has
+   * The context of a read: only the values read are replaced. A linearizable key that has
    * changed since then refuses the write with `ConditionError`.
    */
   context?: string;
@@ -46,7 +46,7 @@ export interface PutOptions extends TouchOptions, DeleteOptions {
 export interface IncrementOptions<N> extends WriteOptions {
   min?: N;
   max?: N;
-  /** For a new key; any other keeps its own. */
+  /** The TTL if the key is created. An existing key keeps its TTL. */
   ttlMs?: number;
 }
 
@@ -111,7 +111,7 @@ function checkedName(name: string): string {
 function scope({ context, sort, ifVersion }: DeleteOptions): Partial<Fields> {
   if (ifVersion !== undefined) return {};
   if (context === undefined) return { replace: true };
-  if (typeof context !== "string") throw new TypeError("context: must be that of a result");
+  if (typeof context !== "string") throw new TypeError("context: must come from a result");
   if (context.startsWith('"')) return { if_match: context };
   const mayBeLinearizable = context.startsWith("?") && sort === undefined;
   return { context: context.replace("?", ""), if_none_match: mayBeLinearizable ? "*" : undefined };

@@ -96,7 +96,7 @@ function obstacleOf(cluster: Cluster, read: Reply, keepsTtl: boolean): Error | u
   if (read.last_writer || cluster.options.resolver === lastWriter) {
     advice = "the last writer wins, so an unseen value could be lost: try again, or use `put`";
   } else if (keepsTtl) {
-    advice = "the present ttl is not certain: try again, or pass `ttlMs`";
+    advice = "the current TTL is not certain: try again, or pass `ttlMs`";
   } else {
     return undefined;
   }

@@ -65,7 +65,7 @@ export class Watcher<T> {
 /**
  * The present state, and then the state after each change. Quick changes may arrive as one.
  *
- * The first state fails as a read does. After it, the watch goes on through any outage.
+ * Fetching the first state can fail like any read. After that, the watch retries in an outage.
  */
 export class Watch<T> implements AsyncIterableIterator<T> {
   readonly #closed = new AbortController();

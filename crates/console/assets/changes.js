@@ -27,7 +27,7 @@ function moves(cluster, { moves, bytes, keys, warnings, nodes }, window) {
   return [
     h("p", {}, h("b", {}, `${counted(moves, "copy", "copies")} of partitions move`), `: about ${size(bytes)} in ${counted(keys, "key")}.`),
     warnings.map((warning) => h("p", {}, badge("warn", "warning"), " ", commands(warning))),
-    h("p.legend", {}, [["faint", "kept"], ["c2", "given away"], ["c1", "received"]].map(([kind = "", text]) => h("span", {}, swatch(kind), text))),
+    h("p.legend", {}, [["faint", "kept"], ["c2", "handed over"], ["c1", "received"]].map(([kind = "", text]) => h("span", {}, swatch(kind), text))),
     window.show(ends, (some) => table("What moves", ["Node", "Partitions", ">Gains", ">Loses", ">Then has"], some.map(row))),
   ];
 }
@@ -37,7 +37,7 @@ function summary(cluster, { joining, leaving, removing, altered }) {
   /** @type {[string[], string, string][]} */
   const parts = [[joining, "joins", "join"], [leaving, "leaves", "leave"], [removing, "is removed", "are removed"], [altered, "changes its place", "change their places"]];
   const said = parts.filter(([ids]) => ids.length > 0).map(([ids, one, many]) => `${names(cluster, ids)} ${ids.length === 1 ? one : many}`);
-  return said.join("; ") || "The number of copies changes";
+  return said.join("; ") || "The number of replicas changes";
 }
 
 /** @type {(cluster: Cluster, change: Change, window: Window) => Child} */
@@ -66,7 +66,7 @@ function progress(cluster, change, window) {
   return [
     h("p.lead", {}, `${summary(cluster, change)}.`),
     first
-      ? h("p.stale", {}, h("b", {}, `It waits for ${names(cluster, away.map(({ id }) => id))}. `), commands(first.state === "down" ? `Start ${first.name} again, or \`dynamokv remove ${quoted(first.name)}\` if it is gone for good.` : "Mend the network between the nodes."))
+      ? h("p.stale", {}, h("b", {}, `It waits for ${names(cluster, away.map(({ id }) => id))}. `), commands(first.state === "down" ? `Start ${first.name} again, or run \`dynamokv remove ${quoted(first.name)}\` if it is permanently lost.` : "Repair the network between the nodes."))
       : h("p", {}, change.blocked_by.length > 0 ? `It waits for ${names(cluster, change.blocked_by)}.` : change.duty && `It waits until ${change.duty}.`),
     h("ol.stages", {}, STAGES.map((stage, at) => h(`li.${at < reached ? "past" : ""}`, { "aria-current": at === reached && "step" }, stage))),
     window.show(last, (some) => table("Progress", ["Node", "State", "Stage", "Receives"], some.map(row))),

@@ -9,7 +9,7 @@ import { Window, badge, card, choice, commands, empty, table } from "./parts.js"
 const KINDS = {
   all: undefined,
   nodes: ["start", "down", "back", "join", "leave"],
-  orders: ["order"],
+  "admin commands": ["order"],
   problems: ["problem", "resolved"],
 };
 
@@ -28,7 +28,7 @@ export function eventTable(cluster, events) {
   if (events.length === 0) return empty("Nothing of this kind has happened.");
   const row = (/** @type {ClusterEvent} */ event) => [
     time(event.time_ms),
-    badge(tone(event), event.kind),
+    badge(tone(event), event.kind === "order" ? "admin" : event.kind),
     h("span.prose", {}, event.kind === "order" ? `${event.text}, by ${event.by ?? "?"}` : commands(event.text)),
     list(event.seen_by),
     span(cluster.now_ms - event.time_ms),
@@ -49,7 +49,7 @@ export function events() {
       return [
         h("h1", {}, "Events"),
         card("The latest first", filter, window.show(wanted, (some) => eventTable(cluster, some))),
-        down.length > 0 && h("p.note", {}, `What only ${list(down)} saw may be missing.`),
+        down.length > 0 && h("p.note", {}, `Events that only ${list(down)} saw may be missing.`),
         cluster.events.length >= 300 && h("p.note", {}, commands("These are the last 300. `dynamokv events` has all that the nodes remember.")),
       ];
     },

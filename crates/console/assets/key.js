@@ -41,7 +41,7 @@ function verdict(cluster, { role, behind, failure }, all) {
     const isHinted = all.some((copy) => copy.role === "stand-in");
     return [badge("bad", "no answer"), " ", note(isHinted ? "behind: a stand-in keeps a write for it" : failure)];
   }
-  if (role === "stand-in") return [badge("plain", "hint"), " ", note("kept for an owner that is away")];
+  if (role === "stand-in") return [badge("plain", "hint"), " ", note("kept for a replica that is unreachable")];
   if (behind.length === 0) return badge("good", "current");
   return [badge("warn", "behind"), " ", note(`lacks a write that ${names(cluster, behind)} ${behind.length > 1 ? "have" : "has"}`)];
 }
@@ -54,7 +54,7 @@ function replicas(cluster, { token, partition, copies }, showsValues) {
     h("div", {}, h("span.key", {}, label(fromBase64(value.start), 60)), " ", note(size(value.bytes)));
   const row = (/** @type {Copy} */ copy) => [
     h("b", {}, swatch(copy.role === "owner" ? colour(copy.node) : "faint"), names(cluster, [copy.node])),
-    copy.role,
+    copy.role.replace("owner", "replica"),
     h("span.prose", { title: copy.clock }, verdict(cluster, copy, copies)),
     copy.values.length > 0 ? copy.values.slice(0, 4).map(start) : note(copy.failure === null ? "no value" : "–"),
   ];
@@ -64,10 +64,10 @@ function replicas(cluster, { token, partition, copies }, showsValues) {
   return h(
     "div.split",
     {},
-    card("Place on the ring", null, picture, h("p.note.centre", {}, `token ${token}`)),
+    card("Place on the ring", null, picture, h("p.note.centre", {}, `hash ${token}`)),
     showsValues
       ? card("Copies", note("as each node has it"), table("Copies", ["Node", "Role", "State", "Values"], copies.map(row)))
-      : card("Owners", null, table("Owners", ["Node", "Role"], copies.map((copy) => row(copy).slice(0, 2)))),
+      : card("Replicas", null, table("Replicas", ["Node", "Role"], copies.map((copy) => row(copy).slice(0, 2)))),
   );
 }
 

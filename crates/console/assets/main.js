@@ -69,7 +69,7 @@ function signInForm(error) {
     card(
       "This cluster asks who you are",
       null,
-      h("p", {}, commands("Paste a token of `dynamokv token create`. The console then shows and allows what its roles do. This tab alone keeps it.")),
+      h("p", {}, commands("Paste an access token from `dynamokv token create`. Its roles determine what you can see and do. The token is stored only in this tab.")),
       h("form.row", { onsubmit }, field("Token", input), h("button.primary", {}, "Sign in")),
       hasToken() && failure(error),
     ),

@@ -22,7 +22,7 @@ function health(cluster) {
     `section.health.${level}`,
     { "aria-label": "Health" },
     h("h1", { "aria-live": "polite" }, sentence),
-    away.map((member) => h("p", {}, `${member.name} has been away ${since(cluster, member)}.`)),
+    away.map((member) => h("p", {}, `${member.name} has been unreachable ${since(cluster, member)}.`)),
     help !== null && h("p", {}, h("b", {}, "What helps: "), commands(help)),
     isChanging && h("p", {}, h("a", { href: "#/changes" }, "See the change of members, and what it waits for")),
   );

@@ -90,7 +90,7 @@ export function ringWithLegend(cluster, byZone) {
       {},
       zones.slice(0, COLOURS).map(entry),
       zones.length > COLOURS && h("li.note", {}, `and ${counted(zones.length - COLOURS, "more zone")}`),
-      byZone && away > 0 && h("li", {}, h("span", {}, swatch("away"), `${count(away)} away`)),
+      byZone && away > 0 && h("li", {}, h("span", {}, swatch("away"), `${count(away)} unreachable`)),
     ),
   ];
 }

@@ -20,7 +20,7 @@ test("the playground shows a crash, a join that goes on, a hot key and siblings,
 
   await press("Kill n3");
   await see("n3 is down; each key still has 2 of 3 replicas.");
-  await see(/n3 has been away since \d\d:\d\d:\d\d, for \d+ s/);
+  await see(/n3 has been unreachable since \d\d:\d\d:\d\d, for \d+ s/);
   await see("dynamokv remove n3");
   await eventually("hints pile up", async () => (await hints()) > 5);
   await page.getByRole("img", { name: /^Hints since/ }).waitFor();

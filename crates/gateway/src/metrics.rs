@@ -100,8 +100,8 @@ metrics! {
     UPTIME: Gauge "uptime_seconds" "Seconds since the gateway was started"
     OPEN_PORTS: Gauge "open_ports" "Ports that other machines can reach without authentication; 0 \
         if `insecure` is set"
-    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the first certificate \
-        in this gateway's chain expires; absent without TLS"
+    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the earliest expiry \
+        in this gateway's certificate chain; absent without TLS"
     NODES: Gauge "nodes" "Known members of the cluster; 0 until the gateway has connected"
     NODES_AVOIDED: Gauge "nodes_avoided" "Known members that failed recently; they are used only if no other is left"
     REQUESTS: Counter "requests" "Requests forwarded by the gateway, by operation and outcome"

@@ -161,7 +161,7 @@ def _handle_watch(
 
 
 class AsyncCounter(Handle["AsyncClient"]):
-    """The sum of the additions that no delete has seen."""
+    """A CRDT counter: concurrent additions all count, also after a network partition."""
 
     _type = "counter"
     add = _handle_method(_crdt.add)
@@ -171,7 +171,7 @@ class AsyncCounter(Handle["AsyncClient"]):
 
 
 class AsyncSet(Handle["AsyncClient"]):
-    """A set in which an add wins over a concurrent remove."""
+    """A CRDT set in which an add wins over a concurrent remove."""
 
     _type = "set"
     add = _handle_method(_crdt.add_members)
@@ -188,7 +188,7 @@ class AsyncSet(Handle["AsyncClient"]):
 
 
 class AsyncMap(Handle["AsyncClient"]):
-    """A map whose fields are bytes or counters."""
+    """A CRDT map whose fields are bytes or counters."""
 
     _type = "map"
     set = _handle_method(_crdt.set_field)
@@ -236,15 +236,15 @@ class AsyncClient(Cluster):
     watch_range = _client_watch(_watch.watch_range)
 
     def counter(self, key: Key) -> AsyncCounter:
-        """Returns the counter of a key, which merges concurrent writes itself."""
+        """Returns the counter of a key, a CRDT that merges concurrent writes."""
         return AsyncCounter(self, key)
 
     def set(self, key: Key) -> AsyncSet:
-        """Returns the set of a key, which merges concurrent writes itself."""
+        """Returns the set of a key, a CRDT that merges concurrent writes."""
         return AsyncSet(self, key)
 
     def map(self, key: Key) -> AsyncMap:
-        """Returns the map of a key, which merges concurrent writes itself."""
+        """Returns the map of a key, a CRDT that merges concurrent writes."""
         return AsyncMap(self, key)
 
     def lock(

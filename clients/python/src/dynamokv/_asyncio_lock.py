@@ -40,7 +40,10 @@ class AsyncLock(Lock):
         self._renewals: asyncio.Task[None] | None = None
 
     async def acquire(self, *, wait: Seconds | None = None) -> "Self":
-        """Raises `LockHeldError` or `LockUnavailableError` after `wait`, or that of the lock."""
+        """Takes the lock, or raises `LockHeldError` or `LockUnavailableError` after `wait`.
+
+        `wait` defaults to the value that the lock was created with.
+        """
         lease = await self._client._run(self._begin_turn(asyncio.current_task(), wait))
         try:
             await self._client._run(lease.take(), self._client._pool().turns)

@@ -86,7 +86,7 @@ def _handle_method(
 class Watch(Iterator[T]):
     """The present state, and then the state after each change. Quick changes may arrive as one.
 
-    The first state fails as a read does. After it, the watch goes on through any outage.
+    Fetching the first state can fail like any read. After that, the watch retries in an outage.
     """
 
     def __init__(self, client: "Client", watcher: Watcher[T]) -> None:
@@ -144,7 +144,7 @@ def _handle_watch(
 
 
 class Counter(Handle["Client"]):
-    """The sum of the additions that no delete has seen."""
+    """A CRDT counter: concurrent additions all count, also after a network partition."""
 
     _type = "counter"
     add = _handle_method(_crdt.add)
@@ -154,7 +154,7 @@ class Counter(Handle["Client"]):
 
 
 class Set(Handle["Client"]):
-    """A set in which an add wins over a concurrent remove."""
+    """A CRDT set in which an add wins over a concurrent remove."""
 
     _type = "set"
     add = _handle_method(_crdt.add_members)
@@ -171,7 +171,7 @@ class Set(Handle["Client"]):
 
 
 class Map(Handle["Client"]):
-    """A map whose fields are bytes or counters."""
+    """A CRDT map whose fields are bytes or counters."""
 
     _type = "map"
     set = _handle_method(_crdt.set_field)
@@ -209,15 +209,15 @@ class Client(Cluster):
     watch_range = _client_watch(_watch.watch_range)
 
     def counter(self, key: Key) -> Counter:
-        """Returns the counter of a key, which merges concurrent writes itself."""
+        """Returns the counter of a key, a CRDT that merges concurrent writes."""
         return Counter(self, key)
 
     def set(self, key: Key) -> Set:
-        """Returns the set of a key, which merges concurrent writes itself."""
+        """Returns the set of a key, a CRDT that merges concurrent writes."""
         return Set(self, key)
 
     def map(self, key: Key) -> Map:
-        """Returns the map of a key, which merges concurrent writes itself."""
+        """Returns the map of a key, a CRDT that merges concurrent writes."""
         return Map(self, key)
 
     def lock(

@@ -36,7 +36,10 @@ class BlockingLock(Lock):
         self._renewals: threading.Thread | None = None
 
     def acquire(self, *, wait: Seconds | None = None) -> "Self":
-        """Raises `LockHeldError` or `LockUnavailableError` after `wait`, or that of the lock."""
+        """Takes the lock, or raises `LockHeldError` or `LockUnavailableError` after `wait`.
+
+        `wait` defaults to the value that the lock was created with.
+        """
         lease = self._client._run(self._begin_turn(threading.current_thread(), wait))
         try:
             self._client._run(lease.take())

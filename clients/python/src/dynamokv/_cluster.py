@@ -68,10 +68,10 @@ class Cluster:
     ) -> None:
         """Connects at the first call, to nodes with `http-listen` or to gateways.
 
-        `timeout` is for a request with all its attempts. With `strict`, stand-ins do not count
-        towards `r` and `w`. `ca` is the certificate of the cluster's authority, and `cert` the
-        caller's, with its key if that is not beside it as `.key`. With these or with a `token`,
-        addresses without a scheme use TLS.
+        `timeout` covers a request and all its retries. With `strict`, stand-ins do not count
+        towards `r` and `w`. `ca` is the certificate of the cluster's certificate authority.
+        `cert` is the client's certificate; pass its private key too, unless that is a `.key` file
+        next to it. With `ca`, `cert` or an access `token`, addresses without a scheme use TLS.
         """
         self._address_texts = addresses.split(",") if isinstance(addresses, str) else [*addresses]
         self._scheme = "https" if token or ca or cert else "http"
@@ -116,7 +116,7 @@ class Cluster:
         w: int | None = None,
         strict: bool | None = None,
     ) -> "Self":
-        """Returns a client with the same connections."""
+        """Returns a client with different options that shares this client's connections."""
         other = copy(self)
         other._keyspace = self._keyspace if keyspace is None else keyspace
         other._timeout = self._timeout if timeout is None else _checked(timeout)
@@ -270,7 +270,7 @@ class Cluster:
     def _accepted(self, reply: Reply) -> Reply:
         """Older nodes refuse a range with a mode, so a strict client checks the answer instead."""
         if self._quorums["mode"] == "strict" and reply.is_degraded and "items" in reply.body:
-            detail = "too few owners have answered for a strict range: try again later"
+            detail = "too few replicas have answered for a strict range: try again later"
             problem = {"detail": detail, "outcome": "not_applied", "reason": "unreadable"}
             return Reply(503, {"problem": problem})
         return reply

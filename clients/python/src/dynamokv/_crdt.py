@@ -93,25 +93,25 @@ def add_to_field(handle: Handle[Cluster], field: Key, amount: int = 1) -> Plan[i
 
 
 def add_members(handle: Handle[Cluster], *members: Key, ttl: Seconds | None = None) -> Plan[None]:
-    """Adds any number of members. Those that are present get the new ttl."""
+    """Adds any number of members. Existing members get the new TTL."""
     yield from _count(handle, "put", _parts(members), ttl_ms=ttl_ms(ttl))
 
 
 def set_field(
     handle: Handle[Cluster], field: Key, value: str | bytes, *, ttl: Seconds | None = None
 ) -> Plan[None]:
-    """Sets the bytes of a field. Of concurrent ones, the last wins."""
+    """Sets the bytes of a field. Among concurrent writes, the last writer wins."""
     element = _named(field) | {"base64": _base64(as_value(value).data, "value")}
     yield from handle._send("put", elements=[element], ttl_ms=ttl_ms(ttl))
 
 
 def remove(handle: Handle[Cluster], *names: Key) -> Plan[None]:
-    """Removes what a read finds of these members or fields. Concurrent writes stay."""
+    """Removes these members or fields. Concurrent writes to them are kept."""
     yield from _count(handle, "remove", _parts(names))
 
 
 def delete(handle: Handle[Cluster]) -> Plan[None]:
-    """Removes all that a read finds. Concurrent writes stay."""
+    """Deletes the current contents. Concurrent writes are kept."""
     yield from _count(handle, "delete", [None])
 
 
@@ -146,21 +146,21 @@ def page_of_members(
 
 
 def watch_number(handle: Handle[Cluster]) -> Watcher[int]:
-    """Follows the number."""
+    """Watches the number."""
     return handle._watcher(lambda result: int(result["number"]))
 
 
 def watch_members(
     handle: Handle[Cluster], start: Key = "", limit: int | None = None
 ) -> Watcher[Page[str]]:
-    """Follows the members that `page` returns."""
+    """Watches the members that `page` returns."""
     return handle._watcher(_members, **_extent(start, limit))
 
 
 def watch_fields(
     handle: Handle[Cluster], start: Key = "", limit: int | None = None
 ) -> Watcher[Page[Field]]:
-    """Follows the fields that `page` returns."""
+    """Watches the fields that `page` returns."""
     return handle._watcher(_fields, **_extent(start, limit))
 
 

@@ -18,11 +18,11 @@ class NotAppliedError(Error):
 
 
 class RefusedError(Error):
-    """The request had no effect, and the same would be refused again: correct it."""
+    """The request had no effect, and a retry would be refused too: correct the request."""
 
 
 class ConditionError(RefusedError):
-    """The key has another `version`, or 0 if it has no value: read it again."""
+    """A compare-and-set failed: read the key again. `version` is 0 if it has no value."""
 
     version: int = 0
 
@@ -47,7 +47,7 @@ class SiblingsError(Error):
 
 
 class LockLostError(Error):
-    """The lease ended before its release, so a rival may have had the lock meanwhile."""
+    """The lease ended before its release, so another client may have held the lock meanwhile."""
 
 
 class LockHeldError(NotAppliedError):

@@ -226,7 +226,7 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
 
 def _of_another_server(status: int, body: bytes, is_crdt: bool) -> Reply:
     text = body[:300].decode(errors="replace").strip()
-    detail = f"status {status}, which is no answer of DynamoKV's HTTP interface: {text}"
+    detail = f"status {status}, which is not from DynamoKV's HTTP interface: {text}"
     # A proxy may have passed the request on before its own timeout.
     may_be_applied = status >= 500 or (is_crdt and status in (200, 408))
 

@@ -80,7 +80,7 @@ class Lease:
 
                 is_free = self.version > 0
                 if is_free:
-                    failure = LockUnavailableError(f"{refusal}: a write takes longer than its ttl")
+                    failure = LockUnavailableError(f"{refusal}: a write takes longer than its TTL")
                 else:
                     has_warned = False
                     failure = LockHeldError(f"{refusal}: another client holds it")

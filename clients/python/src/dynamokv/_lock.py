@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 
 
 class Lock:
-    """A lock on a linearizable key, which renews itself after a third of its ttl.
+    """A lock on a linearizable key, which renews itself after a third of its TTL.
 
     It can be acquired again after its release. Threads or tasks that share it take turns.
 
-    `fencing_number` is greater than that of every earlier holder. A holder can be paused beyond
-    its ttl, so the resource must refuse a number below the greatest that it has seen.
+    `fencing_number` is the fencing token, which grows with each new holder. A holder can be paused
+    beyond its TTL, so the protected resource must refuse tokens below the highest it has seen.
     """
 
     def __init__(
@@ -37,7 +37,7 @@ class Lock:
         # A shorter lease would be over before its write is answered.
         self._ttl = seconds("ttl", ttl, 0.1)
         if self._ttl == math.inf:
-            raise ValueError("ttl: inf, but that of a lock must end")
+            raise ValueError("ttl: inf, but the TTL of a lock must be finite")
 
         self.fencing_number = 0
         self._cluster = cluster
@@ -55,7 +55,7 @@ class Lock:
 
     @property
     def held(self) -> bool:
-        """Whether no rival can have the lock now."""
+        """Whether the lease is still valid, so that no other client can hold the lock."""
         lease = self._lease
         return lease is not None and lease.held
 

@@ -57,7 +57,7 @@ def single(make: Callable[P, Operation[T]]) -> Callable[Concatenate[Cluster, P],
 
 
 def batch(cluster: Cluster, operations: Iterable[Operation[Any]]) -> Plan[list[Any]]:
-    """Runs any number of `ops` in few requests, those of one key in order. It is no transaction."""
+    """Runs many `ops` in few requests, in order for each key. A batch is not a transaction."""
     results: list[Any] = []
     is_stopped = False
     for part in _parts(operations):
@@ -97,14 +97,14 @@ def _parts(operations: Iterable[Operation[T]]) -> list[list[Operation[T]]]:
 
 
 def repeat(cluster: Cluster, error: UnknownOutcomeError) -> Plan[Any]:
-    """Sends the write of an error again, within two minutes. It is applied once."""
+    """Retries the write that failed with `error`. Within two minutes, it is applied only once."""
     call = _call_of(error)
     reply = yield from cluster._one(call)
     return reply.number() if call.fields["op"] == "increment" else reply.touched()
 
 
 def settle(cluster: Cluster, error: UnknownOutcomeError) -> Plan[bool]:
-    """Returns whether the linearizable write of an error was applied. If not, it never will be."""
+    """Returns whether a failed linearizable write was applied. If not, it never will be."""
     call = _call_of(error)
     try:
         return bool((yield from cluster._one(call.settlement())).body["applied"])
@@ -116,7 +116,7 @@ def settle(cluster: Cluster, error: UnknownOutcomeError) -> Plan[bool]:
 def _call_of(error: UnknownOutcomeError) -> Call:
     call = getattr(error, "_call", None)
     if isinstance(call, Call) and not call.is_repeatable:
-        raise ValueError("error: an addition cannot be repeated or settled; `increment` can")
+        raise ValueError("error: an addition cannot be retried or settled; `increment` can")
     if not isinstance(call, Call) or call.fields["op"] in ("delete_range", "crdt_write"):
         raise ValueError(
             "error: not the unknown outcome of a write of one value; make the call again"

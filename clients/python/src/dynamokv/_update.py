@@ -38,12 +38,12 @@ def update(
     ttl: Seconds | None = None,
     allow_unread: bool = False,
 ) -> Plan[Entry]:
-    """Replaces the values of a key by what `merge` makes of them. Without `ttl`, theirs stays.
+    """Replaces the values of a key with the result of `merge`. By default, the TTL is kept.
 
     `merge` can also return `DELETE`, which deletes these values, or `KEEP`, which writes nothing.
 
     A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
-    update is atomic instead, and `merge` is called again if another write came first.
+    update is a compare-and-set, and `merge` is called again if another write came first.
 
     Values that a degraded read has missed stay as siblings too. With `allow_unread`, the update
     also goes on after a failed read, and `merge` gets no values. Where the last writer wins, it
@@ -112,7 +112,7 @@ def _obstacle(cluster: Cluster, read: Reply, keeps_ttl: bool) -> NotAppliedError
     if read.is_last_writer or cluster._resolver is last_writer:
         advice = "the last writer wins, so an unseen value could be lost: try again, or use `put`"
     elif keeps_ttl:
-        advice = "the present ttl is not certain: try again, or pass `ttl`"
+        advice = "the current TTL is not certain: try again, or pass `ttl`"
     else:
         return None
     return _unreadable(advice)

@@ -96,7 +96,7 @@ class Watcher(Generic[T]):
 
 
 def watch(cluster: Cluster, key: Key, *, sort: Key | None = None) -> Watcher[Entry]:
-    """Follows a key, or its item `sort`. Each state is what `get` returns."""
+    """Watches a key, or its item `sort`. Each state is what `get` returns."""
     fields = ops.get(key, sort=sort).fields
 
     def state(reply: Reply) -> Plan[Entry]:
@@ -114,7 +114,7 @@ def watch_range(
     reverse: bool = False,
     limit: int | None = None,
 ) -> Watcher[Page[Item]]:
-    """Follows the first page of a range: at most `limit` items, 1,000 items, and about 1 MiB."""
+    """Watches the first page of a range: at most `limit` items, 1,000 items, and about 1 MiB."""
     fields = _plans.bounds("watch", key, start, stop)
     fields.update(type="range", reverse=reverse, limit=limit)
     return Watcher(cluster, fields, lambda reply: _plans.page_of_items(cluster, key, reply))

@@ -38,11 +38,13 @@ def put(
     if_version: int | None = None,
     idempotency_key: str | None = None,
 ) -> Operation[Written]:
-    """Writes a value in place of those that the key has, or that the `context` of a read covers.
+    """Replaces all values of a key or, with the `context` of a read, the values that were read.
 
-    A concurrent write stays as a sibling. A linearizable key has none: it raises `ConditionError`
-    if it has changed since that read, or lacks `if_version`, which is 0 for a key without a value.
-    The old ttl is gone unless `keep_ttl` is set. A `ttl` of `math.inf` means never.
+    A concurrent write stays as a sibling. On a linearizable key, `context` or `if_version` makes
+    the write a compare-and-set, which raises `ConditionError` if the key has changed. Use
+    `if_version=0` to require that the key has no value.
+
+    The old TTL is lost unless `keep_ttl` is set. A `ttl` of `math.inf` means never.
 
     Calls with one `idempotency_key` are one write, but only while the key remembers the first:
     for two minutes by default, and less if it has many other writes.
@@ -74,7 +76,7 @@ def touch(
     if_version: int | None = None,
     idempotency_key: str | None = None,
 ) -> Operation[Written | None]:
-    """Gives a key a new ttl, by default that of its keyspace. Returns None if it has no value."""
+    """Gives a key a new TTL, by default the keyspace's. Returns None if it has no value."""
     fields = _fields("touch", key, sort, ttl, if_version)
     return Operation(fields | _name(idempotency_key), Reply.touched)
 
@@ -88,7 +90,7 @@ def increment(
     ttl: Seconds | None = None,
     idempotency_key: str | None = None,
 ) -> Operation[int]:
-    """Adds to the number in a linearizable key, and returns it. Only a new key gets the ttl.
+    """Adds to the number in a linearizable key, and returns it. Only a new key gets the TTL.
 
     Calls with one `idempotency_key` count once, but only while the key remembers the first: for
     two minutes by default, and for at most 1,024 named writes. A later call counts again.

@@ -180,7 +180,8 @@ pub struct NodeConfig {
     /// the first seed creates the cluster, after all other seeds have confirmed that they belong to
     /// none. You can therefore use the same settings on all nodes.
     pub bootstrap: bool,
-    /// Create a single-node cluster. This is short for `bootstrap` with `replicas = 1`.
+    /// Create a single-node cluster. This is short for `bootstrap` with `replicas = 1`. Unlike
+    /// `standalone`, it gives you all features, and you can add nodes later.
     pub single: bool,
     /// Addresses of nodes to contact in order to join the cluster, each as `host:port`.
     pub seeds: Vec<String>,
