@@ -1,7 +1,9 @@
-.PHONY: demo check test test-console test-clients setup verify verify-all release accept fix
+.PHONY: demo check test test-console test-clients test-manual setup verify verify-all release accept fix
 
 # A C++ compiler that compiles RocksDB in less than half of the time.
 unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
+
+install_python_client = python3 -m venv target/python && target/python/bin/pip install --quiet --editable clients/python
 
 # Builds what is needed and plays the six scenes. No C++ is compiled.
 demo:
@@ -34,12 +36,23 @@ test-clients:
 	@./scripts/setup.sh npm
 	@PATH="$$PATH:/usr/sbin" ./scripts/setup.sh nginx
 	scripts/cargo.sh lean build --bin dynamokv --example conformance-driver
-	python3 -m venv target/python && target/python/bin/pip install --quiet --editable clients/python
+	$(install_python_client)
 	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && DYNAMOKV=../../target/debug/dynamokv npm test
 	target/python/bin/python tests/clients/test_python.py target/debug/dynamokv
 	target/python/bin/python tests/clients/test_python_failures.py
+	target/python/bin/python tests/clients/test_reference.py
 	target/python/bin/python tests/clients/conformance.py target/debug/dynamokv
 	tests/clients/packages.py target/debug/dynamokv
+
+# The code blocks of README.md, docs/start and docs/guides, or only those of PAGES.
+test-manual:
+	@for tool in curl ip jq nginx npm openssl redis-server; do PATH="$$PATH:/usr/sbin" ./scripts/setup.sh $$tool || exit; done
+	@[ ! -e /etc/debian_version ] || ./scripts/setup.sh mmdebstrap
+	$(install_python_client)
+	cd clients/typescript && npm ci --no-audit --no-fund && npx tsc
+	scripts/cargo.sh lean build --bin dynamokv --message-format json-render-diagnostics >target/lean.json
+	target/python/bin/python tests/manual/test_runner.py
+	target/python/bin/python tests/manual/run.py --build target/lean.json target/debug/dynamokv $(PAGES)
 
 # What RocksDB's build needs, installed only where it is missing.
 setup:

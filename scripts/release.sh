@@ -57,6 +57,9 @@ said=$("$program" --version)
 
 step "the files of an installation"
 scripts/release/tree.sh "$program" "$tree"
+doc=$tree/share/doc/dynamokv
+install --mode 644 "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" "$doc/DEPENDENCIES-rust.html"
+scripts/release/licences.py >"$doc/DEPENDENCIES.txt"
 
 # Exit code 77: this machine cannot run the test, which has said why.
 unchecked=()
@@ -66,7 +69,7 @@ for part in "${parts[@]}"; do
     step "$part"
     case $part in
         licences)
-            cp "$tree/share/doc/dynamokv/DEPENDENCIES.txt" "$dist/$name-dependencies.txt"
+            cp "$doc/DEPENDENCIES.txt" "$dist/$name-dependencies.txt"
             ;;
         archive)
             tar --create --directory "$work" --sort=name --owner=root:0 --group=root:0 \

@@ -30,7 +30,7 @@ fn row(stage: Option<Stage>) -> String {
 
 #[test]
 fn each_reason_of_a_failure_is_explained() {
-    let page = std::fs::read_to_string("docs/reference/api.md").unwrap();
+    let page = std::fs::read_to_string("docs/reference/errors.md").unwrap();
     for name in dynamokv::api::Reason::ALL
         .iter()
         .map(|reason| reason.name())
@@ -60,7 +60,10 @@ const FOLDERS: [&str; 10] = [
 fn files(folder: &Path, endings: &[&str], found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() && !path.ends_with("node_modules") {
+        let is_generated = ["node_modules", "dist", "build", "target"]
+            .iter()
+            .any(|name| path.ends_with(name));
+        if path.is_dir() && !is_generated {
             files(&path, endings, found);
         } else if endings
             .iter()
@@ -100,12 +103,20 @@ fn anchors(page: &str) -> HashSet<String> {
         .collect()
 }
 
-/// Says why a link of a page leads nowhere.
-fn broken_link(page: &Path, link: &str) -> Option<String> {
+/// The targets of the links that stay within the repository.
+fn local_links(text: &str) -> impl Iterator<Item = &str> {
+    text.split("](")
+        .skip(1)
+        .filter_map(|rest| rest.split(')').next())
+        .filter(|link| !link.contains("://"))
+}
+
+/// Says why a link of a page leads nowhere. The link is relative to `folder`.
+fn broken_link(page: &Path, folder: &Path, link: &str) -> Option<String> {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = match file {
         "" => page.to_owned(),
-        file => page.parent().unwrap().join(file),
+        file => folder.join(file),
     };
     if !target.exists() {
         return Some(format!("{}: no file {link}", page.display()));
@@ -122,12 +133,8 @@ fn every_link_and_path_of_a_page_leads_somewhere() {
     let mut broken = Vec::new();
     for page in &pages {
         let text = prose(&std::fs::read_to_string(page).unwrap());
-        let links = text
-            .split("](")
-            .skip(1)
-            .filter_map(|rest| rest.split(')').next());
-        let links = links.filter(|link| !link.contains("://"));
-        broken.extend(links.filter_map(|link| broken_link(page, link)));
+        let folder = page.parent().unwrap();
+        broken.extend(local_links(&text).filter_map(|link| broken_link(page, folder, link)));
 
         let names = text.split('`').skip(1).step_by(2);
         let paths = names.filter(|name| {
@@ -139,7 +146,7 @@ fn every_link_and_path_of_a_page_leads_somewhere() {
         });
         for path in paths {
             // A crate's own page counts from the crate.
-            if !Path::new(path).exists() && !page.parent().unwrap().join(path).exists() {
+            if !Path::new(path).exists() && !folder.join(path).exists() {
                 broken.push(format!("{}: no file `{path}`", page.display()));
             }
         }
@@ -149,25 +156,54 @@ fn every_link_and_path_of_a_page_leads_somewhere() {
 }
 
 #[test]
-fn comments_name_pages_that_exist() {
-    let endings = [".rs", ".proto", ".sh", ".py", ".toml", ".yaml", ".service"];
+fn the_index_lists_every_page() {
+    let docs = Path::new("docs");
+    let index = docs.join("README.md");
+    let decisions = docs.join("internals/decisions");
+
+    let text = std::fs::read_to_string(&index).unwrap();
+    let listed: HashSet<PathBuf> = local_links(&text)
+        .map(|link| docs.join(link.split('#').next().unwrap()))
+        .collect();
+
+    let mut pages = Vec::new();
+    files(docs, &[".md"], &mut pages);
+    pages.retain(|page| *page != index && !page.starts_with(&decisions));
+    pages.push(decisions);
+
+    pages.retain(|page| !listed.contains(page));
+    assert!(pages.is_empty(), "the index lacks {pages:?}");
+}
+
+/// The pages of the manual that a source file names, each with its anchor if it has one.
+fn named_pages(source: &str) -> impl Iterator<Item = &str> {
+    let ends_name = |letter: char| !(letter.is_ascii_alphanumeric() || "/-_.#".contains(letter));
+    source
+        .match_indices("docs/")
+        .filter_map(move |(at, _)| source[at..].split(ends_name).next())
+        .map(|name| name.trim_end_matches('.'))
+        .filter(|name| name.ends_with(".md") || name.contains(".md#"))
+}
+
+#[test]
+fn sources_name_pages_and_headings_that_exist() {
+    let endings = [
+        ".rs", ".proto", ".sh", ".py", ".ts", ".js", ".html", ".json", ".toml", ".yaml", ".yml",
+        ".service",
+    ];
+    let mut sources = files_of_the_project(&endings);
+    sources.extend([".ci/run", "Dockerfile", "docker-compose.yml"].map(PathBuf::from));
+
     let mut broken = Vec::new();
     let mut named = 0;
-    for file in files_of_the_project(&endings) {
-        let text = std::fs::read_to_string(&file).unwrap();
-        for (at, _) in text.match_indices("docs/") {
-            let rest = &text[at..];
-            let end = rest
-                .find(|letter: char| !(letter.is_ascii_alphanumeric() || "/-.".contains(letter)));
-            let page = rest[..end.unwrap_or(rest.len())].trim_end_matches('.');
-            if page.ends_with(".md") {
-                named += 1;
-                if !Path::new(page).exists() {
-                    broken.push(format!("{}: no page {page}", file.display()));
-                }
-            }
+    for source in &sources {
+        let text = std::fs::read_to_string(source).unwrap();
+        for link in named_pages(&text) {
+            named += 1;
+            broken.extend(broken_link(source, Path::new("."), link));
         }
     }
+
     assert!(named > 10, "{named}");
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }

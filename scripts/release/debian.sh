@@ -53,4 +53,4 @@ Maintainer: $maintainer
 Installed-Size: $(du --summarize --apparent-size --block-size 1K --exclude DEBIAN | cut -f 1)
 Depends: ${libraries#shlibs:Depends=}
 EOF
-dpkg-deb --root-owner-group -Zxz -z2 --build . "$folder" >/dev/null
+dpkg-deb --root-owner-group -Z"${DPKG_DEB_COMPRESSOR_TYPE:-xz}" -z2 --build . "$folder" >/dev/null

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes the files of an installation, as they lie below /usr/local. The archive is this tree, and
-# the Debian package is made from it.
+# the Debian package is made from it. release.sh adds the licences of the dependencies.
 #
 #   scripts/release/tree.sh PROGRAM FOLDER
 set -euo pipefail
@@ -21,5 +21,3 @@ completions zsh zsh/site-functions/_dynamokv
 put -t "$tree/lib/systemd/system" "$root"/deploy/systemd/*.{service,timer}
 put -t "$doc/examples" "$root"/deploy/systemd/{dynamokv.toml,single.env}
 put -t "$doc" "$root"/LICENSE-*
-put "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" "$doc/DEPENDENCIES-rust.html"
-"$root/scripts/release/licences.py" >"$doc/DEPENDENCIES.txt"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian package on three machines with systemd, makes them a cluster as
-# docs/reference/deployment.md does, and upgrades, removes and purges it. Exits with 77 where no machine can
+# docs/guides/production.md does, and upgrades, removes and purges it. Exits with 77 where no machine can
 # be made.
 #
 #   tests/release/debian.sh PACKAGE
@@ -23,6 +23,7 @@ clean_up() {
 trap clean_up EXIT
 
 machines=(n1 n2 n3)
+addresses=([n1]=192.0.2.1 [n2]=192.0.2.2 [n3]=192.0.2.3)
 install_on() { on "$1" dpkg --install /dynamokv.deb >/dev/null; }
 answers() { until_so 60 "the node of $1 answers" on "$1" dynamokv keys; }
 property() { on "$1" systemctl show --value --property "$2" "${3:-dynamokv}"; }

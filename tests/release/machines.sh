@@ -1,24 +1,30 @@
 # shellcheck shell=bash
-# Machines for a test: each is a minimal Debian that runs systemd in namespaces of its own. Machine
-# nK has the address 192.0.2.K on a bridge inside n1, and no way to any other network.
+# Machines for a test: each is a minimal Debian that runs systemd in namespaces of its own. They
+# share a bridge inside the one that boots first, and have no way to any other network.
 #
-# The caller is root, has sourced common.sh, and has an empty folder in $work.
+# The caller is root, has sourced common.sh, and has an empty folder in $work. It fills
+# `addresses` with the address of each machine, all in one /24 network.
 
 : "${work:?}"
-declare -A init
+declare -A addresses init
+first_machine=
 launchers=()
 cgroups=
 
-# Installs the system of which each machine gets an overlay: this machine's release, for its libc.
+# prepare_machines [PACKAGE...]: installs the system of which each machine gets an overlay. It is
+# this machine's release, for its libc.
 prepare_machines() {
-    local hierarchy release
+    local hierarchy release machine
     hierarchy=$(findmnt --types cgroup2 --noheadings --first-only --output TARGET) || skip "there is no cgroup2"
     unshare --mount --net --pid --cgroup --fork true || skip "namespaces cannot be made"
     cgroups=$(mktemp -d "$hierarchy$(sed -n 's/^0:://p' /proc/self/cgroup)/dynamokv-test-XXXXXX") ||
         skip "a control group cannot be made"
     release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-    mmdebstrap --quiet --variant=apt --include=systemd "$release" "$work/system"
-    printf '192.0.2.%s n%s\n' 1 1 2 2 3 3 >>"$work/system/etc/hosts"
+    mmdebstrap --quiet --variant=apt --include="systemd $*" "$release" "$work/system"
+    echo '127.0.0.1 localhost' >"$work/system/etc/hosts"
+    for machine in "${!addresses[@]}"; do
+        echo "${addresses[$machine]} $machine"
+    done >>"$work/system/etc/hosts"
     rm -f "$work/system/etc/hostname" "$work/system/etc/resolv.conf"
     say "a minimal system is installed"
 }
@@ -58,7 +64,7 @@ has_booted() {
         [[ $(on "$1" systemctl is-system-running) =~ running|degraded ]]
 }
 
-# boot MACHINE: n1 comes first.
+# boot MACHINE
 boot() {
     mkdir "$work/$1" "$cgroups/$1"
     (
@@ -69,9 +75,13 @@ boot() {
     launchers+=($!)
     disown
     until_so 60 "$1 has booted" has_booted "$1" $!
-    [ "$1" != n1 ] || beside n1 ip link add switch up type bridge
-    beside n1 ip link add "to-$1" up master switch type veth peer name eth0 netns "${init[$1]}"
-    beside "$1" ip address add "192.0.2.${1#n}/24" dev eth0
+
+    if [ -z "$first_machine" ]; then
+        first_machine=$1
+        beside "$1" ip link add switch up type bridge
+    fi
+    beside "$first_machine" ip link add "to-$1" up master switch type veth peer name eth0 netns "${init[$1]}"
+    beside "$1" ip address add "${addresses[$1]}/24" dev eth0
     beside "$1" ip link set eth0 up
 }
 

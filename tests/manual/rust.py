@@ -1,0 +1,37 @@
+"""Compiles the Rust programs of a page against libraries that cargo has already built."""
+
+import json
+import shlex
+from pathlib import Path
+
+from page import Command, RustProgram
+
+# A program may use these, and every crate of the workspace.
+FOREIGN_CRATES = ("bytes", "futures_util", "serde_json", "tokio")
+
+
+def commands(program: RustProgram, build: Path) -> list[Command]:
+    """`build` has the messages of `cargo build --message-format json`."""
+    rustc = ["rustc", "-", "--edition=2024", "--deny=warnings", "-o", "rust-program"]
+    libraries = _libraries(build)
+    rustc += [f"--extern={name}={file}" for name, file in libraries.items()]
+    rustc += {f"-Ldependency={file.parent}" for file in libraries.values()}
+
+    return [
+        Command(program.line, f"{shlex.join(rustc)} <<<{shlex.quote(program.text)}"),
+        Command(program.line, "./rust-program", program.output),
+    ]
+
+
+def _libraries(build: Path) -> dict[str, Path]:
+    libraries = {
+        message["target"]["name"]: Path(file)
+        for message in map(json.loads, build.read_text().splitlines())
+        for file in message.get("filenames", [])
+        if file.endswith(".rlib")
+    }
+    return {
+        name: file
+        for name, file in libraries.items()
+        if name.startswith("dynamokv") or name in FOREIGN_CRATES
+    }
