@@ -1,16 +1,16 @@
-# Five nodes and a gateway on a network of their own: `docker compose up --build`.
-# This machine alone reaches HTTP at port 8080, the Redis protocol at 6379, and the console at 7080.
+# Five nodes and a gateway on a private network: `docker compose up --build`.
+# HTTP (8080), the Redis protocol (6379) and the console (7080) are published on localhost only.
 #
-# Each node is a service with a volume of its own: `docker compose down` and `up` keep all data, `down --volumes` deletes it.
-# docs/reference/deployment.md says how more nodes come in and how one is taken out.
+# Each node has its own volume. `docker compose down` keeps the data; `down --volumes` deletes it.
+# See docs/guides/containers.md for how to add or remove a node, and how to enable TLS.
 #
-# The first of the seeds founds the cluster, once, when no other knows one. A node that has lost its volume joins again.
+# The first seed creates the cluster if none exists. A node that has lost its volume joins again.
 x-node: &node
   image: ${DYNAMOKV_IMAGE:-dynamokv}
   environment: &environment
     DYNAMOKV_BOOTSTRAP: "true"
     DYNAMOKV_SEEDS: first:7070,second:7070,third:7070
-    # Only the containers of this file reach the nodes. docs/reference/security.md says how to add certificates.
+    # TLS is off, because only the containers in this file can reach the nodes.
     DYNAMOKV_INSECURE: "true"
   networks: [cluster]
   # Docker's ten seconds may be too short for a node to end its requests and sync.
@@ -60,10 +60,10 @@ services:
       DYNAMOKV_GATEWAY_REDIS_LISTEN: 0.0.0.0:6379
       DYNAMOKV_GATEWAY_ADMIN_LISTEN: 0.0.0.0:9100
       DYNAMOKV_GATEWAY_SEEDS: first:7070,second:7070,third:7070
-      # Beside localhost. A web page could otherwise reach the published port under a name of its own.
+      # Prevents DNS rebinding by web pages. localhost is always allowed.
       DYNAMOKV_GATEWAY_ALLOWED_HOSTS: gateway
-    # It is no node: that the cluster answers through it is what can be asked of it.
-    # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/reference/deployment.md shows.
+    # A gateway has no node status, so check that a request through it succeeds.
+    # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/guides/containers.md shows.
     healthcheck:
       test: [CMD, /usr/local/bin/dynamokv, keys, --limit, "1", --wait-ms, "2000"]
     networks: [cluster]
@@ -72,7 +72,7 @@ services:
       - "127.0.0.1:${DYNAMOKV_REDIS_PORT:-6379}:6379"
     restart: unless-stopped
 
-  # `docker compose run --rm backup` makes one; further words are another command of `dynamokv backup`.
+  # `docker compose run --rm backup` makes a backup. Any arguments go to `dynamokv backup`.
   backup:
     image: ${DYNAMOKV_IMAGE:-dynamokv}
     profiles: [backup]

@@ -29,7 +29,7 @@ echo "variables: all are settings"
 ! grep -En 'target-(feature|cpu)|-march=' .cargo/config.toml Cargo.toml Dockerfile Makefile || fail "a build needs features of the processor"
 
 # The health check of the gateway is the command line, which does not read the gateway's variables.
-grep -q 'DYNAMOKV_GATEWAY_TLS_CERT: \(.*\), DYNAMOKV_TLS_CERT: \1}' docs/reference/deployment.md || fail "the gateway's health check has no certificate"
+grep -q 'DYNAMOKV_GATEWAY_TLS_CERT: \(.*\), DYNAMOKV_TLS_CERT: \1}' docs/guides/containers.md || fail "the gateway's health check has no certificate"
 
 if command -v docker-compose >/dev/null; then
     docker-compose --file "$compose" config --quiet

@@ -200,7 +200,7 @@ say "the cluster is down, and its containers are gone"
 start 5
 all_there
 
-# As docs/reference/deployment.md has it.
+# As docs/guides/containers.md has it.
 cat >"$work/sixth.yml" <<EOF
 services:
   sixth:

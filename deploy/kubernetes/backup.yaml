@@ -5,7 +5,7 @@
 #
 # If the nodes use TLS, add DYNAMOKV_TLS_CERT=/certs/tls.crt to it; certificates.yaml has that certificate.
 #
-# The backups have the revocations, but not the tokens: after a restore into a new cluster, clients
+# Backups include revocations but not access tokens, so after a restore into a new cluster, clients
 # need new ones. To keep them, add --tokens below, and give the certificate the role `operate`.
 apiVersion: batch/v1
 kind: CronJob
@@ -16,7 +16,7 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      # The next attempt continues the backup.
+      # A retry resumes the interrupted backup.
       backoffLimit: 5
       template:
         spec:
@@ -27,7 +27,7 @@ spec:
             runAsNonRoot: true
             runAsUser: 65532
             seccompProfile: {type: RuntimeDefault}
-          # Old backups go only after the new one is complete.
+          # Old backups are deleted only after the new one is complete.
           initContainers:
             - name: create
               image: dynamokv

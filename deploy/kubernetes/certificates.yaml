@@ -1,5 +1,5 @@
-# Certificates for dynamokv.yaml, made and renewed by cert-manager (https://cert-manager.io): an
-# authority, and one certificate each for all nodes, for the gateways and for an operator.
+# Certificates for dynamokv.yaml, made and renewed by cert-manager (https://cert-manager.io): a
+# CA, and one certificate each for the nodes, the gateways, an operator and the backup job.
 # `kubectl apply -f deploy/kubernetes/certificates.yaml`
 #
 # Roles are URIs in the certificates: dynamokv://NAME/ROLE. Browsers, curl and Redis clients check
@@ -17,7 +17,7 @@ spec:
   commonName: DynamoKV authority
   secretName: dynamokv-ca
   duration: 87600h
-  # With a new key, the renewed authority and the certificates in use would not match.
+  # With a new key, the renewed CA and the certificates in use would not match.
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
   issuerRef: {name: dynamokv-root}
 ---

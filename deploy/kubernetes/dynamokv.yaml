@@ -64,11 +64,11 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: DYNAMOKV_NAME, value: $(POD)}
             - {name: DYNAMOKV_ADVERTISE, value: "$(POD).dynamokv.$(NAMESPACE).svc:7070"}
-            # The first seed founds the cluster once, if no other node knows one.
+            # The first seed creates the cluster if none exists.
             - {name: DYNAMOKV_BOOTSTRAP, value: "true"}
             - name: DYNAMOKV_SEEDS
               value: "dynamokv-0.dynamokv.$(NAMESPACE).svc:7070,dynamokv-1.dynamokv.$(NAMESPACE).svc:7070,dynamokv-2.dynamokv.$(NAMESPACE).svc:7070"
-            # No other pod reaches it: `kubectl port-forward dynamokv-0 7080`.
+            # Other pods cannot reach the console. Use `kubectl port-forward dynamokv-0 7080`.
             - {name: DYNAMOKV_CONSOLE_LISTEN, value: "127.0.0.1:7080"}
           ports:
             - {name: grpc, containerPort: 7070}
@@ -95,7 +95,7 @@ spec:
             - {name: data, mountPath: /data}
             - {name: certs, mountPath: /certs, readOnly: true}
       volumes:
-        # DYNAMOKV_TLS_CERT=/certs/tls.crt uses it.
+        # To enable TLS, set DYNAMOKV_TLS_CERT=/certs/tls.crt.
         - {name: certs, secret: {secretName: dynamokv-node, optional: true}}
   volumeClaimTemplates:
     - metadata: {name: data}
@@ -164,7 +164,7 @@ spec:
           volumeMounts:
             - {name: certs, mountPath: /certs, readOnly: true}
       volumes:
-        # DYNAMOKV_GATEWAY_TLS_CERT=/certs/tls.crt uses it.
+        # To enable TLS, set DYNAMOKV_GATEWAY_TLS_CERT=/certs/tls.crt.
         - {name: certs, secret: {secretName: dynamokv-gateway, optional: true}}
 ---
 apiVersion: v1
