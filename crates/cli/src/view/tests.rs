@@ -75,7 +75,7 @@ fn problems(at: usize) -> impl Iterator<Item = Problem> {
         kind: "down".to_owned(),
         subject: C.to_owned(),
         what: "n3 is down".to_owned(),
-        help: "start it again, or `dynamokv remove n3` if it is permanently lost".to_owned(),
+        help: "start it again, or run `dynamokv remove n3` if it is permanently lost".to_owned(),
         lasts_ms: 260_000,
         ..Problem::default()
     };
