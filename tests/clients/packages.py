@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Builds the wheel and the npm package, installs them elsewhere, and runs their front pages.
+"""Builds the wheel and the npm package, installs them elsewhere, and runs their examples.
 
-A line of a page that prints ends with a comment that says what it prints.
+The examples are the code blocks of each README and of docs/reference/clients.md. A line that prints
+ends with a comment that says what it prints.
 """
 
 import argparse
@@ -22,6 +23,7 @@ sys.path.append(str(HERE.parent))
 from processes import Cluster, await_that, cluster, free_address
 
 CLIENTS = HERE.parent.parent / "clients"
+REFERENCE = CLIENTS.parent / "docs/reference/clients.md"
 # Runs of each example between two steps of an upgrade.
 RUNS_BETWEEN = 10
 
@@ -34,6 +36,11 @@ def run(command: str, *more: str | Path, cwd: Path) -> str:
     return done.stdout
 
 
+def code_blocks(page: Path, language: str) -> list[str]:
+    fenced = rf"^```{language}\n(.*?)^```"
+    return re.findall(fenced, page.read_text(), re.DOTALL | re.MULTILINE)
+
+
 @dataclass
 class Installed:
     """A client in a folder of its own. `compile` makes a command of a program's text."""
@@ -43,18 +50,15 @@ class Installed:
     folder: Path
     compile: Callable[[str], str]
 
-    def blocks(self, language: str) -> list[str]:
-        page = (CLIENTS / self.name / "README.md").read_text()
-        return re.findall(rf"^```{language}\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
-
     def for_older_nodes(self) -> list[str]:
         """Returns the lines that connect, and the example of siblings: older nodes have no maps."""
-        cart, siblings, *_ = self.blocks(self.language)
-        return [*(line for line in cart.splitlines() if "Client" in line), siblings]
+        connect, *examples = code_blocks(REFERENCE, self.language)
+        [siblings] = [example for example in examples if "client.update(" in example]
+        return [connect, siblings]
 
     def program(self, blocks: list[str], http: list[str]) -> Callable[[], None]:
         text = "\n".join(blocks).replace("localhost:8080", '", "'.join(http))
-        # The two pages are in use at the same time.
+        # The two clients are in use at the same time.
         command = self.compile(text.replace('"shop"', f'"shop-{self.name}"'))
         expected = re.findall(r"(?:print|console\.log)\(.* (?:#|//) (.*)", text)
         assert expected
@@ -180,11 +184,13 @@ def main() -> None:
                 examples = [c.program(c.for_older_nodes(), http) for c in clients]
                 upgrade(nodes, program, examples)
             await_that("maps are on", lambda: is_on(nodes, "crdts"))
-            for line in {block for c in clients for block in c.blocks("sh")}:
-                nodes.run(line.removeprefix("dynamokv"))
+            for command in code_blocks(REFERENCE, "sh"):
+                if command.startswith("dynamokv"):
+                    nodes.run(command.removeprefix("dynamokv"))
             for client in clients:
-                client.program(client.blocks(client.language), http)()
-                print(f"{client.name}: the front page does what it says")
+                for page in (CLIENTS / client.name / "README.md", REFERENCE):
+                    client.program(code_blocks(page, client.language), http)()
+                    print(f"{client.name}: the examples of {page.name} work")
 
 
 if __name__ == "__main__":
