@@ -6,7 +6,7 @@
 #
 # Measures both engines, Redis and etcd in turn, and writes that part of docs/reference/benchmarks.md. Takes
 # up to 10 minutes after the build, and needs `redis-server` and `etcd`. To write the page again:
-# `benches/cluster_page.py write target/benchmarks/RUN docs`.
+# `benches/cluster_page.py write target/benchmarks/RUN docs/reference`.
 #
 # These options measure something else, on 100,000 keys, and print a table:
 #
@@ -14,7 +14,7 @@
 #   --instructions   with --nodes: the instructions that a request adds, by callgrind
 #   --memory         the memory of an idle node, and of a key
 #   --tls            pipelined puts and lone gets, with TLS and without
-#   --linearizable   a linearizable keyspace beside an ordinary one; with --beside also beside etcd
+#   --linearizable   a linearizable keyspace beside an eventually consistent one; --beside adds etcd
 #   --redis          the port for Redis clients beside gRPC, and its counter beside that of Redis
 #
 # Settings:
@@ -440,7 +440,7 @@ for time in $(seq "$times"); do
 done
 if [ "$what" = page ]; then
     measure_tails
-    folder=docs
+    folder=docs/reference
     [ -z "$quick" ] || folder=$results
     benches/cluster_page.py write "$results" "$folder"
     say "wrote $folder/benchmarks.md"

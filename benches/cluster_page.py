@@ -2,7 +2,7 @@
 """Writes the part `engines` of docs/reference/benchmarks.md from the results that benches/cluster.sh keeps.
 
 describe RESULTS DISK NAME=VALUE...   records the machine, the disk of a folder, and the settings
-write RESULTS FOLDER                  writes the page and the charts into a folder, such as `docs`
+write RESULTS FOLDER                  writes the page and its charts, usually to `docs/reference`
 """
 
 import datetime
@@ -34,7 +34,8 @@ ENGINES = {"log": "#0969da", "rocksdb": "#bc4c00"}
 ACTIONS = {"put": "update", "get": "read"}
 GREY, RULE = "#8c959f", "#d1d9e0"
 WIDTH = 760
-DOCS = Path(__file__).resolve().parent.parent / "docs"
+ROOT = Path(__file__).resolve().parent.parent
+DOCS = ROOT / "docs/reference"
 
 # -- The machine
 
@@ -286,7 +287,7 @@ def tails(results: Results) -> str:
         "p99": "99 %",
         "p99_9": "99.9 %",
         "p99_99": "99.99 %",
-        "max": "most",
+        "max": "maximum",
     }
     rows = []
     for engine in results.engines:
@@ -346,14 +347,14 @@ def provenance(about: dict[str, Any]) -> str:
     """Returns the sentences that name the commit and the machine of a part."""
     trial = "**This is a trial: its runs are too short to compare.**"
     return f"""\
-These figures are of commit {about["commit"]}, measured on {about["date"]}. The machine has
+These figures are from commit {about["commit"]}, measured on {about["date"]}. The machine has
 {about["cores"]} cores ({about["processor"]}) and {about["memory_gib"]:.0f} GiB of memory, and runs
 {about["system"]}. An `fdatasync` of 1 KiB takes {number(about["fdatasync_ms"])} ms on its disk
 ({about["file_system"]}). {trial if about["trial"] else ""}"""
 
 
 def with_part(folder: Path, name: str, part: str) -> str:
-    """Returns the page of a folder, or else that of `docs`, with one part replaced."""
+    """Returns the page of a folder, or else that of `docs/reference`, with one part replaced."""
     path = folder / "benchmarks.md"
     if not path.exists():
         path = DOCS / path.name
@@ -380,7 +381,7 @@ def page(results: Results) -> str:
         max(results.tail(engine)["lag"]["p99_us"] for engine in results.engines) / 1_000
     )
     pipelined: dict[str, Figure] = {
-        "{}s a second, thousands": thousands_a_second,
+        "{}s per second, thousands": thousands_a_second,
         "CPU of a {}, µs": cpu_us,
     }
     lone: dict[str, Figure] = {
@@ -401,36 +402,36 @@ Values have {int(about["value"]):,} bytes, and keys are chosen uniformly.
 | Redis {about["redis"]}, `appendfsync always`, `WAIT 1` | an fsync on 2 of 3 | the primary alone |
 | etcd {about["etcd"]} | an fsync on 2 of 3 | the leader and a majority |
 
-DynamoKV runs with each of its [engines](deployment.md#which-engine), as
-[nodes that share a machine](deployment.md#several-nodes-on-one-machine) should. Each put passes the
+DynamoKV runs with each of its [engines](deployment.md#storage-engines), configured for
+[nodes that share a machine](deployment.md#several-nodes-on-one-machine). Each put passes the
 context of the key's last response.
 
 The stores take turns, each time on new servers. A figure is the median of {about["times"]} runs,
-with the least and the greatest in brackets. Where two ranges overlap, a difference may be chance.
+with the range in brackets. Where two ranges overlap, a difference may be chance.
 CPU time is the sum over the three servers, kernel included. {failures(results)}
 
 ### What does a request cost under load?
 
 {about["in_flight"]} requests are in flight, on {int(about["keys"]):,} keys, for
-{about["seconds"]} s a run. All clients pipeline over three connections. That of Redis sends a third
-of the requests at once on each, with one `WAIT` for all their puts. That of etcd multiplexes calls
-over HTTP/2.
+{about["seconds"]} s per run. All clients pipeline over three connections. The Redis client sends
+a third of the requests at once on each, with one `WAIT` for all their puts. The etcd client
+multiplexes calls over HTTP/2.
 
 {comparison(results, "pipelined", pipelined)}
 
 ![CPU time of a pipelined put and get, for each store](benchmarks-cpu.svg)
 
-{ratios(results)} Requests a second depend on the load tool too, which takes its share of the cores.
+{ratios(results)} Throughput also depends on the load tool, which takes its share of the cores.
 
-### How long does a lone request take?
+### How long does a single request take?
 
-No client pipelines: each waits for a response before it sends the next request. A run takes
+Each client waits for a response before it sends the next request. A run takes
 {about["lone_seconds"]} s, on {int(about["lone_keys"]):,} keys. Its latency is the median of its
 requests.
 
 {comparison(results, "lone", lone)}
 
-A lone request shares no system call, wake-up or fsync with others, so it takes more CPU time.
+A single request shares no system call, wake-up or fsync with others, so it takes more CPU time.
 
 ### How slow are the slowest requests?
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import defaults_million
 import defaults_page
 import defaults_ports
-from cluster_page import DOCS, machine, output
+from cluster_page import DOCS, ROOT, machine, output
 
 PARTS = {"million": defaults_million.measure, "ports": defaults_ports.measure}
 
@@ -44,7 +44,7 @@ def main() -> None:
     describe = [
         "git",
         "-C",
-        str(DOCS),
+        str(ROOT),
         "describe",
         "--always",
         "--dirty",
@@ -52,7 +52,7 @@ def main() -> None:
     ]
     commit = args.commit or output(*describe).strip()
     name = time.strftime("%Y%m%d-%H%M%S-defaults", time.gmtime())
-    kept = DOCS.parent / "target/benchmarks" / (f"{name}-quick" if args.quick else name)
+    kept = ROOT / "target/benchmarks" / (f"{name}-quick" if args.quick else name)
     kept.mkdir(parents=True)
     folder = kept if args.quick else DOCS
 

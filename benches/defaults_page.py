@@ -44,8 +44,8 @@ def p99_ms(run: Run) -> float:
 
 
 COSTS: dict[str, Figure] = {
-    "thousands a second": thousands_a_second,
-    "CPU of each, µs": cpu_of_each_us,
+    "thousands per second": thousands_a_second,
+    "CPU per request, µs": cpu_of_each_us,
 }
 
 
@@ -84,7 +84,7 @@ def failures(rows: Rows) -> str:
     ]
     if counts:
         return f"**Requests failed or found no value:** {'; '.join(counts)}."
-    return "No request of these runs failed."
+    return "No request failed in these runs."
 
 
 def loading(load: dict[str, Any], plan: dict[str, Any]) -> str:
@@ -120,15 +120,14 @@ put is acknowledged. [`dynamokv bench`](cli.md#bench) loads the empty cluster wi
 
 {loading(results["load"], plan)}
 
-Then three workloads take turns, for {plan["seconds"]} s a run, with {plan["in_flight"]} pipelined
+Then three workloads take turns, for {plan["seconds"]} s per run, with {plan["in_flight"]} pipelined
 requests in flight. Gets and updates choose uniformly among the {plan["keys"]:,} keys.
-A figure is the median of {plan["times"]} runs, with the least and
-the greatest in brackets. {failures(rows)}
+A figure is the median of {plan["times"]} runs, with the range in brackets. {failures(rows)}
 
-{by_figure(rows, {**COSTS, "99 % within, ms": p99_ms})}
+{by_figure(rows, {**COSTS, "99th percentile, ms": p99_ms})}
 
-Here a compaction counts for the run during which it works, so the load shows better what writes
-cost over time. The resident memory of a node reached {number(results["memory_mib"])} MiB.
+A compaction is charged to whichever run it overlaps, so the initial load is the better guide to
+the long-term cost of writes. The resident memory of a node reached {number(results["memory_mib"])} MiB.
 
 {provenance(results["about"])}
 """
@@ -155,14 +154,13 @@ def ports(results: dict[str, Any]) -> str:
     return f"""\
 These tables have **{plan["keys"]:,} keys of {plan["value"]} bytes**, which fit into the caches. All
 requests go to one of three servers, and choose uniformly among existing keys. Stores and workloads
-take turns, for about {plan["seconds"]} s a run. A figure is the median of {plan["times"]} runs, with
-the least and the greatest in brackets. {failures(http)}
+take turns, for about {plan["seconds"]} s per run. A figure is the median of {plan["times"]} runs, with the range in brackets. {failures(http)}
 
 {provenance(results["about"])}
 
 ### The Redis port
 
-`redis-benchmark` loads three stores, which do not promise the same:
+`redis-benchmark` loads three stores, whose guarantees differ:
 
 | | a write is acknowledged after | a read asks | if the server is lost |
 |---|---|---|---|
@@ -173,19 +171,19 @@ the least and the greatest in brackets. {failures(http)}
 The tool sends no `WAIT`, so Kvrocks and Redis wait for no replica. Their CPU time counts until the
 replicas have caught up. Redis keeps all data in memory; the other two keep it in RocksDB.
 
-{by_store(commands, "thousands a second")}
+{by_store(commands, "thousands per second")}
 
-{by_store(commands, "CPU of each, µs")}
+{by_store(commands, "CPU per request, µs")}
 
-With [`{OVERLAP}`](redis.md#how-do-pipelines-run), the writes of a pipeline to different keys can
+With [`{OVERLAP}`](redis.md#overlapping-writes), the writes of a pipeline to different keys can
 take effect in any order.
-Kvrocks and Redis keep the order, as DynamoKV does by default. One node has this setting, and
-only that row connects to it.
+Kvrocks and Redis keep the order, as DynamoKV does by default. That row is measured on the
+one node that has the setting.
 
 ### HTTP
 
-`wrk` loads the same nodes on {connections}, in a keyspace where
-[the last writer wins](data-model.md#what-if-the-last-writer-wins), so that a `PUT` needs no context.
+`wrk` loads the same nodes on {connections}, in a
+[last-writer-wins](data-model.md#last-writer-wins) keyspace, so that a `PUT` needs no context.
 
 {by_figure(http, COSTS)}
 """
@@ -206,7 +204,9 @@ def main() -> None:
     parser.add_argument(
         "results", type=Path, help="folder of a run in target/benchmarks"
     )
-    parser.add_argument("folder", type=Path, help="folder of the page, such as `docs`")
+    parser.add_argument(
+        "folder", type=Path, help="folder of the page, such as `docs/reference`"
+    )
     args = parser.parse_args()
 
     files = [file for file in args.results.glob("*.json") if file.stem in PARTS]
