@@ -229,7 +229,9 @@ def checks_of_cell(name: str, fault: str, cell: str, keys: Keys) -> list[Check]:
     for side in FAULTS[fault]:
         for replicas in {len(placement & side) for placement in PLACEMENTS}:
             key = keys.take(CALLS[name].keyspace, side, replicas)
-            checks.append(Check(name, side, replicas, key, replicas >= REPLICAS_NEEDED[cell]))
+            checks.append(
+                Check(name, side, replicas, key, replicas >= REPLICAS_NEEDED[cell])
+            )
 
     if cell != "yes" and all(check.is_to_work for check in checks):
         raise SystemExit(f"FAILED: {name}, {fault}: works for every key; write yes")
