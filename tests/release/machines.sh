@@ -47,6 +47,8 @@ become_machine() {
     hostname "${1##*/}"
     pivot_root . mnt
     umount --lazy /mnt
+    # LoadCredential= relies on shared mounts, which systemd sets up only outside containers.
+    mount --make-rshared /
     exec setpriv --bounding-set -sys_time,-sys_module,-sys_rawio,-syslog env -i container=other /lib/systemd/systemd
 }
 
