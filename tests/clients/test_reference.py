@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/reference/clients.md"
 
 # How the page writes the receiver of a call, and the types that have such calls.
-PYTHON = {
+PYTHON: dict[str, list[type]] = {
     "client": [kv.Client, kv.AsyncClient],
     "counter": [kv.Counter, kv.AsyncCounter],
     "set": [kv.Set, kv.AsyncSet],
