@@ -5,7 +5,7 @@ from itertools import takewhile
 
 WILDCARD = "..."
 NODE_ID = re.compile(r"\b[0-9a-f]{16}\b")
-DURATION = re.compile(r"\b(?:\d+(?:\.\d+)? ?(?:ns|µs|ms|s|min|m|h)\b ?)+\b")
+DURATION = re.compile(r"\b(?:\d+(?:\.\d+)? ?(?:ns|µs|ms|s|seconds?|min|m|h)\b ?)+\b")
 TABLE_HEADING = re.compile(r"[A-Z -]+  [A-Z -]+")
 
 
