@@ -61,7 +61,7 @@ pub(super) fn blockers(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
     let reason = |id| {
         if gossip.is_live(id) {
             let problems = gossip.kv(id, KEY_PROBLEMS)?;
-            Some((id, format!("there: {problems}")))
+            Some((id, format!("it is up, but reports: {problems}")))
         } else {
             Some((id, "it is down".to_owned()))
         }
