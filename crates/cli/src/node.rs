@@ -45,7 +45,7 @@ pub(crate) struct Connect {
         help_heading = CONNECTION_HEADING,
         value_name = "HOST:PORT",
         value_parser = addresses,
-        default_value = "127.0.0.1:7070"
+        default_value = DEFAULT_NODE
     )]
     nodes: Vec<Addresses>,
     /// Timeout for a response, in milliseconds
@@ -80,7 +80,9 @@ fn addresses(text: &str) -> Result<Addresses, String> {
 
 /// The advice if no node can be reached.
 pub(crate) const NO_NODE: &str =
-    "name a running node with --node, or start one with `dynamokv serve --single`";
+    "check that the nodes are running and reachable, or name another with --node";
+/// Default of `--node`.
+const DEFAULT_NODE: &str = "127.0.0.1:7070";
 /// Default of `--wait-ms`.
 const WAIT_MS: u32 = 5_000;
 /// Time for the answer to an admin command that has waited for all of `--wait-ms`.
@@ -117,6 +119,15 @@ impl Connect {
         self.nodes.iter().flat_map(|Addresses(nodes)| nodes)
     }
 
+    /// The advice if no node can be reached. A user who names nodes already has a cluster.
+    pub(crate) fn no_node_hint(&self) -> &'static str {
+        if self.nodes().all(|node| node == DEFAULT_NODE) {
+            "name a running node with --node, or start one with `dynamokv serve --single`"
+        } else {
+            NO_NODE
+        }
+    }
+
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_millis(self.wait_ms.into())
     }
@@ -141,7 +152,7 @@ impl Connect {
         };
 
         let admin = fail_over(addresses, attempt).await;
-        admin.map_err(|failures| Error::NotDone(failures.join("; ")).with_hint(NO_NODE))
+        admin.map_err(|failures| Error::NotDone(failures.join("; ")).with_hint(self.no_node_hint()))
     }
 
     /// Connects to the node that a command changes: the one that `target` names, or else the first
@@ -491,6 +502,15 @@ mod tests {
             member("00a2", "n2"),
             member("0b00", "00a"),
         ]
+    }
+
+    #[test]
+    fn a_new_node_is_suggested_only_at_the_default_address() {
+        let hint = |node: &str| {
+            Connect::to(vec![node.to_owned()], ClientSecurity::default()).no_node_hint()
+        };
+        assert!(hint(DEFAULT_NODE).contains("serve --single"));
+        assert_eq!(hint("db1:7070"), NO_NODE);
     }
 
     #[test]

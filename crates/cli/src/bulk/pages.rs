@@ -24,6 +24,8 @@ pub(crate) struct Pages<'a> {
     pace: Pace,
     /// The members that the command goes on without.
     absent: Mutex<BTreeSet<String>>,
+    /// What the absence of a member means for the command.
+    consequence: &'static str,
 }
 
 impl<'a> Pages<'a> {
@@ -33,6 +35,15 @@ impl<'a> Pages<'a> {
             nodes,
             pace,
             absent,
+            consequence: "writes that no other node has are missing",
+        }
+    }
+
+    /// A restore reads only to find out whether its keyspaces are empty.
+    pub(crate) fn for_restore(nodes: &'a Nodes) -> Self {
+        Self {
+            consequence: "it will get the restored data from the other nodes when it returns",
+            ..Self::new(nodes, Pace::new(0.0))
         }
     }
 
@@ -81,9 +92,7 @@ impl<'a> Pages<'a> {
                     AnswerKind::Down => (&answer.node, "is down".to_owned()),
                     _ => (&answer.node, format!("fails ({})", answer.reason)),
                 };
-                note(&format!(
-                    "warning: {node} {state}; writes that no other node has are missing"
-                ));
+                note(&format!("warning: {node} {state}; {}", self.consequence));
             }
         }
         for record in &page.lost {

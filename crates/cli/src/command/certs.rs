@@ -13,7 +13,7 @@ use super::{order, printed};
 use crate::args::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, SerialArgs};
 use crate::error::{Error, Result};
 use crate::node::{Connect, query_each};
-use crate::output::{Ink, Screen, Tone, View, lines};
+use crate::output::{Ink, Screen, Tone, View, lines, note};
 
 pub(super) async fn certs(command: &CertsCommand, screen: &Screen) -> Result<()> {
     let issued = match command {
@@ -101,16 +101,20 @@ fn node(args: &NodeCertsArgs) -> Result<Certificates> {
     for name in &args.names {
         let grant = Grant::new(Role::Node, None, b"").map_err(failed)?;
         let node = Identity::new(name, vec![grant]).map_err(wrong)?;
-        check_replaced(&args.folder.path, &node)?;
-        nodes.push(node);
+        let old = replaced(&args.folder.path, &node)?;
+        nodes.push((node, old));
     }
+
     let mut issued = Vec::new();
-    for node in nodes {
+    for (node, old) in nodes {
         let mut hosts = vec![node.name().to_owned()];
         hosts.extend(LOCAL.map(str::to_owned));
         hosts.extend(args.hosts.iter().cloned());
         let files = authority.issue(&node, &hosts, valid_for(args.expires));
         issued.push(entry(&node, files.map_err(failed)?)?);
+        if let Some(old) = old {
+            describe_renewal(node.name(), &old, &hosts);
+        }
     }
     Ok(Certificates {
         authority: None,
@@ -130,31 +134,48 @@ fn client(args: &ClientCertArgs) -> Result<Certificates> {
             "--host: only a certificate with the role `gateway` has hosts".to_owned(),
         ));
     }
-    check_replaced(&args.folder.path, &client)?;
-    let issued = authority.issue(&client, &hosts, valid_for(args.expires));
+
+    let old = replaced(&args.folder.path, &client)?;
+    let files = authority.issue(&client, &hosts, valid_for(args.expires));
+    let issued = vec![entry(&client, files.map_err(failed)?)?];
+    if let Some(old) = old {
+        describe_renewal(client.name(), &old, &hosts);
+    }
     Ok(Certificates {
         authority: None,
-        issued: vec![entry(&client, issued.map_err(failed)?)?],
+        issued,
     })
 }
 
-/// Refuses to replace the files of another kind of party. Those of the same kind are renewed.
-fn check_replaced(folder: &Path, new: &Identity) -> Result<()> {
+/// Returns the certificate that a new one renews. Refuses to replace that of another kind of party.
+fn replaced(folder: &Path, new: &Identity) -> Result<Option<CertificateInfo>> {
     let kind = |identity: &Identity| match identity {
         _ if identity.has(Role::Node) => "node",
         _ if identity.has(Role::Gateway) => "gateway",
         _ => "client",
     };
     let path = folder.join(format!("{}.crt", new.name()));
-    let old = CertificateInfo::read(&path)
-        .ok()
-        .and_then(|old| old.identity);
-    match old.as_ref().map(kind) {
+    let old = CertificateInfo::read(&path).ok();
+    match old.as_ref().and_then(|old| old.identity.as_ref()).map(kind) {
         Some(old) if old != kind(new) => {
             let message = format!("{} is the certificate of a {old}", path.display());
             Err(Error::Failed(message).with_hint("choose another name, or delete that file"))
         }
-        _ => Ok(()),
+        _ => Ok(old),
+    }
+}
+
+/// Tells what is lost with the old file: its serial number, and its hosts.
+fn describe_renewal(name: &str, old: &CertificateInfo, hosts: &[String]) {
+    note(&format!(
+        "to revoke the previous certificate of {name}, run `dynamokv certs deny {}`",
+        old.serial
+    ));
+    if !hosts.is_empty() {
+        note(&format!(
+            "warning: earlier --host names are not carried over; {name} now has {}",
+            hosts.join(", ")
+        ));
     }
 }
 

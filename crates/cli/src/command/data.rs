@@ -20,7 +20,7 @@ use crate::args::{
 };
 use crate::content::{Content, from_base64};
 use crate::error::{Error, Result};
-use crate::node::{Connect, NO_NODE, warn_if_exposed};
+use crate::node::{Connect, warn_if_exposed};
 use crate::output::{Destination, Format, Screen, View, note};
 use crate::view::{Item, Items, Keys, Read, Wrote, counted};
 
@@ -437,7 +437,7 @@ async fn connection_error(connect: &Connect, error: &dynamokv_client::Error) -> 
         }
     }
     match failure("connecting", error) {
-        error @ Error::NotDone(_) if !is_reached => error.with_hint(NO_NODE),
+        error @ Error::NotDone(_) if !is_reached => error.with_hint(connect.no_node_hint()),
         error => error,
     }
 }

@@ -192,16 +192,17 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
         }
     }
 
+    // A member that is merely slow can be skipped too, which needs no warning.
+    let unreached = names_of(&members, &answer.lacking);
     if after.pending {
         answer = created(&admin, &args.name, args.connect.timeout(), began).await?;
     }
-    if before.is_none() && after.needs_new_keyspace() {
+    if before.is_none() && after.needs_new_keyspace() && !unreached.is_empty() {
         if late_keys::of(&answer, &args.name).is_some() {
-            note(
-                "warning: if an unreachable member already has keys in this keyspace, `dynamokv \
-                 status` will report them as late keys when it reconnects, unless it has also \
-                 missed a drop or clear",
-            );
+            note(&format!(
+                "warning: if this keyspace already has keys on {unreached}, `dynamokv status` \
+                 will report them as late keys, unless a drop or clear has deleted them"
+            ));
         } else if !answer.lacking.is_empty() {
             note("warning: keys of this keyspace that exist only on those members are discarded");
         }

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write};
 
 use dynamokv::{NodeConfig, StopSignal};
 use dynamokv_gateway::{Gateway, GatewayConfig};
-use dynamokv_rpc::pb::{PlannedNode, PreviewChangeRequest};
+use dynamokv_rpc::pb::{Member, PlannedNode, PreviewChangeRequest};
 
 use super::change::Plan;
 use crate::args::{ConfirmArgs, Flags, JoinArgs, ReplaceArgs};
@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::escape;
 use crate::log::Log;
 use crate::node::{Connect, find_dead};
-use crate::output::Screen;
+use crate::output::{Screen, note};
 
 pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<()> {
     match flags.settings(screen, NodeConfig::grow_caches)? {
@@ -100,6 +100,9 @@ async fn confirm_and_run(
         .as_ref()
         .map(|dead| dead.node.clone())
         .or(config.replace);
+    if let Some(dead) = &subject {
+        describe_replacement(dead, &config);
+    }
 
     let joining = PlannedNode {
         node: String::new(),
@@ -111,7 +114,7 @@ async fn confirm_and_run(
         joining: vec![joining],
         ..PreviewChangeRequest::default()
     };
-    let new_node = dynamokv_rpc::pb::Member {
+    let new_node = Member {
         name: config.name.clone(),
         node: config.id.clone().unwrap_or_else(|| "a new node".to_owned()),
         ..Default::default()
@@ -127,6 +130,30 @@ async fn confirm_and_run(
         None => Ok(()),
         Some(_) => run(config).await,
     }
+}
+
+/// Names the member to replace, and warns if the new node would not take its zone and weight.
+fn describe_replacement(dead: &Member, new: &NodeConfig) {
+    let name = &dead.name;
+    note(&format!(
+        "member to replace: {name} ({}) at {}",
+        dead.node, dead.address
+    ));
+
+    let warn = |setting: &str, old: &str, new: &str| {
+        if old != new {
+            note(&format!(
+                "warning: {name} has {setting} {old}, but this node has {setting} {new}; pass \
+                 `--{setting} {old}` to keep it, or change it later with `dynamokv set-place`"
+            ));
+        }
+    };
+    warn("zone", &dead.zone, &new.zone);
+    warn(
+        "weight",
+        &dead.weight.to_string(),
+        &new.weight.get().to_string(),
+    );
 }
 
 async fn run(config: NodeConfig) -> Result<()> {

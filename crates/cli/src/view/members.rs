@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dynamokv_rpc::pb;
 use serde::Serialize;
 
-use super::{status_name, status_tone};
+use super::{by_name, status_name, status_tone};
 use crate::output::{Ink, Tone, View, lines};
 
 /// The nodes that one node knows.
@@ -69,7 +69,7 @@ impl View for Members {
         ];
         let mut table = ink.table(&columns);
 
-        for member in &self.members {
+        for member in by_name(&self.members, |member| &member.name) {
             let (live, live_mood) = match (member.status, member.live) {
                 ("left", _) => ("-", Tone::Dim),
                 (_, true) => ("live", Tone::Good),

@@ -140,6 +140,13 @@ pub(crate) fn names_of(members: &[Member], nodes: &[String]) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
+/// Sorts the rows of a table by name. JSON keeps the order of the node ids.
+fn by_name<T>(rows: &[T], name: impl Fn(&T) -> &str) -> Vec<&T> {
+    let mut sorted: Vec<&T> = rows.iter().collect();
+    sorted.sort_by(|one, other| name(one).cmp(name(other)));
+    sorted
+}
+
 fn bytes(count: u64) -> String {
     BinaryBytes(count).to_string()
 }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use dynamokv_rpc::pb::{Member, OpenChange, RingResponse};
 use serde::Serialize;
 
-use super::{name_of, names_of, percent};
+use super::{by_name, name_of, names_of, percent};
 use crate::output::{Ink, Tone, View, lines};
 
 /// The shares of the nodes, their balance, and the open change.
@@ -167,7 +167,7 @@ impl View for Ring {
         let mut table = ink.table(&[
             "NAME", "NODE", "ZONE", "WEIGHT", "COPIES", "FIRST", "SHARE", "FAIR",
         ]);
-        for share in &self.members {
+        for share in by_name(&self.members, |share| &share.name) {
             let tone = if share.live { Tone::Plain } else { Tone::Bad };
             table.add_row([
                 ink.cell(tone, &share.name),
@@ -223,7 +223,7 @@ impl Ring {
             let _ = writeln!(text, "\n{}", ink.paint(Tone::Warn, &line));
 
             if !open.duty.is_empty() {
-                let _ = writeln!(text, "next: {}", open.duty);
+                let _ = writeln!(text, "the next stage begins when {}", open.duty);
             }
             if !open.blocked_by.is_empty() {
                 let line = format!("waiting for {}", names_of(&self.known, &open.blocked_by));

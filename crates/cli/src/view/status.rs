@@ -6,7 +6,7 @@ use dynamokv_rpc::pb::{self, Member, NodeStatus, StatusResponse};
 use serde::Serialize;
 
 use super::{
-    Unreachable, span, split_answers, status_name, status_tone, unreachable_lines, yes_no,
+    Unreachable, by_name, span, split_answers, status_name, status_tone, unreachable_lines, yes_no,
 };
 use crate::output::{Ink, Tone, View, lines};
 
@@ -248,7 +248,8 @@ fn overview(nodes: &[Status], ink: Ink) -> String {
         "NAME", "NODE", "ADDRESS", "STATUS", "READY", "LIVE", "UP FOR", "HINTS", "RELEASE",
     ];
     let mut table = ink.table(&columns);
-    for status in nodes {
+    let nodes = by_name(nodes, |status| &status.name);
+    for status in &nodes {
         table.add_row([
             ink.cell(Tone::Plain, &status.name),
             ink.cell(Tone::Dim, &status.node),

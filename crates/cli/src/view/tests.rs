@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dynamokv::gossip::{KEY_USAGE, UsageReport};
+use dynamokv::gossip::{KEY_USAGE, Stage, UsageReport};
 use dynamokv_loadgen::{
     Action, ActionResult, Contexts, CpuUse, Distribution, FailureCount, FailureKind, Pace, Plan,
     Results, RunResult, ValueSize, Window, compare,
@@ -137,7 +137,7 @@ fn ring() -> RingResponse {
             blocked_by: vec![C.to_owned()],
             partitions_gained: 86,
             partitions_streamed: 40,
-            duty: "receive and sync all gained partitions".to_owned(),
+            duty: Stage::Streamed.duty().to_owned(),
             ..OpenChange::default()
         }),
         location: None,

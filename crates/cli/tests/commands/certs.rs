@@ -66,7 +66,11 @@ async fn certificates_are_made_by_two_commands_and_can_be_used() {
     }
     let listed = shell.text(&["certs", "list", "--dir", dir]).await;
     assert!(listed.contains(&before), "{listed}");
-    shell.text(&["certs", "node", "n1", "--dir", dir]).await;
+
+    let renewed = shell.run(&["certs", "node", "n1", "--dir", dir]).await;
+    let notes = String::from_utf8(renewed.stderr).unwrap();
+    assert!(notes.contains(&format!("certs deny {before}")), "{notes}");
+    assert!(notes.contains("--host names are not carried"), "{notes}");
     assert_ne!(serial("n1.crt"), before, "a node's certificate is renewed");
 
     let again = shell.run(&["certs", "create", "--dir", dir]).await;

@@ -96,8 +96,8 @@ async fn common_mistakes_get_the_command_that_helps() {
     let dead = reserved_address();
     let shell = Dynamokv::through([dead.as_str()]);
     for (args, help) in [
-        (&["get", "k"][..], "serve --single"),
-        (&["status"], "serve --single"),
+        (&["get", "k"][..], "running and reachable"),
+        (&["status"], "running and reachable"),
         (&["set", "k", "v"], "'put'"),
         (&["keyspace", "rm", "shop"], "'drop'"),
         (&["serve", "--port", "7074"], "--listen HOST:PORT"),
@@ -138,6 +138,12 @@ async fn commands_take_the_name_of_a_node() {
         );
     }
     assert_eq!(exit(&shell.run(&["leave", "n9", "--yes"]).await), 3);
+
+    for args in [&["members"][..], &["ring"], &["status", "--all"]] {
+        let table = shell.text(args).await;
+        let rows = ["\nn1 ", "\nn2 ", "\nn3 "].map(|name| table.find(name).unwrap());
+        assert!(rows.is_sorted(), "{table}");
+    }
 
     nodes[2].kill().await;
     let (code, message) = failure(&shell, &["leave", "n3", "--yes"]).await;

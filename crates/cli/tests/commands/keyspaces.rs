@@ -115,7 +115,7 @@ async fn late_keys_are_reported_exported_and_discarded() {
     nodes[1].restart().await.unwrap();
     let shell = Dynamokv::through([nodes[0].address()]);
     let warnings = stderr(&shell, "keyspace create locks --kind linearizable", 0).await;
-    assert!(warnings.contains("will report them"), "{warnings}");
+    assert!(warnings.contains("already has keys on n3"), "{warnings}");
     stderr(&shell, "put -k locks door new --if-absent", 0).await;
 
     nodes[2].restart().await.unwrap();

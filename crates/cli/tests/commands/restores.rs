@@ -91,7 +91,10 @@ async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node
         run(&shell, &format!("keyspace drop {name} --yes")).await;
         run(&shell, &format!("put -k {name} key since")).await;
     }
-    run(&shell, &format!("backup restore --from {place} --yes")).await;
+    let (code, warnings) = fails(&shell, &format!("backup restore --from {place} --yes")).await;
+    assert_eq!(code, 0, "{warnings}");
+    assert!(warnings.contains("as siblings"), "{warnings}");
+    assert!(!warnings.contains("are missing"), "{warnings}");
 
     let merged = export(&shell, "carts").await;
     assert!(

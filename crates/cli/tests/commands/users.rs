@@ -264,6 +264,15 @@ async fn serve_join_and_replace_run_nodes() {
     let (mut second, _) = node(&nobody, &[&join[..], &["n2"]].concat()).await;
     eventually("the second is a member", async || members(2).await).await;
     second.kill().await.unwrap();
+
+    let moved = ["replace", "n2", "--dry-run", "--zone=east", "--seed", &seed];
+    let notes = String::from_utf8(nobody.run(&moved).await.stderr).unwrap();
+    assert!(notes.contains("member to replace: n2"), "{notes}");
+    assert!(
+        notes.contains("--zone default") && !notes.contains("--weight"),
+        "{notes}"
+    );
+
     let replace = ["replace", "n2", "--yes", "--seed", &seed, "--name", "n3"];
     let (_third, _) = node(&nobody, &replace).await;
     eventually("the third is in the second's place", async || {

@@ -8,7 +8,7 @@ use dynamokv_rpc::pb::FinishBackupRequest;
 use super::remote::Remote;
 use super::{open_above, random};
 use crate::args::CreateBackupArgs;
-use crate::bulk::{Nodes, Pace, Services, check_empty_keyspace};
+use crate::bulk::{Nodes, Pace, Pages, Services, check_empty_keyspace};
 use crate::command::printed;
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
@@ -23,7 +23,8 @@ const AGAIN: &str = "run the same command again to resume the backup";
 pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<()> {
     let repository = open_above(&args.to).await?;
     let nodes = Nodes::connect(&args.connect, screen).await?;
-    let remote = Remote::new(&nodes, screen, Pace::new(args.rate), Pace::new(0.0)).await?;
+    let pages = Pages::new(&nodes, Pace::new(args.rate));
+    let remote = Remote::new(&nodes, screen, pages, Pace::new(0.0)).await?;
 
     let made = dynamokv_backup::create(&remote, &repository, &options(args)).await;
     let manifest = made.map_err(|error| match error {

@@ -42,7 +42,7 @@ impl<'a> Remote<'a> {
     pub(super) async fn new(
         nodes: &'a Arc<Nodes>,
         screen: &'a Screen,
-        reads: Pace,
+        pages: Pages<'a>,
         writes: Pace,
     ) -> Result<Self> {
         prefer_upgraded(nodes).await?;
@@ -51,7 +51,7 @@ impl<'a> Remote<'a> {
         Ok(Self {
             nodes,
             screen,
-            pages: Pages::new(nodes, reads),
+            pages,
             loader: Loader::new(Arc::clone(nodes), writes),
             fence: super::random(),
             rejected: 0,

@@ -1,11 +1,11 @@
 //! Restores a backup: shows the plan, asks, and gives the account.
 
-use dynamokv_backup::{Cluster, Mode, Outcome, Restore, RestoreOptions};
+use dynamokv_backup::{Cluster, Mode, Outcome, Restore, RestoreOptions, Target};
 
 use super::remote::Remote;
 use super::{open_chosen, random};
 use crate::args::RestoreBackupArgs;
-use crate::bulk::{Nodes, Pace};
+use crate::bulk::{Nodes, Pace, Pages};
 use crate::command::change::ask;
 use crate::command::printed;
 use crate::error::{Error, Result};
@@ -18,7 +18,8 @@ pub(super) const REPEAT: &str = "run the same command again to resume the restor
 pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result<()> {
     let (repository, backup) = open_chosen(&args.chosen).await?;
     let nodes = Nodes::connect(&args.connect, screen).await?;
-    let mut remote = Remote::new(&nodes, screen, Pace::new(0.0), Pace::new(args.rate)).await?;
+    let pages = Pages::for_restore(&nodes);
+    let mut remote = Remote::new(&nodes, screen, pages, Pace::new(args.rate)).await?;
     if args.abandon {
         return abandon(args, &remote, screen).await;
     }
@@ -34,6 +35,7 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
         ask("restore it?", screen).await?;
     }
 
+    let merges = restore.targets().values().any(merges_values);
     let outcome = restore
         .run(&mut remote)
         .await
@@ -52,7 +54,18 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
              use --overwrite to restore them too",
         );
     }
+    if merges && outcome.account.written > 0 {
+        note(
+            "warning: after a merge, a key can have both the backup's value and a client's value \
+             as siblings, unless its keyspace is last-writer-wins or linearizable",
+        );
+    }
     check_complete(outcome)
+}
+
+fn merges_values(target: &Target) -> bool {
+    let keeps_existing = matches!(target.mode, Mode::Merge | Mode::ContinuedFill);
+    keeps_existing && !target.is_linearizable && !target.replaces
 }
 
 fn options(args: &RestoreBackupArgs, backup: Option<String>) -> RestoreOptions {
