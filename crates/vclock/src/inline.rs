@@ -4,11 +4,12 @@
 //! `clone` would take twice as many instructions.
 
 use alloc::vec::Vec;
+use core::fmt;
 use core::ops::{Deref, DerefMut};
 
 /// A list that derefs to a slice. An empty list is an empty `Vec`, which owns no memory, so no
 /// default item is needed.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) enum InlineVec<T, const N: usize> {
     /// The first `len` items; the others are unused copies.
     Inline { items: [T; N], len: usize },
@@ -141,6 +142,13 @@ impl<T, const N: usize> DerefMut for InlineVec<T, N> {
     }
 }
 
+/// Leaves out the unused copies, which would make a clock look corrupt.
+impl<T: fmt::Debug, const N: usize> fmt::Debug for InlineVec<T, N> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_list().entries(self.iter()).finish()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,6 +175,7 @@ mod tests {
                     model.resize(model.len() + more, item);
                 }
                 prop_assert_eq!(&*ours, &*model);
+                prop_assert_eq!(alloc::format!("{ours:?}"), alloc::format!("{model:?}"));
                 greatest = model.len().max(greatest);
                 let heap = matches!(&ours, InlineVec::Heap(items) if items.capacity() > 0);
                 prop_assert_eq!(heap, greatest > 4);
