@@ -1,4 +1,4 @@
-.PHONY: demo check test test-console test-clients test-manual setup verify verify-all release accept fix
+.PHONY: demo check test test-console test-clients test-manual test-embedding setup verify verify-all release accept fix
 
 # A C++ compiler that compiles RocksDB in less than half of the time.
 unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
@@ -53,6 +53,14 @@ test-manual:
 	scripts/cargo.sh lean build --bin dynamokv --message-format json-render-diagnostics >target/lean.json
 	target/python/bin/python tests/manual/test_runner.py
 	target/python/bin/python tests/manual/run.py --build target/lean.json target/debug/dynamokv $(PAGES)
+
+# The guide that test-manual leaves out. It builds its own program, so dynamokv need not be built.
+test-embedding: export CARGO_TARGET_DIR ?= $(CURDIR)/target/embed
+test-embedding: export CARGO_PROFILE_DEV_DEBUG = false
+test-embedding:
+	@./scripts/setup.sh ip
+	cargo fetch --locked
+	CARGO_NET_OFFLINE=true python3 tests/manual/run.py --patience 3600 target/debug/dynamokv docs/guides/embedding.md
 
 # What RocksDB's build needs, installed only where it is missing.
 setup:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds and runs the programs of the front pages and of examples/embed as strangers would: in another folder, each by itself. Compares
-# what they print. Also builds the store of docs/guides/embedding.md.
+# Builds the first program of each crate's README, and those of examples/embed, as a user would:
+# each by itself, outside the workspace. Runs them and compares their output.
 #
 #   tests/embed.sh packages          against the packages that scripts/release/crates.sh makes
 #   tests/embed.sh packages FOLDER   against those of a release; also builds the program from them, and runs a node
@@ -62,17 +62,6 @@ for example in "$work"/examples/*/; do
     (cd "$example" && cargo run --quiet --target-dir "$target") | tee "$work/output"
     diff "$example/output.txt" "$work/output"
 done
-
-printf '%s\n' "-- notes"
-mkdir "$work/notes"
-cp -r examples/compose/src "$work/notes"
-block docs/guides/embedding.md toml | sed "s|git = \"REPOSITORY\"|$source|" >"$work/notes/Cargo.toml"
-block docs/guides/embedding.md rust >"$work/notes/src/main.rs"
-(cd "$work/notes" && cargo build --quiet --target-dir "$target" && cargo tree --quiet >"$work/tree")
-if grep dynamokv-node "$work/tree"; then
-    echo "FAILED: the store of docs/guides/embedding.md depends on the full node" >&2
-    exit 1
-fi
 
 if [ $# -gt 1 ]; then
     printf '%s\n' "-- dynamokv-cli"

@@ -41,8 +41,15 @@ def in_folder(program: Path, work: Path) -> dict[str, Shell]:
         f"HOME={work}",
         f"TMPDIR={work}",
         f"RUSTUP_HOME={os.environ.get('RUSTUP_HOME', Path.home() / '.rustup')}",
+        f"CARGO_HOME={Path.home() / '.cargo'}",
+        f"CHECKOUT={ROOT}",
         f"PYTHONPATH={ROOT}/clients/python/src",
         "LANG=C.UTF-8",
+    ]
+    environment += [
+        f"{name}={value}"
+        for name, value in os.environ.items()
+        if name.startswith("CARGO_")
     ]
     return {"": Shell(["env", "-i", f"--chdir={work}/page", *environment])}
 

@@ -19,17 +19,17 @@ from places import ROOT
 from reader import Reader
 
 PAGES = ("README.md", "docs/start/*.md", "docs/guides/*.md")
+# This page compiles for minutes, so it runs only when it is named.
+EMBEDDING = ROOT / "docs/guides/embedding.md"
 # The exit status of a test that this machine cannot run, as in tests/common.sh.
 SKIPPED = 77
 VERDICTS = {0: "ok", SKIPPED: "not checked"}
 
 
 def arguments() -> argparse.Namespace:
-    pages = [page for pattern in PAGES for page in sorted(ROOT.glob(pattern))]
-
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=Path, help="the program `dynamokv`")
-    parser.add_argument("pages", type=Path, nargs="*", default=pages)
+    parser.add_argument("pages", type=Path, nargs="*")
     parser.add_argument(
         "--build", type=Path, help="cargo's JSON messages, which Rust programs need"
     )
@@ -100,8 +100,14 @@ def main() -> int:
     if options.child:
         return run_child(options)
 
+    pages = options.pages
+    if not pages:
+        pages = [page for pattern in PAGES for page in sorted(ROOT.glob(pattern))]
+        pages.remove(EMBEDDING)
+        report(EMBEDDING, 1, "left out: `make test-embedding` runs this page")
+
     has_failed = False
-    for page in options.pages:
+    for page in pages:
         began = time.monotonic()
         status = check(page, options.program)
         seconds = time.monotonic() - began
