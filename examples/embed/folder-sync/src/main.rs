@@ -24,7 +24,11 @@ impl Folder {
         for entry in fs::read_dir(path)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let token = Token::of(b"", name.as_bytes());
-            let hash = xxh3_128(name.as_bytes()) ^ xxh3_128(&fs::read(path.join(&name))?);
+
+            // One hash covers name and content. The trees combine hashes by XOR, so with two
+            // separate hashes, the same change to two files would cancel out.
+            let content = fs::read(path.join(&name))?;
+            let hash = xxh3_128(&[name.as_bytes(), b"\0", &content].concat());
             trees.change(token, None, Some(hash));
             files.insert((token, name), hash);
         }
