@@ -12,9 +12,9 @@ use crate::{Batch, Config, Error, MemoryStore, Message, Order, Store};
 
 /// Messages of type `M` that wait in the store `S` until their receivers accept them.
 ///
-/// A blocking program calls [`push`](Self::push) and [`deliver`](Self::deliver). Any other calls
-/// [`poll`](Self::poll) until it returns `None`, sends each batch, [`settle`](Self::settle)s it,
-/// and sleeps until [`next_wakeup`](Self::next_wakeup) or its next push or `settle`.
+/// A blocking program calls [`push`](Self::push) and [`deliver_due`](Self::deliver_due). Any other
+/// calls [`poll`](Self::poll) until it returns `None`, sends each batch, [`settle`](Self::settle)s
+/// it, and sleeps until [`next_wakeup`](Self::next_wakeup) or its next push or `settle`.
 ///
 /// Threads can share an outbox. Calls take turns, so each may wait for the store; no call holds up
 /// the others while a message is being sent.
