@@ -60,7 +60,7 @@ test-embedding: export CARGO_PROFILE_DEV_DEBUG = false
 test-embedding:
 	@./scripts/setup.sh ip
 	cargo fetch --locked
-	CARGO_NET_OFFLINE=true python3 tests/manual/run.py --patience 3600 target/debug/dynamokv docs/guides/embedding.md
+	CARGO_NET_OFFLINE=true python3 tests/manual/run.py --patience 900 target/debug/dynamokv docs/guides/embedding.md
 
 # What RocksDB's build needs, installed only where it is missing.
 setup:
