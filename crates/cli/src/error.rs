@@ -118,7 +118,8 @@ impl Error {
     pub(crate) fn denied(message: String) -> Self {
         Self::Refused(message).with_hint(
             "connect with a certificate (--tls-cert) or an access token (--tls-ca and --token) \
-             that has the required role",
+             that is still valid and allows this command; `dynamokv certs client` and \
+             `dynamokv token create` issue new ones",
         )
     }
 

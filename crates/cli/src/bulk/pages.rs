@@ -35,7 +35,7 @@ impl<'a> Pages<'a> {
             nodes,
             pace,
             absent,
-            consequence: "writes that no other node has are missing",
+            consequence: "any write that only this node has is left out",
         }
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dynamokv::api::crdt::ELEMENTS_MAX;
 use dynamokv_client::{Client, CrdtKind, Element, ElementPage, Reason};
 
-use super::data::{client, failed, read_value};
+use super::data::{OVER_QUOTA, client, failed, read_value};
 use super::printed;
 use crate::args::KeyBytes;
 use crate::args::crdt::{Command, CounterCommand, ListArgs, MapCommand, SetCommand, Target};
@@ -243,6 +243,7 @@ fn hint_for_refusal(reason: Reason) -> &'static str {
         Reason::NotANumber => "`dynamokv map get` shows the field, `dynamokv map set` replaces it",
         Reason::OutOfBounds => "use an amount that keeps the number within 64 bits",
         Reason::FeatureOff => "`dynamokv status --all` shows the release of each node",
-        _ => "do what the message says; `dynamokv keyspace list` shows the limits of the keyspace",
+        Reason::KeysQuota | Reason::BytesQuota => OVER_QUOTA,
+        _ => "`dynamokv keyspace list` shows the limits of the keyspace",
     }
 }

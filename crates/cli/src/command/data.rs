@@ -483,6 +483,10 @@ pub(super) fn failed(
     }
 }
 
+/// The hint for a write that exceeds the quota of keys or bytes.
+pub(super) const OVER_QUOTA: &str =
+    "delete keys, or raise --keys-max or --bytes-max with `dynamokv keyspace update`";
+
 /// Converts an error of the client to one of the command.
 pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
     use dynamokv_client::Error as Cause;
@@ -496,6 +500,11 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
             .with_hint("if you still need the write, send it with a new idempotency key"),
         Cause::Precondition(details) if matches!(details.reason, Reason::NotANumber | Reason::OutOfBounds) => {
             Error::Refused(message).with_hint("`dynamokv get` shows the value, and `dynamokv put --keep-ttl` replaces it")
+        }
+        Cause::Precondition(details)
+            if matches!(details.reason, Reason::KeysQuota | Reason::BytesQuota) =>
+        {
+            Error::Refused(message).with_hint(OVER_QUOTA)
         }
         Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",

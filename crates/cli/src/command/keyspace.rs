@@ -281,7 +281,7 @@ async fn created(
             .collect();
         let names = names_of(&members, &down);
         if !down.is_empty() && std::mem::replace(&mut told, names.clone()) != names {
-            note(&format!("waiting for {names}"));
+            note(&format!("waiting for {names} to confirm the new keyspace"));
         }
 
         if began.elapsed()

@@ -29,7 +29,7 @@ pub(super) async fn change_settings(
     let call = async |mut client: Client, request| client.change_settings(request).await;
     let answer = watched(admin, patient.change(request, call, hint)).await;
     let answer = answer.map_err(|error| match error {
-        Error::Refused(_) => error.with_hint("nothing was changed; do what the message says"),
+        Error::Refused(_) => error.with_hint("nothing was changed; fix the cause and retry"),
         other => other,
     })?;
     tell_lacking(admin, &answer.lacking).await;
@@ -54,7 +54,8 @@ pub(super) async fn watched<A>(admin: &Admin, order: impl Future<Output = A>) ->
             tokio::time::sleep(LOOK_EVERY).await;
             let waits_for = admin.settings(false).await.unwrap_or_default().waits_for;
             if !waits_for.iter().all(|node| told.contains(node)) {
-                note(&format!("waiting for {}", names(admin, &waits_for).await));
+                let awaited = names(admin, &waits_for).await;
+                note(&format!("waiting for {awaited} to confirm the command"));
                 told.extend(waits_for);
             }
         }

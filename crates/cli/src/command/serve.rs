@@ -31,6 +31,14 @@ pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Re
     let mut stop = StopSignal::new().map_err(|error| with_hint(&error))?;
     dynamokv::raise_open_files_limit();
     let gateway = Gateway::start(config).await.map_err(|error| match error {
+        dynamokv_gateway::Error::Listen { ref reason, .. }
+            if reason.kind() == ErrorKind::AddrInUse =>
+        {
+            Error::Failed(error.to_string()).with_hint(
+                "choose a free port with --http-listen (a gateway always serves HTTP), \
+                 --redis-listen, --grpc-listen or --admin-listen",
+            )
+        }
         dynamokv_gateway::Error::Listen { address, reason } => {
             with_hint(&dynamokv::Error::Listen { address, reason })
         }
@@ -183,7 +191,7 @@ fn with_hint(error: &dynamokv::Error) -> Error {
             reason: Storage::InUse { .. },
             ..
         } => "stop the process that uses the folder, or use another one with --data-dir",
-        _ => "do what the message says; `--log info` logs more details",
+        _ => "fix the cause and start again; `--log info` logs more details",
     };
     Error::Failed(error.to_string()).with_hint(advice)
 }

@@ -94,7 +94,7 @@ async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node
     let (code, warnings) = fails(&shell, &format!("backup restore --from {place} --yes")).await;
     assert_eq!(code, 0, "{warnings}");
     assert!(warnings.contains("as siblings"), "{warnings}");
-    assert!(!warnings.contains("are missing"), "{warnings}");
+    assert!(!warnings.contains("only this node has"), "{warnings}");
 
     let merged = export(&shell, "carts").await;
     assert!(

@@ -19,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const IN_FLIGHT_MAX: usize = 16;
 const PRODUCTS: [&str; 6] = ["tea", "milk", "eggs", "bread", "honey", "rice"];
 /// So many that the hints for them pile up for minutes.
-const SESSIONS: usize = 5_000;
+const VISITORS: usize = 5_000;
 /// A map of counters in the keyspace `default`.
 pub(super) const CART: &str = "cart";
 /// A plain value there, which gets siblings.
@@ -113,8 +113,8 @@ pub(super) async fn run(client: &Client) {
                     let visit = replacing(format!("visit {number}"), "text/plain");
                     send(
                         client,
-                        "sessions",
-                        &format!("user-{}", number % SESSIONS),
+                        "visitors",
+                        &format!("user-{}", number % VISITORS),
                         visit,
                     )
                     .await
