@@ -6,6 +6,8 @@ from itertools import takewhile
 WILDCARD = "..."
 NODE_ID = re.compile(r"\b[0-9a-f]{16}\b")
 DURATION = re.compile(r"\b(?:\d+(?:\.\d+)? ?(?:ns|µs|ms|s|seconds?|min|m|h)\b ?)+\b")
+# Commands report their progress only if the machine is slow.
+PROGRESS = re.compile(r"^waiting(:| for .* to confirm) .*", re.MULTILINE)
 TABLE_HEADING = re.compile(r"[A-Z -]+  [A-Z -]+")
 
 
@@ -14,7 +16,8 @@ def matches(shown: str, printed: str) -> bool:
 
 
 def _lines(text: str) -> list[str]:
-    return [line.strip() for line in text.splitlines() if line.strip()]
+    lines = PROGRESS.sub("", text).splitlines()
+    return [line.strip() for line in lines if line.strip()]
 
 
 def _lines_match(shown: list[str], printed: list[str]) -> bool:

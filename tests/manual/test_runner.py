@@ -35,6 +35,8 @@ $ (echo refused; exit 4)
 refused
 $ echo $?
 4
+$ echo 'waiting: n1 is busy'; echo done
+done
 $ seq 100000
 ```
 
