@@ -133,11 +133,7 @@ impl<'a> Proposer<'a> {
                 match entry.includes(command, before.version + 1) {
                     Some(true) => return Ok(before.clone()),
                     Some(false) => {}
-                    None => {
-                        return Err(unknown(
-                            "too many other admin commands ran at the same time",
-                        ));
-                    }
+                    None => return Err(unknown("too many other orders have come in between")),
                 }
             }
 
@@ -333,7 +329,7 @@ impl<'a> Proposer<'a> {
 
         let waiting = self.catalog.state.lock().waiting.remove(&self.id);
         Err(unknown(&match waiting.unwrap_or_default() {
-            none if none.is_empty() => "it timed out".to_owned(),
+            none if none.is_empty() => "its time has ended".to_owned(),
             members => format!("it has waited for {}", self.base.cluster.names(members)),
         }))
     }
@@ -347,6 +343,6 @@ impl Drop for Proposer<'_> {
 
 fn unknown(reason: &str) -> AdminError {
     AdminError::Unknown(format!(
-        "the admin command is not confirmed, and may still take effect: {reason}"
+        "the order is not confirmed, and may still take effect: {reason}"
     ))
 }

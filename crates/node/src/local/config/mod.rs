@@ -255,7 +255,7 @@ pub struct NodeConfig {
     #[schemars(range(min = 1, max = 60_000))]
     pub tombstone_interval_ms: u64,
     /// Seconds to keep a tombstone after all members have confirmed the delete. Do not restore a
-    /// snapshot older than this, because deleted keys could come back. It must exceed
+    /// snapshot older than this, because deleted keys could come back. The value must exceed
     /// `hint-age-max-s`, and must exceed `idempotency-window-s` by more than 60 seconds.
     #[schemars(range(min = 1, max = 31_536_000))]
     pub tombstone_grace_s: u64,

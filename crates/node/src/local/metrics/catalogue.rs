@@ -37,7 +37,7 @@ metrics! {
     HOTTEST: Gauge "hottest_key_requests_per_second" "Recent requests of the hottest key, with its keyspace; `dynamokv top` names it"
     LARGEST: Gauge "largest_key_bytes" "Size of the largest key written since the start or found by `dynamokv top`, with its keyspace"
     QUORUM_FAILURES: Counter "quorum_failures" "Requests that failed to reach a quorum, by operation and reason"
-    QUORUM_MISSING: Counter "quorum_missing_replies" "Replies that were missing when a request failed to reach a quorum, by reason"
+    QUORUM_MISSING: Counter "quorum_missing_replies" "Replies that were missing or did not count when a request failed to reach a quorum, by reason"
     READ_SIBLINGS: Histogram "read_siblings" "Siblings per key read"
     OPERATIONS: Gauge "operations" "Reads and writes coordinated by this node, including answered ones that continue in the \
      background"
