@@ -110,7 +110,8 @@ pub(crate) struct RestoreBackupArgs {
     #[command(flatten)]
     pub(crate) chosen: ChosenBackup,
     /// Restore only these keyspaces, separated by commas; OLD=NEW renames a keyspace [default: all,
-    /// with access tokens and cluster settings]
+    /// with any access tokens, denied certificates and `require-keyspaces`, but no other cluster
+    /// settings]
     #[arg(long, value_name = "NAME[=NEW]", value_delimiter = ',', value_parser = renaming)]
     pub(crate) keyspaces: Vec<(String, String)>,
     /// Merge into keyspaces that have data, keeping writes and deletes made since the backup

@@ -165,8 +165,9 @@ pub(crate) enum Command {
     /// Restores one node's snapshot (for backups: `backup restore`)
     ///
     /// This command works offline: it creates a data directory from a snapshot that `dynamokv
-    /// snapshot` took. Start the node on that directory afterwards. To load a backup into a running
-    /// cluster, use `dynamokv backup restore` instead.
+    /// snapshot` took. Check the snapshot with `dynamokv verify` first, and start the node on the
+    /// new directory afterwards. To load a backup into a running cluster, use
+    /// `dynamokv backup restore` instead.
     Restore(RestoreArgs),
     /// Prepares a removed node to join again with its data
     ///
@@ -174,8 +175,9 @@ pub(crate) enum Command {
     Rejoin(RejoinArgs),
     /// Checks a snapshot or a stopped node's data for damage
     ///
-    /// Nothing is changed unless you pass --accept-loss. To check a backup, use `dynamokv backup
-    /// verify`.
+    /// Checks the current version of every record. Damage to overwritten or removed data may go
+    /// unreported. Nothing is changed unless you pass --accept-loss. To check a backup, use
+    /// `dynamokv backup verify`.
     Verify(VerifyArgs),
     /// Removes a running node after moving its data to other nodes
     Leave(LeaveArgs),

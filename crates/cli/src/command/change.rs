@@ -59,6 +59,10 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
         ));
     }
 
+    if screen.format == Format::Table {
+        warn_of_others_down(&admin, &members, &subject).await;
+    }
+
     let node = subject.node.clone();
     let request = PreviewChangeRequest {
         removing: vec![node.clone()],
@@ -90,6 +94,35 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
     let gone = async |admin: &Admin| is_gone(admin, &plan.subject).await;
     let observer = args.confirm.wait.then_some(&admin);
     finish(ordered, &args.connect, observer, screen, gone).await
+}
+
+/// Shows what removing all members that are down would cost. The preview of a single removal still
+/// counts on the copies of the others.
+async fn warn_of_others_down(admin: &Admin, members: &[Member], subject: &Member) {
+    let (names, mut removing): (Vec<&str>, Vec<String>) = members
+        .iter()
+        .filter(|member| member.in_ring && !member.live && member.node != subject.node)
+        .map(|member| (member.name.as_str(), member.node.clone()))
+        .unzip();
+    if names.is_empty() {
+        return;
+    }
+    let names = names.join(", ");
+    note(&format!("warning: other members are down: {names}"));
+
+    removing.push(subject.node.clone());
+    let request = PreviewChangeRequest {
+        removing,
+        ..PreviewChangeRequest::default()
+    };
+    let call = async |mut client: Client, request| client.preview_change(request).await;
+
+    // This is only advice, so its failure must not prevent the removal.
+    if let Ok(preview) = admin.query(request, call).await {
+        for warning in preview.warnings {
+            note(&format!("warning: if they are removed too, {warning}"));
+        }
+    }
 }
 
 pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()> {

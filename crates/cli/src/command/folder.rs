@@ -8,7 +8,7 @@ use dynamokv::{Rejoin, Restore};
 use super::{now_ms, printed};
 use crate::args::{RejoinArgs, RestoreArgs, VerifyArgs};
 use crate::error::{Error, Result};
-use crate::output::Screen;
+use crate::output::{Format, Screen};
 use crate::view::{Rejoins, Restored, Verified};
 
 pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
@@ -24,7 +24,15 @@ pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
         }
         other => Error::Failed(other.to_string()),
     })?;
-    printed(screen.show(&Restored::new(&args.to)))
+
+    printed(screen.show(&Restored::new(&args.to)))?;
+    if screen.format == Format::Table {
+        let folder = args.to.display();
+        screen.remark(&format!(
+            "check it for damage with `dynamokv verify {folder}` before you start the node"
+        ));
+    }
+    Ok(())
 }
 
 pub(super) fn rejoin(args: &RejoinArgs, screen: &Screen) -> Result<()> {
@@ -94,9 +102,10 @@ fn has_only_lost_values(report: &VerifyReport) -> bool {
         && entries.all(|(family, _)| *family != Family::META)
 }
 
-const UNKNOWN_KEYS: &str = "if other replicas exist, start the node and they will refill it; \
-    otherwise restore a snapshot with `dynamokv restore`, or run this command again with \
-    --accept-loss";
-const LOST_VALUES: &str = "start the node, and other replicas will repair the values; if there \
-    are no other replicas, put or delete each key, or restore a snapshot with `dynamokv \
-    restore`";
+// A snapshot looks like a data directory, so the advice covers both.
+const UNKNOWN_KEYS: &str = "if this is a snapshot, use another one. If it is a data directory and \
+    other replicas exist, start the node and they will refill it; otherwise restore a snapshot \
+    with `dynamokv restore`, or run this command again with --accept-loss";
+const LOST_VALUES: &str = "if this is a snapshot, use another one. If it is a data directory, \
+    start the node, and other replicas will repair the values; if there are no other replicas, \
+    put or delete each key, or restore a snapshot with `dynamokv restore`";

@@ -203,6 +203,13 @@ async fn a_forced_removal_says_how_much_has_no_other_copy() {
     nodes.sort_by_key(|node| doomed.contains(&node.id()));
     kill(&mut nodes[2..]).await;
     let shell = Dynamokv::through([nodes[0].address()]);
+    eventually("the first dry run shows the whole loss", async || {
+        let output = shell.run(&["remove", &doomed[0], "--dry-run"]).await;
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        warnings.contains("no other copy") && warnings.contains("--without-majority")
+    })
+    .await;
+
     for node in &doomed[..2] {
         let told = shell
             .text(&["remove", node, "--without-majority", "--yes"])

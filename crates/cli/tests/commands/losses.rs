@@ -353,7 +353,7 @@ async fn a_single_node_with_unknown_losses_starts_only_once_they_are_accepted() 
         let refusal = single.start().await.unwrap_err().to_string();
         let words = ["log-", "older value", "restore", "--accept-loss"];
         assert!(words.iter().all(|word| refusal.contains(word)), "{refusal}");
-        let words = ["log-", "are unknown", "--accept-loss"];
+        let words = ["log-", "are unknown", "is a snapshot", "--accept-loss"];
         single.expect("verify DIR", 1, &words).await;
     }
     let accept = "verify DIR --accept-loss";

@@ -56,8 +56,8 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
     }
     if merges && outcome.account.written > 0 {
         note(
-            "warning: after a merge, a key can have both the backup's value and a client's value \
-             as siblings, unless its keyspace is last-writer-wins or linearizable",
+            "warning: if clients have written a key, it can now have both their value and the \
+             backup's as siblings, unless its keyspace is last-writer-wins or linearizable",
         );
     }
     check_complete(outcome)
