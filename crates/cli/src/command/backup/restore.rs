@@ -51,7 +51,7 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
     if outcome.account.kept > 0 && !args.overwrite {
         note(
             "warning: some keys were not restored because clients have written or deleted them; \
-             use --overwrite to restore them too",
+             --overwrite restores them too, and undoes those changes",
         );
     }
     if merges && outcome.account.written > 0 {
