@@ -155,8 +155,5 @@ async fn workers_says_that_an_older_release_has_no_such_call() {
     let ended = shell(None).await.run(&["workers"]).await;
     assert_eq!(exit(&ended), 1, "{ended:?}");
     let message = String::from_utf8(ended.stderr).unwrap();
-    assert!(
-        message.contains("cannot list workers"),
-        "{message}"
-    );
+    assert!(message.contains("cannot list workers"), "{message}");
 }
