@@ -151,7 +151,7 @@ fn errors_name_the_setting_the_limit_and_the_origin() {
         ),
         (
             "rooms = [1]",
-            "lamp.toml:1: `rooms` is [1], but must be a list of texts",
+            "lamp.toml:1: `rooms` is [1], but must be a list of strings",
         ),
         (
             "coluor = \"red\"",
@@ -247,7 +247,7 @@ fn the_page_describes_all_settings() {
 |---|---|---|---|
 | `hours` | not set | a number of at least 0.5 | Hours. |
 | `lit` | `false` | `true` or `false` | Whether it is lit. |
-| `rooms` | `[]` | a list of texts | Rooms. |
+| `rooms` | `[]` | a list of strings | Rooms. |
 ";
     assert_eq!(page, expected);
     assert_eq!(Schema::unsupported_fields::<Lamp>(), [""; 0]);

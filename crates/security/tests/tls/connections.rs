@@ -418,9 +418,9 @@ fn a_renewal_that_a_node_cannot_work_with_is_not_used() {
 fn the_first_end_in_the_chain_counts() {
     let ten_days = 10 * 24 * 3_600 - 60;
     for (root_s, intermediate_s, left_s, problem) in [
-        (ten_days, YEAR_S, ten_days, "authority expires in 9 days"),
+        (ten_days, YEAR_S, ten_days, "its CA expires in 9 days"),
         (YEAR_S, ten_days, ten_days, "its chain expires in 9 days"),
-        (-10, YEAR_S, 0, "authority has expired"),
+        (-10, YEAR_S, 0, "its CA has expired"),
     ] {
         let foreign = Foreign::new(root_s, intermediate_s);
         // Of the same name, but it has not signed the chain.
