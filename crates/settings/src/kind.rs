@@ -3,7 +3,7 @@ use std::fmt;
 use serde_json::Value as Json;
 use toml::Value;
 
-use crate::text::{bare, items};
+use crate::text::{bare, items, one_line};
 
 /// The type of a setting, with its limits.
 #[derive(Debug, Clone, PartialEq)]
@@ -226,7 +226,7 @@ fn choices(property: &Json) -> Option<Vec<Choice>> {
     let word = |word: &Json, meaning: Option<&Json>| {
         Some(Choice {
             word: word.as_str()?.to_owned(),
-            meaning: meaning.and_then(Json::as_str).unwrap_or("").to_owned(),
+            meaning: one_line(meaning.and_then(Json::as_str).unwrap_or("")),
         })
     };
     if let Some(words) = property.get("enum").and_then(Json::as_array) {

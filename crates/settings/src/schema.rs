@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use toml::{Table, Value};
 
+use crate::text::one_line;
 use crate::{Invalid, Kind};
 
 /// A struct of settings. Each field is a setting, and its doc comment the description.
@@ -146,11 +147,6 @@ fn properties<T: JsonSchema>() -> serde_json::Map<String, Json> {
         Some(Json::Object(properties)) => properties,
         _ => serde_json::Map::new(),
     }
-}
-
-/// Joins the wrapped lines of a doc comment.
-fn one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Least Jaro-Winkler similarity (0 to 1) of a typo.

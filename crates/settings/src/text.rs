@@ -42,6 +42,11 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
 
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
+/// Joins the wrapped lines of a doc comment.
+pub(crate) fn one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,7 +15,8 @@ enum Colour {
     /// As blood.
     #[default]
     Red,
-    /// As the sea.
+    /// As the sea, also
+    /// wrapped.
     DeepBlue,
 }
 
@@ -237,7 +238,7 @@ fn the_page_describes_all_settings() {
 | setting | default | values | meaning |
 |---|---|---|---|
 | `name` | not set | text of 1 to 4 bytes | Its name, wrapped in the source. |
-| `colour` | `red` | `red`, `deep-blue` | Its colour. `red`: As blood. `deep-blue`: As the sea. |
+| `colour` | `red` | `red`, `deep-blue` | Its colour. `red`: As blood. `deep-blue`: As the sea, also wrapped. |
 | `power` | `0` | a whole number from -5 to 60 | Watts. |
 | `count` | `0` | a whole number from 0 to 4294967295 | A count. |
 
