@@ -24,7 +24,7 @@
 //!   anti-entropy has refilled it. If the disk is older than the grace time of tombstones, the node
 //!   stops instead, since it would bring deleted keys back.
 //! - It knows a live node with this id at another address ([`on_conflict`]). This node waits until
-//!   the other one is silent.
+//!   the other one is silent, and a member accepts this one in its place.
 //!
 //! Invariant: heartbeats never exceed the saved limit, and the next start counts on from that
 //! limit. So the newest disk is never behind what the members remember, and an old copy is behind
@@ -373,7 +373,10 @@ async fn accepted(quarantine: &Quarantine) -> Result<(), Error> {
             accepted
         });
 
-        match quarantine.conflict_step(accepted, quarantine.store.options().random_seed) {
+        // Only a member can end a conflict. A clone that reaches none would serve its old data.
+        let is_confirmed = accepted && gossip.with(|gossip| gossip.is_accepted_by_another());
+
+        match quarantine.conflict_step(is_confirmed, quarantine.store.options().random_seed) {
             None if accepted && !quarantine.awaits_clocks() => return Ok(()),
             None => tokio::time::sleep(LOOK_EVERY).await,
             Some(Step::Ask(pause)) => tokio::time::sleep(pause).await,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::Parts;
-use dynamokv::coordinator::{Options, PutReply, PutRequest};
+use dynamokv::coordinator::{GetRequest, Options, PutReply, PutRequest};
 use dynamokv::gossip::{KeyspaceSettings, Status};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{ChangeSettingsRequest, SetPlaceRequest, SettingChange};
@@ -391,6 +391,40 @@ async fn hints_bring_no_dropped_keyspace_back() {
     cluster.mend();
     cluster.rest().await;
     assert!((0..3).all(|place| cluster.record(place, &key).is_none()));
+}
+
+/// The clone took the silence of the members for their consent.
+#[tokio::test(start_paused = true)]
+async fn a_refused_clone_serves_nothing_until_a_member_accepts_it() {
+    let cluster = Cluster::form(3, &[Fault::ClonedDisk]).await;
+    let world = &cluster.world;
+    let key = ObjectKey::new("app", "key").unwrap();
+    let clone = 3;
+
+    cluster.put(2, &key).await;
+    let disk = world.host(2, |host| host.snapshot());
+    let seed = world.host(0, |host| host.address().to_owned());
+    world.host(clone, |host| host.become_clone(disk, vec![seed]));
+    world.start(clone).unwrap();
+    sleep(A_WHILE).await;
+
+    for place in 0..3 {
+        cluster.kill(place);
+    }
+    sleep(A_WHILE * 3).await;
+
+    let options = Options {
+        quorum: Some(1),
+        ..Options::default()
+    };
+    let request = GetRequest { key, options };
+    let service = cluster.node(clone).service();
+    service.get(request.clone()).await.unwrap_err();
+
+    world.start(0).unwrap();
+    world.start(1).unwrap();
+    until("the clone takes over", || cluster.node(clone).is_ready()).await;
+    service.get(request).await.unwrap();
 }
 
 /// A write that began before the clear can store its own copy after the first deletion.
