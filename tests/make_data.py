@@ -26,7 +26,15 @@ from processes import Cluster, Place, await_that, cluster
 PLACES = [Place("127.0.0.1:1"), Place("127.0.0.1:2")]
 REDIS_PORT = 3
 # Fields that depend on the time, or on the node that answers.
-VOLATILE = {"coordinator", "context", "expires_in_s", "keys", "bytes", "waits_for"}
+VOLATILE = {
+    "coordinator",
+    "context",
+    "expires_in_s",
+    "keys",
+    "bytes",
+    "waits_for",
+    "degraded",
+}
 NOT_FOUND = 3
 
 # The commands that write and read a kind of data, by a subcommand that came with it.
@@ -57,9 +65,37 @@ WRITES = {
         keyspace clear cleared --yes; put -k cleared new value
         keyspace create dropped; put -k dropped old value
         keyspace drop dropped --yes""",
+    "counter": """
+        counter add likes 10; counter add likes -3
+        counter add least -9223372036854775808
+        counter add reset 5; counter delete reset; counter add reset 1
+        counter add cancelled 9; counter delete cancelled
+        set add tags kept removed again ключ; set remove tags removed again
+        set add tags again; set add online ada --ttl 3650d
+        set add emptied a b; set delete emptied
+        map set order note first; map set order note last
+        map add order milk 3; map remove order milk; map add order milk 1
+        map set order eggs 10; map add order eggs 2
+        map set order removed old; map remove order removed
+        map set offers coupon spring --ttl 3650d
+        counter add counter-late 1; set add set-late kept removed
+        map set map-late kept old; map add map-late removed 1""",
+}
+# The writes that n2 misses, by the command that shows each. Each leaves one hint.
+LATE_WRITES = {
+    "get": {
+        "get replaced-late": "put replaced-late new",
+        "get deleted-late": "delete deleted-late",
+    },
+    "counter": {
+        "counter get counter-late": "counter add counter-late 100",
+        "set members set-late": "set remove set-late removed",
+        "map fields map-late": "map remove map-late removed",
+    },
 }
 # The answers to these end with the longest ttl, of 3650 days.
 EXPIRING = "token list; get expiring; get -k sessions user; get -k locks lease"
+EXPIRING_CRDTS = "set members online; map fields offers"
 READS = {
     "get": """
         get plain; get schlüssel/鍵; get -k carts cart
@@ -70,6 +106,11 @@ READS = {
     "backup": """
         get -k locks counter
         get -k cleared old; get -k cleared new; get -k dropped old""",
+    "counter": f"""
+        counter get likes; counter get least; counter get reset; counter get cancelled
+        set members tags; set members emptied; map fields order
+        counter get counter-late; set members set-late; map fields map-late
+        {EXPIRING_CRDTS}""",
 }
 REDIS_WRITES = """
     SET string text; HSET hash name Ada age 36; SADD set b a 7; RPUSH list x y x
@@ -77,6 +118,13 @@ REDIS_WRITES = """
 REDIS_READS = """
     GET string; HMGET hash name age; SMISMEMBER set a b c 7; LRANGE list 0 -1
     ZRANGE zset 0 -1 WITHSCORES; PEXPIRETIME hash; DBSIZE"""
+# The numbered databases came in the same release as `counter`.
+DATABASE_WRITES = {
+    1: "SET string first",
+    2: "SET string flushed; FLUSHDB",
+    15: "SET string last; RPUSH list a b",
+}
+DATABASE_READS = "GET string; LRANGE list 0 -1; DBSIZE"
 
 
 def commands(text: str) -> list[str]:
@@ -97,12 +145,14 @@ def ask(nodes: Cluster, line: str) -> Any:
     )
 
 
-def redis(line: str) -> str:
+def redis(line: str, database: int = 0) -> str:
     """Returns the reply to a command, with spaces for its line ends."""
+    select = f"SELECT {database}\r\n"
     with socket.create_connection(("127.0.0.1", REDIS_PORT)) as connection:
-        connection.sendall(f"{line}\r\nQUIT\r\n".encode())
+        connection.sendall(f"{select}{line}\r\nQUIT\r\n".encode())
         reply = connection.makefile().read().removesuffix("\n+OK\n")
 
+    reply = reply.removeprefix("+OK\n")
     assert not reply.startswith("-"), f"{line}: {reply}"
     return reply.replace("\n", " ")
 
@@ -113,11 +163,33 @@ def write(nodes: Cluster, line: str) -> None:
     await_that(line, lambda: subprocess.call(command, stdout=subprocess.DEVNULL) == 0)
 
 
+def fill_databases() -> dict[str, str]:
+    """Returns the replies to pipelines, each of which ends in database 0 again."""
+    replies = {}
+    for database, writes in DATABASE_WRITES.items():
+        for line in commands(writes):
+            redis(line, database)
+
+        read = "; ".join(redis(line, database) for line in commands(DATABASE_READS))
+        replies[f"SELECT {database}; {DATABASE_READS}; SELECT 0"] = f"+OK; {read}; +OK"
+    return replies
+
+
+def change_place(nodes: Cluster) -> dict[str, Any]:
+    """Changes the weight and zone of n2. Returns the fields of `ring` that show it."""
+    write(nodes, "set-place n2 --weight 200 --zone annex --yes --wait")
+    await_that("the ring has changed", nodes.is_formed)
+
+    fields = ["name", "weight", "zone"]
+    members = nodes.json("ring")["members"]
+    return {"members": [{name: member[name] for name in fields} for member in members]}
+
+
 def fill(nodes: Cluster, kinds: list[str]) -> dict[str, Any]:
     """Stores the data, and stops the nodes. Returns the content of `answers.json`."""
     backup = f"backup create --to {nodes.folder}/backups --tokens"
     answers: dict[str, Any] = {
-        "expiring": commands(EXPIRING),
+        "expiring": commands(f"{EXPIRING}; {EXPIRING_CRDTS}"),
         "expiry_s": int(time.time()) + 3649 * 86400,
         "redis": {},
     }
@@ -129,6 +201,9 @@ def fill(nodes: Cluster, kinds: list[str]) -> dict[str, Any]:
         for line in commands(REDIS_WRITES):
             redis(line)
         answers["redis"] = {line: redis(line) for line in commands(REDIS_READS)}
+        if "counter" in kinds:
+            answers["redis"] |= fill_databases()
+            answers["ring"] = change_place(nodes)
         nodes.run(backup)
 
     reads = commands("".join(READS[kind] for kind in kinds))
@@ -141,10 +216,11 @@ def fill(nodes: Cluster, kinds: list[str]) -> dict[str, Any]:
     write(nodes, "put restarted yes")
 
     nodes.stop(1)
-    nodes.run("put replaced-late new -r 1")
-    nodes.run("delete deleted-late -r 1")
-    late = ["get replaced-late", "get deleted-late"]
-    answers["after"] = {line: ask(nodes, f"{line} -r 1") for line in late}
+    answers["after"] = {}
+    for kind in kinds:
+        for read, change in LATE_WRITES.get(kind, {}).items():
+            nodes.run(f"{change} -r 1")
+            answers["after"][read] = ask(nodes, f"{read} -r 1")
     nodes.stop(0, signal.SIGTERM)
     return answers
 

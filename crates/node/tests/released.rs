@@ -17,3 +17,7 @@ mod release_40162e1;
 #[rustfmt::skip]
 #[path = "../../../tests/compatibility/ab770d1/programs/mod.rs"]
 mod release_ab770d1;
+
+#[rustfmt::skip]
+#[path = "../../../tests/compatibility/1502b5c/programs/mod.rs"]
+mod release_1502b5c;

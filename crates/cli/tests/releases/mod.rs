@@ -1,7 +1,7 @@
 //! Data that a release has written opens, and gives the answers that the release gave.
 //!
 //! `tests/make_data.py` writes the archives in `tests/data`. In each, `n2` was killed, and `n1` then
-//! replaced one key and deleted another one, and stopped cleanly.
+//! took a few more writes and deletes, and stopped cleanly.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,6 +27,8 @@ struct Expected {
     /// The answers that have changed since.
     after: Answers,
     redis: BTreeMap<String, String>,
+    /// The weights and zones in the answer to `ring`, if they were changed.
+    ring: Option<Value>,
     /// The commands whose answers end at `expiry_s`, since no ttl exceeds ten years.
     expiring: Vec<String>,
     expiry_s: u64,
@@ -85,6 +87,9 @@ async fn check_cluster(data: &Data) {
             node.check(line, latest, &[]).await;
         }
         node.check_redis(expected).await;
+        if let Some(ring) = &expected.ring {
+            node.check("ring", ring, &[]).await;
+        }
     }
 
     // A new write supersedes the stored siblings.
