@@ -9,9 +9,10 @@ use std::thread::available_parallelism;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::{block_in_place, spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use crate::Budget;
+use crate::in_place::block_in_place;
 
 /// Also on few cores, two busy keyspaces must leave a lane to the others.
 const LANES_MIN: usize = 4;

@@ -4,9 +4,13 @@ mod budget;
 mod certificate_watch;
 mod codec;
 mod freshness;
+#[doc(hidden)]
+pub mod in_place;
 mod lanes;
 mod limit;
 mod listener;
+#[doc(hidden)]
+--
 mod running;
 mod server;
 mod session;

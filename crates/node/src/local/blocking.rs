@@ -13,10 +13,10 @@ use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
 
+use dynamokv_serve::in_place::block_in_place;
 use dynamokv_storage::{SyncMode, waiting};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
-use tokio::task::block_in_place;
 
 /// Makes all engines of the process leave the runtime's worker threads before they wait for a disk.
 pub(crate) fn hook_storage() {
