@@ -3,13 +3,14 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_http::{Router, Server as HttpServer};
+use dynamokv_http::Server as HttpServer;
 use dynamokv_redis::{FrontEnd, Server as RedisServer};
 use dynamokv_rpc::{KvFrontEnd, PauseDetector, RunningServer, ServerBuilder, machine_clock};
-use dynamokv_security::{Guard, Role, TlsMode};
+use dynamokv_security::{ClientSecurity, Guard, Role, TlsMode};
+use dynamokv_serve::Listener;
+use dynamokv_serve::ports::{Port, Ports, Tcp};
 use dynamokv_serve::system::System;
 use dynamokv_settings::{Invalid, Schema};
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::GatewayConfig;
@@ -77,6 +78,20 @@ impl Gateway {
     /// # Errors
     /// The reason why it does not start.
     pub async fn start(config: GatewayConfig) -> Result<Self, Error> {
+        let pauses = PauseDetector::default();
+        pauses.set_clock(machine_clock());
+        Self::start_on(config, &Tcp, None, pauses).await
+    }
+
+    /// Starts on the network and the clock of a test. `to_nodes` replaces the configured way to
+    /// connect to the nodes.
+    #[doc(hidden)]
+    pub async fn start_on(
+        config: GatewayConfig,
+        ports: &impl Ports,
+        to_nodes: Option<ClientSecurity>,
+        pauses: PauseDetector,
+    ) -> Result<Self, Error> {
         Schema::of::<GatewayConfig>().check(&config)?;
         let config = config.with_plain_addresses()?;
         let loaded = config.security().load_as(Role::Gateway);
@@ -96,15 +111,17 @@ impl Gateway {
             let help = "set `tls-nodes` to `required`";
             tracing::warn!(help, "tokens may travel in plain text");
         }
+
         let guard = Arc::new(guard);
-        let (upstream, connecting) = Upstream::new(&config, security);
-        let pauses = Arc::new(PauseDetector::default());
-        pauses.set_clock(machine_clock());
+        let (upstream, connecting) = Upstream::new(&config, to_nodes.unwrap_or(security));
+        let pauses = Arc::new(pauses);
         let memory = follow_memory_limit(&config);
+
         let grpc = match &config.grpc_listen {
             Some(address) => {
                 let around = (Arc::clone(&pauses), Arc::clone(&guard));
-                Some(Grpc::start(address, &config, upstream.clone(), around).await?)
+                let port = open(ports, address).await?;
+                Some(Grpc::start(port, &config, upstream.clone(), around))
             }
             None => None,
         };
@@ -115,12 +132,13 @@ impl Gateway {
                 let front_end = FrontEnd::new(store, config.redis()?, random);
                 let max = config.connections_max;
                 let guard = Arc::clone(&guard);
-                let server =
-                    RedisServer::start(address, front_end, max, guard, Some(Arc::clone(&pauses)));
-                Some(server.await.map_err(|reason| listen(address, reason))?)
+                let pauses = Some(Arc::clone(&pauses));
+                let port = open(ports, address).await?;
+                Some(RedisServer::start_on(port, front_end, max, guard, pauses))
             }
             None => None,
         };
+
         let routes = dynamokv_http::key_routes(Arc::new(upstream.clone()), config.http());
         let scrape = Scrape {
             upstream: upstream.clone(),
@@ -130,32 +148,26 @@ impl Gateway {
             redis_connections: redis.as_ref().map(RedisServer::connections),
         };
         let routes = dynamokv_http::probes(scrape.clone()).fallback_service(routes);
-        let pause_detector = Some(Arc::clone(&pauses));
-        let connections_max = config.connections_max;
+        let hosts = config.hosts()?;
+        let serve_http = |port, routes, max, pauses| {
+            HttpServer::start_on(port, routes, max, pauses, Arc::clone(&guard), hosts.clone())
+        };
+        let port = open(ports, &config.http_listen).await?;
         let http = serve_http(
-            &config.http_listen,
+            port,
             routes,
-            connections_max,
-            pause_detector,
-            (&guard, &config),
-        )
-        .await?;
+            config.connections_max,
+            Some(Arc::clone(&pauses)),
+        );
         let admin = match &config.admin_listen {
             Some(address) => {
                 let routes = dynamokv_http::operators(scrape);
-                Some(
-                    serve_http(
-                        address,
-                        routes,
-                        ADMIN_CONNECTIONS_MAX,
-                        None,
-                        (&guard, &config),
-                    )
-                    .await?,
-                )
+                let port = open(ports, address).await?;
+                Some(serve_http(port, routes, ADMIN_CONNECTIONS_MAX, None))
             }
             None => None,
         };
+
         Ok(Self {
             http,
             admin,
@@ -210,18 +222,12 @@ impl Gateway {
 }
 
 impl Grpc {
-    async fn start(
-        address: &str,
+    fn start(
+        Port { listener, address }: Port<impl Listener>,
         config: &GatewayConfig,
         upstream: Upstream,
         (pauses, guard): (Arc<PauseDetector>, Arc<Guard>),
-    ) -> Result<Self, Error> {
-        let bind = async {
-            let listener = TcpListener::bind(address).await?;
-            let address = listener.local_addr()?.to_string();
-            Ok((listener, address))
-        };
-        let (listener, local) = bind.await.map_err(|reason| listen(address, reason))?;
+    ) -> Self {
         let builder = ServerBuilder::new(config.grpc())
             .close_after_pauses(pauses)
             .http_address(Some(config.http_listen.clone()))
@@ -238,10 +244,7 @@ impl Grpc {
                 tokio::time::sleep(CHECK_EVERY).await;
             }
         });
-        Ok(Self {
-            address: local,
-            server,
-        })
+        Self { address, server }
     }
 }
 
@@ -259,25 +262,11 @@ fn follow_memory_limit(config: &GatewayConfig) -> impl Future<Output = ()> + use
     }
 }
 
-async fn serve_http(
-    address: &str,
-    routes: Router,
-    connections_max: usize,
-    pauses: Option<Arc<PauseDetector>>,
-    (guard, config): (&Arc<Guard>, &GatewayConfig),
-) -> Result<HttpServer, Error> {
-    let guard = Arc::clone(guard);
-    let hosts = config.hosts()?;
-    let server =
-        HttpServer::start_for_hosts(address, routes, connections_max, pauses, guard, hosts);
-    server.await.map_err(|reason| listen(address, reason))
-}
-
-fn listen(address: &str, reason: std::io::Error) -> Error {
-    Error::Listen {
+async fn open<P: Ports>(ports: &P, address: &str) -> Result<Port<P::Listener>, Error> {
+    ports.open(address).await.map_err(|reason| Error::Listen {
         address: address.to_owned(),
         reason,
-    }
+    })
 }
 
 /// Only monitoring tools connect to the admin port.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use axum::Router;
 use dynamokv_security::Guard;
-use dynamokv_serve::{PauseDetector, Running};
+use dynamokv_serve::ports::{Port, Ports, Tcp};
+use dynamokv_serve::{Listener, PauseDetector, Running};
 use tokio::net::TcpListener;
 
 use crate::codec::{Front, Http};
@@ -76,10 +77,29 @@ impl Server {
         guard: Arc<Guard>,
         hosts: AllowedHosts,
     ) -> io::Result<Self> {
+        let port = Tcp.open(address).await?;
+        Ok(Self::start_on(
+            port,
+            routes,
+            connections_max,
+            pauses,
+            guard,
+            hosts,
+        ))
+    }
+
+    /// Like [`start_for_hosts`](Self::start_for_hosts), on a port that is open.
+    #[doc(hidden)]
+    pub fn start_on(
+        port: Port<impl Listener>,
+        routes: Router,
+        connections_max: usize,
+        pauses: Option<Arc<PauseDetector>>,
+        guard: Arc<Guard>,
+        hosts: AllowedHosts,
+    ) -> Self {
         let server = dynamokv_serve::Server::new(connections_max).close_after_pauses(pauses);
-        let listener = TcpListener::bind(address).await?;
-        let front = Front::Hosts(hosts);
-        Self::spawn(server.guard(guard), listener, routes, front)
+        Self::spawn(server.guard(guard), port, routes, Front::Hosts(hosts))
     }
 
     /// Serves browsers on a listener. `site` sees each request first, and `guard` those for `routes`.
@@ -94,16 +114,18 @@ impl Server {
         guard: Arc<Guard>,
     ) -> io::Result<Self> {
         let server = dynamokv_serve::Server::new(connections_max);
+        let address = listener.local_addr()?.to_string();
+        let port = Port { listener, address };
         let front = Front::Site(site);
-        Self::spawn(server.guard(guard), listener, routes, front)
+        Ok(Self::spawn(server.guard(guard), port, routes, front))
     }
 
     fn spawn(
         server: dynamokv_serve::Server,
-        listener: TcpListener,
+        Port { listener, address }: Port<impl Listener>,
         routes: Router,
         front: Front,
-    ) -> io::Result<Self> {
+    ) -> Self {
         let waiters = Waiters::new(server.connections().usage().max);
         let http = Http {
             routes,
@@ -111,9 +133,8 @@ impl Server {
             waiters,
         };
 
-        let address = listener.local_addr()?.to_string();
         let running = Running::spawn(|stop| server.serve(listener, http, stop));
-        Ok(Self { address, running })
+        Self { address, running }
     }
 
     /// The local address.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use dynamokv_api::{Slots, Store, adapt_store};
 use dynamokv_security::Guard;
-use dynamokv_serve::{Codec, Connection, Limit, PauseDetector, Running, Session};
-use tokio::net::TcpListener;
+use dynamokv_serve::ports::{Port, Ports, Tcp};
+use dynamokv_serve::{Codec, Connection, Limit, Listener, PauseDetector, Running, Session};
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -82,24 +82,41 @@ impl Server {
     /// Fails if it cannot listen on the address.
     pub async fn start(
         address: &str,
-        mut front_end: FrontEnd,
+        front_end: FrontEnd,
         connections_max: usize,
         guard: Arc<Guard>,
         pauses: Option<Arc<PauseDetector>>,
     ) -> io::Result<Self> {
-        let listener = TcpListener::bind(address).await?;
-        let address = listener.local_addr()?.to_string();
+        let port = Tcp.open(address).await?;
+        Ok(Self::start_on(
+            port,
+            front_end,
+            connections_max,
+            guard,
+            pauses,
+        ))
+    }
+
+    /// Like [`start`](Self::start), on a port that is open.
+    #[doc(hidden)]
+    pub fn start_on(
+        Port { listener, address }: Port<impl Listener>,
+        mut front_end: FrontEnd,
+        connections_max: usize,
+        guard: Arc<Guard>,
+        pauses: Option<Arc<PauseDetector>>,
+    ) -> Self {
         let server = dynamokv_serve::Server::new(connections_max).guard(guard);
         let server = server.close_after_pauses(pauses);
         let connections = server.connections();
         front_end.connection_limit = Some(connections.clone());
 
         let running = Running::spawn(|stop| server.serve(listener, front_end, stop));
-        Ok(Self {
+        Self {
             address,
             connections,
             running,
-        })
+        }
     }
 
     /// The local address.

@@ -23,6 +23,8 @@ use crate::{Access, ClientStream, Credentials, Role, TlsMode, Token, connect};
 pub struct ClientSecurity {
     tls: Option<Tls>,
     token: Option<Arc<Token>>,
+    /// Makes the channels without TLS, in place of TCP.
+    dial: Option<fn(&Endpoint) -> Channel>,
 }
 
 #[derive(Debug, Clone)]
@@ -41,7 +43,19 @@ impl ClientSecurity {
             mode,
             role: None,
         });
-        Self { tls, token: None }
+        Self {
+            tls,
+            ..Self::default()
+        }
+    }
+
+    /// Connects without TLS over the virtual network of a test, whose channels `dial` makes.
+    #[doc(hidden)]
+    pub fn over(dial: fn(&Endpoint) -> Channel) -> Self {
+        Self {
+            dial: Some(dial),
+            ..Self::default()
+        }
     }
 
     /// Identifies the client by a token, which is sent with each request.
@@ -87,7 +101,7 @@ impl ClientSecurity {
     pub fn channel(&self, endpoint: &Endpoint) -> Channel {
         self.warn_if_exposed(endpoint);
         match &self.tls {
-            None => endpoint.connect_lazy(),
+            None => self.dial.unwrap_or(Endpoint::connect_lazy)(endpoint),
             Some(tls) => {
                 let (endpoint, connector) = Connector::of(endpoint, tls);
                 endpoint.connect_with_connector_lazy(connector)
@@ -102,7 +116,10 @@ impl ClientSecurity {
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         self.warn_if_exposed(endpoint);
         match &self.tls {
-            None => endpoint.connect().await,
+            None => match self.dial {
+                Some(dial) => Ok(dial(endpoint)),
+                None => endpoint.connect().await,
+            },
             Some(tls) => {
                 let (endpoint, connector) = Connector::of(endpoint, tls);
                 endpoint.connect_with_connector(connector).await

@@ -10,7 +10,7 @@ mod lanes;
 mod limit;
 mod listener;
 #[doc(hidden)]
---
+pub mod ports;
 mod running;
 mod server;
 mod session;

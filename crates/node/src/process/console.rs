@@ -6,8 +6,9 @@ use dynamokv_console::{Cluster, Console};
 use dynamokv_http::{AllowedHosts, Server};
 use dynamokv_rpc::Peers;
 use dynamokv_security::ClientSecurity;
+use dynamokv_serve::ports::Tcp;
 
-use super::listen;
+use super::open;
 use super::parts::Parts;
 use crate::{ConfigError, Error, NodeConfig};
 
@@ -22,13 +23,13 @@ pub(super) async fn serve(
     advertised: &str,
     security: ClientSecurity,
 ) -> Result<Server, Error> {
-    let (listener, local) = listen(address).await?;
+    let port = open(&Tcp, address).await?;
     let host = advertised
         .rsplit_once(':')
         .map_or(advertised, |(host, _)| host);
-    let reached = match local.parse::<SocketAddr>() {
+    let reached = match port.address.parse::<SocketAddr>() {
         Ok(local) if local.ip().is_unspecified() => format!("{host}:{}", local.port()),
-        _ => local,
+        _ => port.address,
     };
     let gossip = parts.gossip().clone();
     gossip.with(|gossip| gossip.set_kv(KEY_CONSOLE, reached))?;
@@ -48,6 +49,6 @@ pub(super) async fn serve(
             })
         });
     console
-        .serve(listener, parts.guard())
+        .serve(port.listener, parts.guard())
         .map_err(|reason| Error::listen(address, reason))
 }

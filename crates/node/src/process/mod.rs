@@ -24,12 +24,13 @@ use dynamokv_coordinator::WallClock;
 use dynamokv_http::Server as HttpServer;
 use dynamokv_redis::{FrontEnd, Server as RedisServer};
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::{Listener, PauseDetector, Peers, RunningServer, machine_clock};
+use dynamokv_rpc::{Listener, Peers, RunningServer, machine_clock};
 use dynamokv_security::{Guard, TlsMode};
+use dynamokv_serve::ports::{Port, Ports, Tcp};
 use dynamokv_storage::{Engine, SyncMode};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::net::TcpListener;
+use tokio::time::Instant;
 
 use crate::local::engine;
 use crate::local::memory::MemoryLimit;
@@ -46,7 +47,10 @@ pub struct NodeBuilder {
     sync_mode: SyncMode,
     random_seed: u64,
     wall_clock: WallClock,
+    pause_clock: Option<PauseClock>,
 }
+
+type PauseClock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
 impl NodeBuilder {
     /// Creates a builder for a node with this configuration.
@@ -57,6 +61,7 @@ impl NodeBuilder {
             sync_mode: SyncMode::Thread,
             random_seed: random_seed(),
             wall_clock: Arc::new(wall_clock_ms),
+            pause_clock: None,
         }
     }
 
@@ -90,6 +95,14 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets the clock by which the node detects its pauses. For tests on a busy machine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pause_clock(mut self, clock: PauseClock) -> Self {
+        self.pause_clock = Some(clock);
+        self
+    }
+
     /// Opens the store, creates or joins the cluster, and serves requests.
     ///
     /// # Errors
@@ -109,39 +122,18 @@ impl NodeBuilder {
         self.config.connections_max = OpenFiles::share(&self.config).connections;
 
         let (guard, security) = self.config.load_security()?;
-        let (listener, local) = listen(&self.config.listen).await?;
+        let port = open(&Tcp, &self.config.listen).await?;
         let peers = self.config.peers();
         let connect = |book| Peers::secured(Arc::new(book), peers, security.clone());
         let config = self.config.clone();
-        let mut node = self.serve(engine, memory, listener, guard, local, connect)?;
-        let pauses = Arc::clone(node.parts.pauses());
-        pauses.set_clock(machine_clock());
-        node.serve_redis(&config).await?;
+        self.pause_clock.get_or_insert_with(machine_clock);
+        let mut node = self.serve(engine, memory, port, guard, connect)?;
 
-        let scrape = Scrape {
-            service: node.parts.services(),
-            load: node.server.load(),
-            redis_connections: node.redis.as_ref().map(RedisServer::connections),
-            health: node.server.health(),
-        };
-        if let Some(address) = &config.http_listen {
-            let keys = dynamokv_http::key_routes(node.parts.service(), config.http());
-            let routes = dynamokv_http::probes(scrape.clone()).merge(keys);
-            let guard = node.parts.guard();
-            let hosts = config.hosts()?;
-            let max = config.connections_max;
-            node.http = Some(serve_http(address, routes, max, Some(pauses), guard, hosts).await?);
-        }
+        node.serve_redis(&config, &Tcp).await?;
+        node.serve_http(&config, &Tcp).await?;
         if let Some(address) = &config.console_listen {
             node.console =
                 Some(console::serve(address, &config, &node.parts, &node.address, security).await?);
-        }
-        if let Some(address) = &config.admin_listen {
-            let routes = dynamokv_http::operators(scrape);
-            let guard = node.parts.guard();
-            let hosts = config.hosts()?;
-            let max = ADMIN_CONNECTIONS_MAX;
-            node.admin = Some(serve_http(address, routes, max, None, guard, hosts).await?);
         }
         Ok(node)
     }
@@ -151,13 +143,31 @@ impl NodeBuilder {
     ///
     /// # Errors
     /// The same as those of [`start`](Self::start).
-    pub async fn start_over(mut self, network: impl Network) -> Result<Node, Error> {
+    pub async fn start_over(self, network: impl Network) -> Result<Node, Error> {
+        let config = self.config.clone();
+        let mut node = self.serve_over(network).await?;
+        node.serve_redis(&config, &Tcp).await?;
+        Ok(node)
+    }
+
+    /// Starts the node on the virtual network of a test, with all ports but that of the console.
+    #[doc(hidden)]
+    pub async fn start_on(self, network: impl Network + Ports) -> Result<Node, Error> {
+        let config = self.config.clone();
+        let mut node = self.serve_over(network.clone()).await?;
+        node.serve_redis(&config, &network).await?;
+        node.serve_http(&config, &network).await?;
+        Ok(node)
+    }
+
+    async fn serve_over(mut self, network: impl Network) -> Result<Node, Error> {
         // Other machines do not reach that network.
         self.config.insecure = true;
         let engine = self.open_engine()?;
-        let local = self.config.listen.clone();
-        let listening = network.listen(&local).await;
-        let listener = listening.map_err(|reason| Error::listen(&local, reason))?;
+        let address = self.config.listen.clone();
+        let listening = network.listen(&address).await;
+        let listener = listening.map_err(|reason| Error::listen(&address, reason))?;
+
         let mode = if network.identifies_callers() {
             TlsMode::Required
         } else {
@@ -170,10 +180,7 @@ impl NodeBuilder {
         };
         let peers = self.config.peers();
         let connect = |book| Peers::over(Arc::new(book), peers, network);
-        let config = self.config.clone();
-        let mut node = self.serve(engine, None, listener, guard, local, connect)?;
-        node.serve_redis(&config).await?;
-        Ok(node)
+        self.serve(engine, None, Port { listener, address }, guard, connect)
     }
 
     fn open_engine(&self) -> Result<Arc<dyn Engine>, Error> {
@@ -188,15 +195,14 @@ impl NodeBuilder {
         self,
         engine: Arc<dyn Engine>,
         memory: Option<Arc<MemoryLimit>>,
-        listener: impl Listener,
+        port: Port<impl Listener>,
         guard: Guard,
-        local: String,
         connect: impl FnOnce(Addresses) -> Peers,
     ) -> Result<Node, Error> {
         let config = self.config;
         let brought = self.engine.is_some();
         let given = config.advertise.clone();
-        let address = given.unwrap_or_else(|| reachable(local, gethostname::gethostname()));
+        let address = given.unwrap_or_else(|| reachable(port.address, gethostname::gethostname()));
         let around = Surroundings {
             engine,
             sync_mode: self.sync_mode,
@@ -212,13 +218,16 @@ impl NodeBuilder {
             }
         })?;
 
+        if let Some(clock) = self.pause_clock {
+            parts.pauses().set_clock(clock);
+        }
         if let Some(memory) = memory {
             memory.fit_budget(config.value_bytes_max);
             parts.store().limit_memory(memory.clone());
             parts.services().health.memory.get_or_init(|| memory);
         }
 
-        let server = parts.services().serve(listener, guard);
+        let server = parts.services().serve(port.listener, guard);
         let engine = parts.store().engine().name();
         tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");
         Ok(Node {
@@ -309,25 +318,49 @@ impl Node {
         self.redis.as_ref().map(RedisServer::address)
     }
 
-    async fn serve_redis(&mut self, config: &NodeConfig) -> Result<(), Error> {
+    async fn serve_redis(&mut self, config: &NodeConfig, ports: &impl Ports) -> Result<(), Error> {
         let Some(address) = &config.redis_listen else {
             return Ok(());
         };
         let front_end = FrontEnd::new(self.parts.service(), config.redis()?, random_seed());
         let guard = self.parts.guard();
-        let pauses = Arc::clone(self.parts.pauses());
-        let server = RedisServer::start(
-            address,
-            front_end,
-            config.connections_max,
-            guard,
-            Some(pauses),
-        );
-        let server = server
-            .await
-            .map_err(|reason| Error::listen(address, reason))?;
+        let pauses = Some(Arc::clone(self.parts.pauses()));
+
+        let port = open(ports, address).await?;
+        let server = RedisServer::start_on(port, front_end, config.connections_max, guard, pauses);
         tracing::info!(address = server.address(), "listening for Redis clients");
         self.redis = Some(server);
+        Ok(())
+    }
+
+    /// Opens the HTTP ports for keys and for operators' tools.
+    async fn serve_http(&mut self, config: &NodeConfig, ports: &impl Ports) -> Result<(), Error> {
+        let scrape = Scrape {
+            service: self.parts.services(),
+            load: self.server.load(),
+            redis_connections: self.redis.as_ref().map(RedisServer::connections),
+            health: self.server.health(),
+        };
+        let serve = |port, routes, max, pauses| -> Result<HttpServer, Error> {
+            let guard = self.parts.guard();
+            let server = HttpServer::start_on(port, routes, max, pauses, guard, config.hosts()?);
+            tracing::info!(address = server.address(), "listening for HTTP");
+            Ok(server)
+        };
+
+        if let Some(address) = &config.http_listen {
+            let keys = dynamokv_http::key_routes(self.parts.service(), config.http());
+            let routes = dynamokv_http::probes(scrape.clone()).merge(keys);
+            let pauses = Some(Arc::clone(self.parts.pauses()));
+            let port = open(ports, address).await?;
+            self.http = Some(serve(port, routes, config.connections_max, pauses)?);
+        }
+
+        if let Some(address) = &config.admin_listen {
+            let routes = dynamokv_http::operators(scrape);
+            let port = open(ports, address).await?;
+            self.admin = Some(serve(port, routes, ADMIN_CONNECTIONS_MAX, None)?);
+        }
         Ok(())
     }
 
@@ -380,31 +413,10 @@ impl Node {
     }
 }
 
-async fn serve_http(
-    address: &str,
-    routes: axum::Router,
-    connections_max: usize,
-    pauses: Option<Arc<PauseDetector>>,
-    guard: Arc<Guard>,
-    hosts: dynamokv_http::AllowedHosts,
-) -> Result<HttpServer, Error> {
-    let server =
-        HttpServer::start_for_hosts(address, routes, connections_max, pauses, guard, hosts);
-    let server = server
-        .await
-        .map_err(|reason| Error::listen(address, reason))?;
-    tracing::info!(address = server.address(), "listening for HTTP");
-    Ok(server)
-}
-
-/// Listens on `address`. Returns the listener with its actual address.
-pub(crate) async fn listen(address: &str) -> Result<(TcpListener, String), Error> {
-    let bound = async {
-        let listener = TcpListener::bind(address).await?;
-        let local = listener.local_addr()?.to_string();
-        Ok((listener, local))
-    };
-    bound.await.map_err(|reason| Error::listen(address, reason))
+/// Listens on `address`.
+async fn open<P: Ports>(ports: &P, address: &str) -> Result<Port<P::Listener>, Error> {
+    let opened = ports.open(address).await;
+    opened.map_err(|reason| Error::listen(address, reason))
 }
 
 fn wall_clock_ms() -> u64 {

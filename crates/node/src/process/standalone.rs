@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use dynamokv_rpc::{PauseDetector, RunningServer, ServerBuilder, machine_clock};
+use dynamokv_serve::ports::{Port, Tcp};
 use dynamokv_storage::{Engine, Error as StorageError, RawOptions, RawStore};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -42,7 +43,7 @@ impl Standalone {
             let help = "set `tls-cert`, or `insecure = true` if this is intended";
             tracing::warn!(address = config.listen, help, "port open to everyone");
         }
-        let (listener, address) = process::listen(&config.listen).await?;
+        let Port { listener, address } = process::open(&Tcp, &config.listen).await?;
         let options = RawOptions {
             durability: engine::durability(&config),
             value_bytes_max: config.value_bytes_max,
