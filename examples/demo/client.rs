@@ -1,7 +1,5 @@
 //! The client of the demo. It uses the gRPC services of the nodes and nothing else.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use dynamokv::rpc::pb;
 use pb::admin_client::AdminClient;
@@ -9,7 +7,7 @@ use pb::kv_client::KvClient;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
-use crate::stage::Failure;
+use crate::stage::{Failure, PATIENCE};
 
 /// A client of one node.
 #[derive(Clone)]
@@ -48,8 +46,8 @@ impl Client {
             .map_err(|error| {
                 Failure::new(format!("{name} has a valid address"), "host:port", error)
             })?
-            .connect_timeout(Duration::from_secs(1))
-            .timeout(Duration::from_secs(10))
+            .connect_timeout(PATIENCE)
+            .timeout(PATIENCE)
             .tcp_nodelay(true);
         let channel = endpoint.connect_lazy();
         Ok(Self {

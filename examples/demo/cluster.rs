@@ -7,7 +7,9 @@ use std::sync::Arc;
 use dynamokv::rpc::pb;
 use dynamokv::storage::Engine;
 use dynamokv::{EngineKind, Node, NodeConfig};
-use dynamokv_testkit::{RunningNode, loopback, memory, reserved_address};
+use dynamokv_testkit::{
+    RunningNode, loopback, make_patient, memory, patient_clock, reserved_address,
+};
 use tempfile::TempDir;
 
 use crate::client::Client;
@@ -216,13 +218,14 @@ impl Cluster {
         config.engine = self.engine;
         // A tenth of the default, so that the demo does not have to wait for gossip.
         config.gossip_interval_ms = 100;
+        make_patient(&mut config);
         config.data_dir.clone_from(&disk.folder);
 
         let plug = Plug {
             own: config.listen.clone(),
             cut_off: Arc::clone(&self.cut_off),
         };
-        let mut node = Node::builder(config);
+        let mut node = Node::builder(config).pause_clock(patient_clock());
         if let Some(memory) = &disk.memory {
             node = node.engine(Arc::clone(memory));
         }

@@ -159,6 +159,7 @@ impl Stage {
         mut look: impl AsyncFnMut() -> Result<T, String>,
     ) -> Result<T, Failure> {
         let begun = Instant::now();
+        let mut reported = begun;
         loop {
             match look().await {
                 Ok(found) => {
@@ -169,6 +170,11 @@ impl Stage {
                 Err(seen) if begun.elapsed() > PATIENCE => {
                     let expected = format!("{expected}, within {} s", PATIENCE.as_secs());
                     return Err(Failure::new(claim, expected, seen));
+                }
+                Err(seen) if reported.elapsed() > REPORT_EVERY => {
+                    reported = Instant::now();
+                    let text = format!("for this: {claim}. So far: {seen}");
+                    self.block("wait", Colour::Plain, &text);
                 }
                 Err(_) => tokio::time::sleep(LOOK_EVERY).await,
             }
@@ -311,5 +317,8 @@ fn row(scene: &str, verdict: &str, checks: &str, time: &str) -> String {
 const LEGEND: &str = "The demo talks to them over gRPC. \"do\" is an action, \"see\" is their \
     answer, \"ok\" is a claim that was checked, and \"how\" explains the mechanism.";
 const TEXT_WIDTH: usize = 92;
-const PATIENCE: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// Long enough for a slow and busy machine. Every wait ends as soon as its claim holds.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+/// A longer wait is explained to the reader.
+const REPORT_EVERY: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_millis(25);

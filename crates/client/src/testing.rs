@@ -235,3 +235,16 @@ fn response_to(node: NodeId, operation: pb::Operation) -> pb::OperationResult {
         result: Some(result),
     }
 }
+
+/// Returns settings for tests in real time, with which a slow machine causes no further request.
+pub(crate) fn patient() -> ClientConfig {
+    let minute = Duration::from_secs(60);
+    ClientConfig {
+        timeout: minute,
+        attempt_timeout: minute,
+        follow_interval: minute,
+        hedge_ratio: 0.0,
+        hedge_burst: 0,
+        ..ClientConfig::default()
+    }
+}

@@ -5,13 +5,16 @@
 
 // Its sites are for other tests.
 #[expect(dead_code)]
-#[path = "virtual_time/network.rs"]
-mod network;
+#[path = "virtual_time/cluster.rs"]
+mod cluster;
+#[path = "virtual_time/faulty_peers.rs"]
+mod faulty_peers;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster::{Network, members, put, set_keyspace, until};
 use dynamokv::coordinator::{Error, GetRequest, Options};
 use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
@@ -23,7 +26,6 @@ use dynamokv::storage::{
 };
 use dynamokv::vclock::CausalContext;
 use dynamokv_api::{Outcome, Request, Store, Trusted, Write};
-use network::{Network, members, put, set_keyspace, until};
 use tokio::time::sleep;
 
 /// Returns whether a value stays deleted while another member keeps a hint with it for the only

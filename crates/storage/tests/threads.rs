@@ -76,7 +76,7 @@ fn a_single_threaded_runtime_reads_and_writes_while_the_disk_syncs() {
     let store = ObjectStore::open(engine.clone(), StoreOptions::new(1, 7)).unwrap();
     put(&store, "leases epochs");
     for _ in 0..2 {
-        begun.recv_timeout(Duration::from_secs(20)).unwrap();
+        begun.recv_timeout(Duration::from_secs(60)).unwrap();
     }
     engine.calls.lock().unwrap().clear();
 
@@ -91,7 +91,7 @@ fn a_single_threaded_runtime_reads_and_writes_while_the_disk_syncs() {
             let first = tokio::spawn(async move { writer.wait_durable(put(&writer, "a")).await });
             tokio::task::yield_now().await;
             // The sync is in progress; everything else must work.
-            begun.recv_timeout(Duration::from_secs(20)).unwrap();
+            begun.recv_timeout(Duration::from_secs(60)).unwrap();
             assert!(!first.is_finished());
             assert!(running.get(&key("a")).unwrap().is_some(), "visible at once");
             let late = running.wait_durable(put(&running, "b"));
@@ -103,7 +103,7 @@ fn a_single_threaded_runtime_reads_and_writes_while_the_disk_syncs() {
             go.send(()).unwrap();
             first.await.unwrap().unwrap();
             // The write that arrived meanwhile needs a sync of its own.
-            begun.recv_timeout(Duration::from_secs(20)).unwrap();
+            begun.recv_timeout(Duration::from_secs(60)).unwrap();
             go.send(()).unwrap();
             late.await.unwrap();
         });

@@ -75,7 +75,9 @@ fn the_log_calls_the_hook_only_for_values_outside_of_the_page_cache() {
     fadvise(&log, 0, None, Advice::DontNeed).unwrap();
     let buffers = &mut [std::io::IoSliceMut::new(&mut byte)];
     if preadv2(&log, buffers, 8 << 20, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN) {
-        // This file system keeps all in memory, or does not tell.
+        // Not by `eprintln!`, whose output the test harness captures.
+        let line = b"not checked: reads outside of the page cache, which this file system hides\n";
+        std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
         return;
     }
     assert!(waits_of_a_read() > 0);

@@ -1,7 +1,6 @@
 //! A gRPC client of one node. It never repeats a request for a key, or an order.
 
 use std::error::Error;
-use std::time::Instant;
 
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::rpc::pb::admin_client::AdminClient;
@@ -12,11 +11,12 @@ use dynamokv::rpc::pb::{
     RangeRequest, RangeResponse, ReadLocalRequest, ReadLocalResponse, RemoveRequest, RingRequest,
     RingResponse, SettingChange, SettingsRequest, StatusRequest, StatusResponse,
 };
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::wait::PAUSE;
-use crate::{PATIENCE, eventually};
+use crate::{PATIENCE, eventually, network};
 
 /// Checks that each key reads as `v`, with an answer of all three replicas.
 pub async fn on_all_replicas(client: &Client, keys: usize) {
@@ -69,10 +69,7 @@ pub struct Client {
 impl Client {
     /// Returns a client that connects at its first request, without TLS.
     pub fn new(address: &str) -> Self {
-        let channel = Channel::from_shared(format!("http://{address}"))
-            .unwrap()
-            .connect_lazy();
-        Self::over(channel)
+        Self::over(network::channel(address))
     }
 
     /// Returns a client on this connection.
@@ -139,7 +136,6 @@ impl Client {
             key: key.to_owned().into(),
             r: Some(r),
             mode: mode.into(),
-            timeout_ms: Some(2_000),
             ..GetRequest::default()
         };
         Ok(bodies(&self.get_request(request).await?.values))

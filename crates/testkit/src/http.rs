@@ -1,7 +1,8 @@
 //! A minimal HTTP client with one request per connection.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+
+use crate::network::dial;
 
 /// A whole response.
 pub struct Answer {
@@ -51,7 +52,7 @@ pub async fn try_send(
     let request = format!(
         "{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
     );
-    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut stream = dial(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await.unwrap();

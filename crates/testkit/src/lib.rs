@@ -3,9 +3,13 @@
 
 mod client;
 mod cluster;
+mod gateway;
 pub mod golden;
 pub mod http;
+pub mod network;
 mod node;
+mod on_pipes;
+mod pipes;
 mod port;
 pub mod process;
 pub mod proxy;
@@ -13,12 +17,16 @@ mod redis;
 mod running;
 pub mod seeded_rng;
 mod wait;
+mod world;
 
 pub use client::{Client, bodies, on_all_replicas, read_as};
 pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
-pub use node::{TestNode, config, is_recovering, memory, now_ms, upgraded};
+pub use gateway::start_gateway;
+pub use node::{TestNode, config, is_recovering, memory, upgraded};
+pub use pipes::{PipeListener, Pipes};
 pub use port::reserved_address;
 pub use proxy::far_link;
 pub use redis::Redis;
 pub use running::{RunningNode, loopback};
-pub use wait::{PATIENCE, await_count, eventually, holds_within};
+pub use wait::{PATIENCE, await_count, eventually, holds_within, make_patient, patient_clock};
+pub use world::now_ms;

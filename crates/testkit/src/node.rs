@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::gossip::ClusterSettings;
 use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey, ObjectStore};
 use dynamokv::{EngineKind, Node, NodeConfig};
 
+use crate::on_pipes::NodeOnPipes;
 use crate::port::{self, Port};
-use crate::{Client, PATIENCE, RunningNode, loopback};
+use crate::world::{World, wall_clock};
+use crate::{Client, PATIENCE, RunningNode, loopback, make_patient, patient_clock};
 
 /// A node, running or stopped, with its disk.
 pub struct TestNode {
@@ -21,9 +23,15 @@ pub struct TestNode {
     /// In milliseconds, while the node runs.
     ahead_ms: Arc<AtomicU64>,
     disk: Arc<dyn Engine>,
-    running: Option<RunningNode>,
+    running: Option<Running>,
     /// The ports that it has had, which no other test may get while the node is down.
     ports: Vec<Port>,
+}
+
+/// The clock of the test decides how its nodes run.
+enum Running {
+    PausedTime(NodeOnPipes),
+    RealTime(RunningNode),
 }
 
 /// Returns the settings of a node in memory that gossips fast, and sets up the log.
@@ -40,6 +48,10 @@ pub fn config(name: &str) -> NodeConfig {
     config.partitions = 64;
     // Disabled in most tests, so that hints and read repair are tested alone.
     config.exchange_interval_ms = 60_000;
+
+    if World::current().is_none() {
+        make_patient(&mut config);
+    }
     config
 }
 
@@ -93,15 +105,23 @@ impl TestNode {
             self.config.listen.clone_from(&port.address);
             self.ports.push(port);
         }
+
         self.adjust_clock(self.ahead);
+        let now_ms = wall_clock();
         let ahead_ms = Arc::clone(&self.ahead_ms);
         let clock = move || now_ms() + ahead_ms.load(Ordering::Relaxed);
         let builder = Node::builder(self.config.clone())
             .engine(Arc::clone(&self.disk))
             .wall_clock(Arc::new(clock));
-        let node = RunningNode::start(builder, 1).await?;
-        self.config.listen = node.address().to_owned();
-        self.running = Some(node);
+
+        self.running = Some(match World::current() {
+            Some(world) => Running::PausedTime(NodeOnPipes::start(builder, &world).await?),
+            None => {
+                let builder = builder.pause_clock(patient_clock());
+                Running::RealTime(RunningNode::start(builder, 1).await?)
+            }
+        });
+        self.config.listen = self.address().to_owned();
         Ok(())
     }
 
@@ -113,7 +133,10 @@ impl TestNode {
 
     /// The running node.
     pub fn running(&self) -> &Node {
-        self.running.as_ref().expect("running")
+        match self.running.as_ref().expect("running") {
+            Running::PausedTime(node) => node,
+            Running::RealTime(node) => node,
+        }
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -138,12 +161,18 @@ impl TestNode {
 
     /// Stops the node without warning, as `kill -9` does.
     pub async fn kill(&mut self) {
-        self.running.take().expect("running").kill().await;
+        match self.running.take().expect("running") {
+            Running::PausedTime(node) => node.kill().await,
+            Running::RealTime(node) => node.kill().await,
+        }
     }
 
     /// Stops the node cleanly.
     pub async fn stop(&mut self) {
-        self.running.take().expect("running").stop().await.unwrap();
+        match self.running.take().expect("running") {
+            Running::PausedTime(node) => node.stop().await.unwrap(),
+            Running::RealTime(node) => node.stop().await.unwrap(),
+        }
     }
 
     /// Returns a client with a new connection to the running node.
@@ -187,10 +216,4 @@ impl TestNode {
 pub async fn is_recovering(node: &TestNode) -> bool {
     let warnings = node.client().status().await.warnings;
     warnings.iter().any(|text| text.contains("not refilled"))
-}
-
-/// Milliseconds since the Unix epoch.
-pub fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    u64::try_from(since.as_millis()).unwrap()
 }

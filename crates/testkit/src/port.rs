@@ -2,6 +2,8 @@
 
 use tokio::net::TcpSocket;
 
+use crate::world::World;
+
 /// The address that asks for any free port.
 pub(crate) const ANY: &str = "127.0.0.1:0";
 
@@ -16,6 +18,13 @@ pub(crate) struct Port {
 
 impl Port {
     pub(crate) fn reserve() -> Self {
+        if let Some(world) = World::current() {
+            return Self {
+                address: world.pipes.new_address(),
+                _bound: None,
+            };
+        }
+
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
         socket.bind(ANY.parse().unwrap()).unwrap();

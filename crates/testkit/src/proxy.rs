@@ -1,18 +1,15 @@
-//! A TCP proxy on loopback, at which a test delays, holds, watches or cuts connections.
+//! A proxy on the network of the test, which delays, holds, watches or cuts connections.
 
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::port;
+use crate::network::{Port, Stream, dial, listen};
 
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
@@ -131,16 +128,19 @@ impl Proxy {
 
     /// Carries connections over `line` for as long as the runtime runs. Returns its own address.
     pub async fn start(self, line: impl Line) -> String {
-        let listener = TcpListener::bind(port::ANY).await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let Port {
+            mut listener,
+            address,
+        } = listen().await;
+        let own = address.parse().unwrap();
 
         tokio::spawn(async move {
             loop {
                 // A client may be gone before it is accepted.
-                let Ok((client, from)) = listener.accept().await else {
+                let Ok((client, from)) = listener.accept_from().await else {
                     continue;
                 };
-                tokio::spawn(self.clone().connect(client, from, line.clone()));
+                tokio::spawn(self.clone().connect(client, from, own, line.clone()));
                 if self.is_single_use {
                     return;
                 }
@@ -149,13 +149,13 @@ impl Proxy {
         address
     }
 
-    async fn connect(self, client: TcpStream, from: SocketAddr, mut line: impl Line) {
-        if !line.admit(from, client.local_addr().unwrap()).await {
+    async fn connect(self, client: Stream, from: SocketAddr, own: SocketAddr, mut line: impl Line) {
+        if !line.admit(from, own).await {
             return;
         }
 
         sleep(self.round_trip).await;
-        let Ok(server) = TcpStream::connect(&self.server).await else {
+        let Ok(server) = dial(&self.server).await else {
             return;
         };
 
@@ -170,11 +170,8 @@ impl Proxy {
     }
 }
 
-fn split<L>(stream: TcpStream, direction: Direction, line: L) -> (Flow<L>, OwnedWriteHalf) {
-    // Fails only if the connection has ended.
-    let _ = stream.set_nodelay(true);
-
-    let (from, back) = stream.into_split();
+fn split<L>(stream: Stream, direction: Direction, line: L) -> (Flow<L>, WriteHalf<Stream>) {
+    let (from, back) = tokio::io::split(stream);
     let flow = Flow {
         from,
         direction,
@@ -185,14 +182,21 @@ fn split<L>(stream: TcpStream, direction: Direction, line: L) -> (Flow<L>, Owned
 
 /// The bytes that one side of a connection sends.
 struct Flow<L> {
-    from: OwnedReadHalf,
+    from: ReadHalf<Stream>,
     direction: Direction,
     line: L,
 }
 
 impl<L: Line> Flow<L> {
-    /// Copies until a side closes. Dropping `to` then tells the receiver of the end.
-    async fn carry(mut self, mut to: OwnedWriteHalf, delay: Duration) {
+    /// Copies until a side closes, and then tells the receiver of the end.
+    async fn carry(self, mut to: WriteHalf<Stream>, delay: Duration) {
+        self.copy(&mut to, delay).await;
+
+        // Fails only if the receiver is gone.
+        let _ = to.shutdown().await;
+    }
+
+    async fn copy(mut self, to: &mut WriteHalf<Stream>, delay: Duration) {
         if delay.is_zero() {
             while let Some(piece) = self.next_piece().await
                 && to.write_all(&piece).await.is_ok()
@@ -219,21 +223,22 @@ impl<L: Line> Flow<L> {
     }
 
     async fn next_piece(&mut self) -> Option<Vec<u8>> {
-        loop {
-            self.from.readable().await.ok()?;
-            if !self.line.before_read(self.direction).await {
-                return None;
-            }
+        let mut piece = Vec::with_capacity(PIECE_BYTES_MAX);
+        let has_ended = !matches!(self.from.read_buf(&mut piece).await, Ok(1..));
+        if !self.line.before_read(self.direction).await || has_ended {
+            return None;
+        }
 
-            let mut piece = Vec::with_capacity(PIECE_BYTES_MAX);
-            match self.from.try_read_buf(&mut piece) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Ok(0) | Err(_) => return None,
-                Ok(_) => {
-                    self.line.before_write(self.direction, &piece).await;
-                    return Some(piece);
-                }
+        // Bytes that have arrived while the line was held travel with the first ones.
+        if piece.len() < PIECE_BYTES_MAX {
+            tokio::select! {
+                biased;
+                _ = self.from.read_buf(&mut piece) => {}
+                () = async {} => {}
             }
         }
+
+        self.line.before_write(self.direction, &piece).await;
+        Some(piece)
     }
 }

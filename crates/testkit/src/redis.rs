@@ -3,10 +3,11 @@
 use bytes::{Buf, Bytes, BytesMut};
 use dynamokv_redis_core::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+
+use crate::network::{Stream, dial};
 
 /// One connection.
-pub struct Redis<S = TcpStream> {
+pub struct Redis<S = Stream> {
     /// For bytes that are no command.
     pub stream: S,
     input: BytesMut,
@@ -15,7 +16,7 @@ pub struct Redis<S = TcpStream> {
 impl Redis {
     /// Connects without TLS.
     pub async fn connect(address: Option<&str>) -> Self {
-        Self::over(TcpStream::connect(address.unwrap()).await.unwrap())
+        Self::over(dial(address.unwrap()).await.unwrap())
     }
 }
 

@@ -1,13 +1,33 @@
 //! Waits that end when their condition holds, however busy the machine is.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use dynamokv::NodeConfig;
+use tokio::time::Instant;
 
 /// Long enough for a busy machine. Every wait ends as soon as its condition holds.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The pause between two checks of a condition.
 pub(crate) const PAUSE: Duration = Duration::from_millis(20);
+
+/// Gives a node the longest timeouts, so that it takes no peer on a busy machine for a failed one.
+pub fn make_patient(config: &mut NodeConfig) {
+    config.timeout_ms = 60_000;
+    config.slow_ms = 15_000;
+    config.connect_timeout_ms = 10_000;
+}
+
+/// Returns a clock by which a server notices no pause below [`PATIENCE`]. By the real clock it would
+/// close its connections whenever a busy machine delays it for half a second.
+pub fn patient_clock() -> Arc<dyn Fn() -> Instant + Send + Sync> {
+    const SLOWDOWN: u32 = 200;
+
+    let began = Instant::now();
+    Arc::new(move || began + began.elapsed() / SLOWDOWN)
+}
 
 /// Waits until the condition holds.
 pub async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {

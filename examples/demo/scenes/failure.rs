@@ -250,5 +250,5 @@ async fn hinted(cluster: &Cluster, stage: &mut Stage, places: &[Place]) -> Resul
 }
 
 const FIRST: &str = "placed";
-/// A put that waits for the dead node takes its whole timeout of 2 s.
-const STALL_MS: u128 = 1_500;
+/// A put that waits for the dead node takes at least the `slow-ms` that the demo gives its nodes.
+const STALL_MS: u128 = 15_000;

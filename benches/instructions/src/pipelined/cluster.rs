@@ -7,11 +7,11 @@ use dynamokv_node::{Node, NodeConfig};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::engine::log::Upkeep;
 use dynamokv_storage::{Family, LogEngine, LogOptions, SyncMode};
+use dynamokv_testkit::Pipes;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-use super::pipes::Pipes;
 use super::{ADDRESSES, idle, paused_runtime};
 use crate::Result;
 

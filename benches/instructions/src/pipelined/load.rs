@@ -7,13 +7,13 @@ use dynamokv_rpc::pb::kv_client::KvClient;
 use dynamokv_rpc::pb::operation::Operation;
 use dynamokv_rpc::pb::operation_result::Result as Outcome;
 use dynamokv_rpc::pb::{self, PipelineRequest, PipelineResponse};
+use dynamokv_testkit::Pipes;
 use futures_util::stream::poll_fn;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use super::pipes::Pipes;
 use super::{ADDRESSES, BATCH, KEYS, Kind, idle, paused_runtime};
 use crate::Result;
 

@@ -13,15 +13,14 @@
 
 mod cluster;
 mod load;
-mod pipes;
 
 use std::time::Duration;
 
+use dynamokv_testkit::Pipes;
 use tokio::runtime::{Builder, Runtime};
 
 use self::cluster::Cluster;
 use self::load::Load;
-use self::pipes::Pipes;
 use crate::Result;
 use crate::paths::{Path, counted_path};
 

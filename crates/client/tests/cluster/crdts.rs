@@ -17,7 +17,7 @@ async fn start() -> (Vec<TestNode>, Client<Lossy>, Losses) {
     (nodes, client, losses)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_addition_is_sent_again_only_after_a_certain_failure() {
     let (_nodes, client, losses) = start().await;
     let likes = client.counter("likes");
@@ -59,7 +59,7 @@ async fn an_addition_is_sent_again_only_after_a_certain_failure() {
     assert_eq!(likes.get().await, Ok(111));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn other_writes_are_repeated_after_a_lost_response() {
     let (_nodes, client, losses) = start().await;
     let cart = client.map("cart");
@@ -85,7 +85,7 @@ async fn other_writes_are_repeated_after_a_lost_response() {
     assert_eq!(client.types("cart").await, Ok(vec![]));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn many_members_take_several_requests() {
     let (_nodes, client, _) = start().await;
     let set = client.set("large");

@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use dynamokv::api::{Caller, NodeId, Outcomes, Store, Values, concurrently};
 use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
-use dynamokv_client::{Cause, Grpc, Request, Transport};
+use dynamokv_client::{Cause, Request, Transport};
 use dynamokv_proto::pb::GetRequest;
-use dynamokv_testkit::PATIENCE;
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
+use dynamokv_testkit::{PATIENCE, network};
 use futures_util::future::join_all;
-use tokio::net::TcpListener;
 
-/// A store without keys. A whole node would not do: on a busy machine the burst of this test delays
-/// its pause detector, and it closes its connections by design.
+/// A store without keys.
 struct Empty;
 
 impl Store for Empty {
@@ -24,18 +22,17 @@ impl Store for Empty {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn late_answers_leave_the_connection_open() {
-    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let node = port.local_addr().unwrap().to_string();
+    let port = network::listen().await;
     let front_end = KvFrontEnd::new(Arc::new(Empty), || Ok(Arc::new(Topology::of_proxy(1))));
     let server = ServerBuilder::new(ServerConfig::default()).store(front_end);
-    let _server = RunningServer::spawn(server, port, async {});
+    let _server = RunningServer::spawn(server, port.listener, async {});
 
     let valve = Valve::default();
-    let address = Proxy::to(&node).start(valve.clone()).await;
+    let address = Proxy::to(&port.address).start(valve.clone()).await;
 
-    let grpc = Grpc::new(PATIENCE, 1 << 20);
+    let grpc = network::grpc();
     let get = |timeout| {
         let request = GetRequest {
             key: "key".into(),

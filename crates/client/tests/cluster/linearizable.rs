@@ -20,7 +20,7 @@ async fn add(client: &Client<impl Transport>, by: i64) -> Result<i64, Error> {
     Ok(client.increment("n", Increment::by(by)).await?.value)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
     let (_nodes, client, _) = linearizable().await;
     assert_eq!(add(&client.expiring_after(HOUR), 5).await, Ok(5));
@@ -58,7 +58,7 @@ async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_repeat_is_applied_once_whatever_was_lost() {
     let (_nodes, client, losses) = linearizable().await;
     for (loss, repeated, sum) in [(Loss::Response, 1, 201), (Loss::Request, 402, 402)] {
@@ -77,7 +77,7 @@ async fn a_repeat_is_applied_once_whatever_was_lost() {
     assert!(again.delete("n").await.unwrap().is_some());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_settled_write_was_applied_or_never_will_be() {
     let (_nodes, client, losses) = linearizable().await;
     for loss in [Loss::Response, Loss::Request] {
@@ -100,7 +100,7 @@ async fn a_settled_write_was_applied_or_never_will_be() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_after_a_lost_attempt_is_definite() {
     let (_nodes, client, losses) = linearizable().await;
     let present = client.create("k", "v").await.unwrap().version.unwrap();
@@ -111,7 +111,7 @@ async fn a_refusal_after_a_lost_attempt_is_definite() {
     assert_eq!(client.expiring_after(HOUR).touch("none").await, Ok(None));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_proxy_passes_increments_repeats_and_settling_on() {
     let (mut nodes, client, _) = linearizable().await;
     let send = async |write: Write| {
@@ -143,7 +143,7 @@ async fn a_proxy_passes_increments_repeats_and_settling_on() {
     assert_eq!(unreached.kind, ErrorKind::Unknown, "{unreached}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_counter_is_exact_while_each_node_is_killed_in_turn() {
     let (mut nodes, client, _) = linearizable().await;
     let told = AtomicUsize::new(0);

@@ -1,10 +1,11 @@
 //! Locks.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dynamokv_client::{Client, Error, Lock, Transport};
 use dynamokv_testkit::{PATIENCE, eventually};
 use futures_util::FutureExt;
+use tokio::time::Instant;
 use tokio::time::timeout;
 
 use crate::lossy::{Loss, linearizable};
@@ -22,7 +23,7 @@ async fn acquire(client: &Client<impl Transport>, ttl: Duration) -> Lock {
     acquired.await.unwrap().unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_lock_has_one_holder_until_it_is_released_or_dropped() {
     let (_nodes, client, _) = linearizable().await;
     let first = acquire(&client, HOUR).await;
@@ -39,7 +40,7 @@ async fn a_lock_has_one_holder_until_it_is_released_or_dropped() {
     assert_eq!(version(&client).await, 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_lock_outlives_its_ttl_although_renewals_are_unknown() {
     let (_nodes, client, losses) = linearizable().await;
     let lock = acquire(&client, TTL).await;
@@ -59,7 +60,7 @@ async fn a_lock_outlives_its_ttl_although_renewals_are_unknown() {
     assert_eq!(version(&client).await, 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_holder_that_is_cut_off_knows_it_before_a_rival_has_the_lock() {
     let (nodes, client, losses) = linearizable().await;
     let other = crate::patient(&nodes).await.in_keyspace("locks");
@@ -75,7 +76,7 @@ async fn a_holder_that_is_cut_off_knows_it_before_a_rival_has_the_lock() {
     assert_eq!(version(&other).await, second.fencing_number());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_holder_learns_that_its_key_was_replaced() {
     let (_nodes, client, _) = linearizable().await;
     let lock = acquire(&client, TTL).await;
@@ -85,7 +86,7 @@ async fn a_holder_learns_that_its_key_was_replaced() {
     assert_eq!(Some(version(&client).await), replaced.version);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_or_abandoned_acquisition_leaves_no_lock_behind() {
     let (_nodes, client, losses) = linearizable().await;
     for loss in [Loss::Response, Loss::Request] {
@@ -101,7 +102,7 @@ async fn an_unknown_or_abandoned_acquisition_leaves_no_lock_behind() {
     eventually("it is released", async || version(&client).await == 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn any_ttl_from_a_millisecond_on_is_accepted() {
     let (_nodes, client, _) = linearizable().await;
     let brief = acquire(&client, Duration::from_millis(1)).await;

@@ -10,9 +10,8 @@ use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topo
 use dynamokv_client::{Answered, AttemptError, Cause, ErrorKind, Grpc, Reason, Request, Transport};
 use dynamokv_proto::pb::PutRequest;
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
-use dynamokv_testkit::{PATIENCE, eventually};
+use dynamokv_testkit::{PATIENCE, eventually, network};
 use futures_util::FutureExt;
-use tokio::net::TcpListener;
 
 const BOTH_WAYS: &[Direction] = &[Direction::ToServer, Direction::ToClient];
 
@@ -47,23 +46,22 @@ struct Scene {
 
 impl Scene {
     async fn start() -> (Self, RunningServer) {
-        let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let node = port.local_addr().unwrap().to_string();
+        let port = network::listen().await;
         let store = Arc::new(Recorder::default());
         let front_end = KvFrontEnd::new(store.clone(), || Ok(Arc::new(Topology::of_proxy(1))));
         let server = ServerBuilder::new(ServerConfig::default()).store(front_end);
 
         let valve = Valve::default();
-        let proxy = Proxy::to(&node).for_one_connection();
+        let proxy = Proxy::to(&port.address).for_one_connection();
         let address = proxy.start(valve.clone()).await;
 
         let scene = Self {
-            grpc: Grpc::new(PATIENCE, 1 << 20),
+            grpc: network::grpc(),
             address,
             store,
             valve,
         };
-        (scene, RunningServer::spawn(server, port, async {}))
+        (scene, RunningServer::spawn(server, port.listener, async {}))
     }
 
     async fn put(&self, key: &'static str, timeout: Duration) -> Result<Answered, AttemptError> {
@@ -97,7 +95,7 @@ impl Scene {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_has_the_results_of_calls_and_ends_when_idle() {
     let (scene, server) = Scene::start().await;
     let written = scene.put("key", TELLING).await;
@@ -113,7 +111,7 @@ async fn a_stream_has_the_results_of_calls_and_ends_when_idle() {
     eventually("the stream is closed", is_closed).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_timed_out_in_an_outage_is_not_applied_after_it() {
     let (scene, server) = Scene::start().await;
     scene.streamed("key").await.unwrap();
@@ -123,7 +121,8 @@ async fn a_write_that_timed_out_in_an_outage_is_not_applied_after_it() {
         let late = scene.put("late", Duration::from_millis(50)).await;
         assert_eq!(late.unwrap_err().cause, Cause::Lost);
     }
-    tokio::task::yield_now().await;
+    // The last cancellation reaches the valve too.
+    tokio::time::sleep(Duration::from_millis(10)).await;
     scene.valve.release();
     scene.put("key", TELLING).await.unwrap();
     let is_closed = async || server.load().client_requests().in_use == 0;
@@ -131,7 +130,7 @@ async fn a_write_that_timed_out_in_an_outage_is_not_applied_after_it() {
     assert!(!scene.has_seen("late"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_a_stopping_node_has_not_read_is_known_to_have_no_effect() {
     let (scene, mut server) = Scene::start().await;
     scene.streamed("key").await.unwrap();

@@ -7,7 +7,7 @@ use dynamokv_client::{
     Answered, AttemptError, Cause, Client, ClientConfig, Failed, Grpc, Request, Transport,
 };
 use dynamokv_proto::pb::{PipelineRequest, PipelineResponse};
-use dynamokv_testkit::{PATIENCE, TestNode, cluster, eventually, set_keyspace};
+use dynamokv_testkit::{PATIENCE, TestNode, cluster, eventually, network, set_keyspace};
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 
@@ -91,7 +91,7 @@ pub(crate) async fn connect(nodes: &[TestNode]) -> (Client<Lossy>, Losses) {
         ..ClientConfig::default()
     };
     let losses = Losses::default();
-    let transport = Lossy(Grpc::new(PATIENCE, 1 << 20), losses.clone());
+    let transport = Lossy(network::grpc(), losses.clone());
     let client = Client::over(transport, config, nodes.iter().map(TestNode::address));
     (client.await.unwrap(), losses)
 }

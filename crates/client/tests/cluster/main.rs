@@ -1,4 +1,4 @@
-//! The client before real nodes, over loopback.
+//! The client before real nodes, in paused time.
 #![allow(clippy::unwrap_used)]
 
 mod crdts;
@@ -14,7 +14,7 @@ mod watches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::UNIX_EPOCH;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_client::{
@@ -24,7 +24,7 @@ use dynamokv_client::{
 use dynamokv_proto::pb::ListKeysRequest;
 use dynamokv_proto::pb::kv_client::KvClient;
 use dynamokv_testkit::{
-    PATIENCE, TestNode, await_count, cluster, cluster_with, eventually, grow, memory,
+    PATIENCE, TestNode, await_count, cluster, cluster_with, eventually, grow, memory, network,
 };
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
@@ -43,17 +43,13 @@ fn with_line(values: &[Value], line: &str) -> Option<NewValue> {
 }
 
 async fn next_millisecond() {
-    let now = || UNIX_EPOCH.elapsed().unwrap().as_millis();
-    let then = now();
-    while now() == then {
-        tokio::task::yield_now().await;
-    }
+    tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn values_are_written_read_merged_and_deleted() {
     let nodes = cluster(5).await;
-    let client = Client::connect([nodes[3].address()]).await.unwrap();
+    let client = network::connect([nodes[3].address()]).await.unwrap();
     let carts = client.in_keyspace("carts");
     assert!(carts.get("ann").await.unwrap().is_empty());
     assert_eq!(carts.delete("ann").await.unwrap(), None);
@@ -99,10 +95,10 @@ async fn values_are_written_read_merged_and_deleted() {
     assert_eq!(gone.answers.len(), 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_is_wrong_with_a_request_is_said_and_not_repeated() {
     let nodes = cluster(3).await;
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     let error = client.get("").await.unwrap_err();
     assert!(
         matches!(&error, Error::Invalid(details) if details.attempts == 1),
@@ -120,13 +116,13 @@ async fn what_is_wrong_with_a_request_is_said_and_not_repeated() {
     assert!(error.to_string().contains("keyspace"), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn concurrent_updates_lose_nothing() {
     let nodes = cluster(3).await;
     let writers = (0..6).map(|writer| {
         let seed = nodes[writer % 3].address().to_owned();
         tokio::spawn(async move {
-            let client = Client::connect([seed]).await.unwrap();
+            let client = network::connect([seed]).await.unwrap();
             for number in 0..5 {
                 let line = format!("{writer}.{number}");
                 let updated = client.update("all", |siblings| with_line(siblings, &line));
@@ -141,15 +137,15 @@ async fn concurrent_updates_lose_nothing() {
     for writer in Vec::from_iter(writers) {
         writer.await.unwrap();
     }
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     let all = client.get("all").await.unwrap();
     assert_eq!(lines(&all.values).len(), 30, "{:?}", lines(&all.values));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
     let mut nodes = cluster(5).await;
-    let client = Client::connect([nodes[0].address(), nodes[1].address()])
+    let client = network::connect([nodes[0].address(), nodes[1].address()])
         .await
         .unwrap();
     let stop = Arc::new(AtomicBool::new(false));
@@ -193,10 +189,10 @@ async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_ring_is_followed_when_nodes_come_and_the_seed_goes() {
     let mut nodes = cluster(3).await;
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     grow(&mut nodes, 4).await;
     let id = nodes[3].running().id();
     client.put("k", "v").await.unwrap();
@@ -207,7 +203,7 @@ async fn the_ring_is_followed_when_nodes_come_and_the_seed_goes() {
     // The version covers the status of the newcomer, which the others learn by gossip.
     eventually("the client has the newcomer's topology", async || {
         client.get("k").await.unwrap();
-        let other = Client::connect([nodes[3].address()]).await.unwrap();
+        let other = network::connect([nodes[3].address()]).await.unwrap();
         client.topology().version() == other.topology().version()
     })
     .await;
@@ -231,10 +227,10 @@ async fn patient<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Client {
         ..ClientConfig::default()
     };
     let seeds = nodes.into_iter().map(TestNode::address);
-    Client::connect_with(config, seeds).await.unwrap()
+    network::connect_with(config, seeds).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
     let nodes = cluster(5).await;
     let client = patient([&nodes[0]]).await;
@@ -251,9 +247,7 @@ async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
     client.put("gone", "v").await.unwrap();
     client.delete("gone").await.unwrap();
     for node in &nodes {
-        let mut kv = KvClient::connect(format!("http://{}", node.address()))
-            .await
-            .unwrap();
+        let mut kv = KvClient::new(network::channel(node.address()));
         let mut pages = kv
             .list_keys(ListKeysRequest::default())
             .await
@@ -288,7 +282,7 @@ async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
     assert_eq!(some, wanted.cloned().map(Bytes::from).collect());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn many_values_fit_into_a_message_however_small_the_limit_of_one_is() {
     let nodes = cluster_with(1, |_, config| {
         config.value_bytes_max = 16 << 10;
@@ -298,7 +292,7 @@ async fn many_values_fit_into_a_message_however_small_the_limit_of_one_is() {
         memory()
     })
     .await;
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     let value = vec![b'v'; 12 << 10];
     let put = |number: u32| Operation::put(format!("key {number}"), value.clone(), Context::new());
     for done in client.batch((0..100).map(put)).await {
@@ -308,23 +302,22 @@ async fn many_values_fit_into_a_message_however_small_the_limit_of_one_is() {
 }
 
 /// As any client in another language: it reads messages of up to 4 MiB.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn long_keys_are_listed_in_messages_that_every_client_reads() {
     let nodes = cluster(3).await;
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     for number in 0..100 {
         let key = format!("{number:060000}");
         client.put(key, "v").await.unwrap();
     }
-    let address = format!("http://{}", nodes[0].address());
-    let mut kv = KvClient::connect(address).await.unwrap();
+    let mut kv = KvClient::new(network::channel(nodes[0].address()));
     let pages = kv.list_keys(ListKeysRequest::default()).await.unwrap();
     let pages: Vec<_> = pages.into_inner().try_collect().await.unwrap();
     let keys: BTreeSet<Bytes> = pages.into_iter().flat_map(|page| page.keys).collect();
     assert_eq!(keys.len(), 100);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn keys_are_listed_while_a_node_is_down() {
     let mut nodes = cluster(4).await;
     let client = patient(&nodes).await;
@@ -346,7 +339,7 @@ fn text(key: &Bytes) -> String {
     String::from_utf8(key.to_vec()).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_pipeline_survives_a_node_that_dies() {
     let mut nodes = cluster(4).await;
     let client = patient(&nodes).await;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dynamokv_client::{Client, ClientConfig};
+use dynamokv_client::ClientConfig;
 use dynamokv_testkit::proxy::{Direction, Line, Proxy};
-use dynamokv_testkit::{PATIENCE, TestNode, config, reserved_address};
+use dynamokv_testkit::{PATIENCE, TestNode, config, network, reserved_address};
 
 const BYTES_PER_SECOND: u32 = 2_000_000;
 
@@ -17,7 +17,7 @@ impl Line for Slow {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_large_value_gets_over_a_slow_line_in_the_time_that_the_caller_gives() {
     let mut config = config("n1");
     config.listen = reserved_address();
@@ -34,7 +34,7 @@ async fn a_large_value_gets_over_a_slow_line_in_the_time_that_the_caller_gives()
         timeout: PATIENCE,
         ..ClientConfig::default()
     };
-    let client = Client::connect_with(patient, [address]);
+    let client = network::connect_with(patient, [address]);
     let client = client.await.unwrap();
     // Longer on its way than an attempt with little to send may take.
     let value = vec![7; 3_000_000];

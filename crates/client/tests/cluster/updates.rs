@@ -4,7 +4,7 @@ use dynamokv_client::{Change, Increment};
 
 use crate::lossy::linearizable;
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_update_leaves_or_deletes_its_key() {
     let (_nodes, exact, _) = linearizable().await;
 
@@ -22,7 +22,7 @@ async fn an_update_leaves_or_deletes_its_key() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_job_that_is_delivered_twice_counts_once() {
     let (_nodes, client, _) = linearizable().await;
 

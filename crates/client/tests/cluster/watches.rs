@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use dynamokv::api::{Caller, NodeId, Outcomes, Request, Store, Values, concurrently};
 use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
-use dynamokv_client::{Client, ClientConfig, Error, Lock, Options, Reason, Versions, Watch};
+use dynamokv_client::{ClientConfig, Error, Lock, Options, Reason, Versions, Watch};
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
-use dynamokv_testkit::{PATIENCE, cluster, eventually};
+use dynamokv_testkit::{PATIENCE, cluster, eventually, network};
 use futures_util::FutureExt;
-use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::{lossy, patient};
@@ -28,7 +27,7 @@ async fn await_values(watch: &mut Watch<Versions>, expected: &[&str]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_outlasts_the_stop_of_each_node_and_of_all() {
     let mut nodes = cluster(3).await;
     let client = patient(&nodes).await;
@@ -67,7 +66,7 @@ async fn a_watch_outlasts_the_stop_of_each_node_and_of_all() {
     assert_eq!(watch.outage(), None);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_ends_after_an_error_that_no_retry_corrects() {
     let nodes = cluster(3).await;
     let mut invalid = patient(&nodes).await.watch("");
@@ -80,7 +79,7 @@ async fn a_watch_ends_after_an_error_that_no_retry_corrects() {
     assert_eq!(error.details().unwrap().reason, Reason::FeatureOff);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_standby_tells_a_rival_from_an_outage_and_waits_through_both() {
     let (mut nodes, _, _) = lossy::linearizable().await;
     let client = patient(&nodes).await.in_keyspace("locks");
@@ -140,8 +139,8 @@ struct Gateway {
 
 impl Gateway {
     async fn start() -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxy = Proxy::to(&port.local_addr().unwrap().to_string());
+        let port = network::listen().await;
+        let proxy = Proxy::to(&port.address);
         let valve = Valve::default();
 
         let store = Arc::new(Still::default());
@@ -151,7 +150,7 @@ impl Gateway {
             store,
             address: proxy.start(valve.clone()).await,
             valve,
-            _server: RunningServer::spawn(server, port, async {}),
+            _server: RunningServer::spawn(server, port.listener, async {}),
         }
     }
 
@@ -160,7 +159,7 @@ impl Gateway {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn waiters_block_no_call_leave_a_frozen_server_and_free_their_places() {
     const WATCHES: usize = 600;
 
@@ -170,7 +169,7 @@ async fn waiters_block_no_call_leave_a_frozen_server_and_free_their_places() {
         timeout: HOUR,
         ..ClientConfig::default()
     };
-    let client = Client::connect_with(config, [&frozen.address, &other.address]);
+    let client = network::connect_with(config, [&frozen.address, &other.address]);
     let client = client.await.unwrap();
 
     let start = |number: usize| {

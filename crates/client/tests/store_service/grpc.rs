@@ -24,6 +24,7 @@ async fn connect(address: &str) -> Client {
     let config = ClientConfig {
         timeout: PATIENCE,
         attempt_timeout: PATIENCE,
+        connect_timeout: PATIENCE,
         attempts_max: 1,
         ..ClientConfig::default()
     };

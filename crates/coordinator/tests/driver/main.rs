@@ -21,6 +21,17 @@ use futures_util::StreamExt;
 use support::{Cluster, Fault, TestCoordinator, get, key, nothing_seen, put, put_once, texts};
 use tokio::time::Instant;
 
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Returns settings for tests with sync threads, which run in real time.
+fn patient() -> Config {
+    Config {
+        timeout: PATIENCE,
+        slow_after: PATIENCE / 2,
+        ..Config::default()
+    }
+}
+
 /// Returns a coordinator with this limit of requests, whose two peers never answer.
 fn stalled(in_flight_max: usize) -> TestCoordinator {
     let config = Config {
@@ -261,7 +272,7 @@ async fn a_copy_counts_in_no_read_after_a_write_has_replaced_its_damaged_record(
         .map(|id| (NodeId(id), FaultEngine::new(Family::CLUSTER)))
         .collect();
     let disk = |id| -> Arc<dyn Engine> { Arc::new(disks[&id].clone()) };
-    let cluster = Cluster::on(disk, 3, &Config::default(), SyncMode::Thread);
+    let cluster = Cluster::on(disk, 3, &patient(), SyncMode::Thread);
     let through = cluster.coordinator(NodeId(1));
     through.put(put("k", "v", &nothing_seen())).await.unwrap();
     disks[&NodeId(1)].damage(&Family::OBJECTS, key("k").encode());
@@ -288,7 +299,7 @@ async fn a_copy_counts_in_no_read_after_a_write_has_replaced_its_damaged_record(
 async fn the_only_copy_is_read_at_once_after_a_write_has_replaced_its_damaged_record() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let engine = |_| -> Arc<dyn Engine> { Arc::new(disk.clone()) };
-    let cluster = Cluster::on(engine, 1, &Config::default(), SyncMode::Thread);
+    let cluster = Cluster::on(engine, 1, &patient(), SyncMode::Thread);
     let through = cluster.coordinator(NodeId(1));
     let mut write = put("k", "v", &nothing_seen());
     let mut read = get("k");
@@ -326,7 +337,7 @@ async fn a_failing_owner_does_not_fail_forwarded_writes() {
             .map(|id| (NodeId(id), FaultEngine::new(Family::CLUSTER)))
             .collect();
         let disk_of = |node: NodeId| -> Arc<dyn Engine> { Arc::new(disks[&node].clone()) };
-        let cluster = Cluster::on(disk_of, 5, &Config::default(), SyncMode::Thread);
+        let cluster = Cluster::on(disk_of, 5, &patient(), SyncMode::Thread);
         let ranking = cluster.ring.ranking(key("k").token());
         let failing = ranking[0];
         let outsider = cluster.coordinator(ranking[4]);
@@ -351,7 +362,7 @@ async fn a_failing_owner_does_not_fail_forwarded_writes() {
                         tokio::time::sleep(Duration::from_millis(1)).await;
                     }
                 };
-                let failed = tokio::time::timeout(Duration::from_secs(10), failed);
+                let failed = tokio::time::timeout(PATIENCE, failed);
                 failed.await.unwrap();
             }
             Trouble::KnowsNobody => cluster.change(|view| {

@@ -58,7 +58,7 @@ fn a_node_is_as_new_after_churn() {
 }
 
 #[test]
-#[ignore = "too long for CI"]
+#[ignore = "not checked: takes minutes; `make verify-all` runs it"]
 fn a_node_is_as_new_after_100_000_nodes_and_a_million_keys() {
     churn_leaves_nothing(100_000);
 }

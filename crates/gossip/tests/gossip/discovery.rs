@@ -7,6 +7,17 @@ use dynamokv_gossip::{
 };
 
 pub(crate) const ANY: &str = "127.0.0.1:0";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Limits the latency of a datagram to 1 ms of paused time. That clock jumps to the next timer even
+/// if a socket has become readable.
+fn advance_in_small_steps() {
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+}
 
 pub(crate) fn node(cluster: &str, name: &str) -> DiscoveryBuilder {
     Discovery::builder(cluster, name)
@@ -15,8 +26,9 @@ pub(crate) fn node(cluster: &str, name: &str) -> DiscoveryBuilder {
 
 pub(crate) async fn until(updates: &mut Updates, holds: impl Fn(&Update) -> bool) {
     let found = async { while !holds(&updates.next().await.unwrap()) {} };
-    let limit = Duration::from_secs(20);
-    tokio::time::timeout(limit, found).await.expect("in time");
+    tokio::time::timeout(PATIENCE, found)
+        .await
+        .expect("in time");
 }
 
 pub(crate) fn has(value: &str) -> impl Fn(&Update) -> bool {
@@ -50,8 +62,9 @@ async fn a_node_restarts_under_its_name_at_the_same_address_and_at_another() {
     futures_util::StreamExt::count(updates).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_reader_reaches_the_present_state() {
+    advance_in_small_steps();
     let seed = node("c", "seed").bind(ANY).await.unwrap();
     let mut slow = seed.updates();
     let mut fast = seed.updates();
@@ -95,8 +108,9 @@ async fn problems_in(rounds: u64, node: &Discovery, updates: &mut Updates) -> Ve
             }
         }
     };
-    let limit = Duration::from_secs(20);
-    tokio::time::timeout(limit, collect).await.expect("in time");
+    tokio::time::timeout(PATIENCE, collect)
+        .await
+        .expect("in time");
     problems
 }
 
@@ -135,8 +149,9 @@ async fn an_address_without_a_port_is_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn silent_seeds_are_reported_once_and_again_after_a_peer() {
+    advance_in_small_steps();
     let udp = UdpTransport::bind(ANY).await.unwrap();
     let seed = node("c", "seed").start(udp.with_key([1; 32])).unwrap();
     let web = node("c", "web").seed(seed.address());
@@ -152,16 +167,18 @@ async fn silent_seeds_are_reported_once_and_again_after_a_peer() {
     until(&mut updates, says(&silence)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_its_only_seed_has_no_problem() {
+    advance_in_small_steps();
     let udp = UdpTransport::bind(ANY).await.unwrap();
     let seed = node("c", "seed").seed(udp.address().to_string());
     let seed = seed.start(udp).unwrap();
     assert_eq!(problems_in(30, &seed, &mut seed.updates()).await, [""; 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_is_reported_once_until_it_changes() {
+    advance_in_small_steps();
     let seed = node("c", "seed").bind(ANY).await.unwrap();
     let other = node("other", "web").seed(seed.address());
     let other = other.bind(ANY).await.unwrap();
@@ -173,8 +190,9 @@ async fn a_refusal_is_reported_once_until_it_changes() {
     until(&mut updates, says("could not process")).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_with_all_its_keys_announces_its_stop() {
+    advance_in_small_steps();
     for keys in [254, 255, 256] {
         let seed = node("c", "seed").bind(ANY).await.unwrap();
         let web = node("c", "web").seed(seed.address());
@@ -202,15 +220,14 @@ async fn a_node_with_all_its_keys_announces_its_stop() {
                 let _: Event = events.recv().await.unwrap();
             }
         };
-        let limit = Duration::from_secs(20);
-        let told = tokio::time::timeout(limit, told).await;
+        let told = tokio::time::timeout(PATIENCE, told).await;
         assert!(told.is_ok(), "no announcement with {keys} keys");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restart_after_a_crash_is_no_problem() {
-    // Long enough that a busy machine does not stretch the restart beyond 20 intervals.
+    advance_in_small_steps();
     let node = |name| node("c", name).config(|own| own.with_interval(Duration::from_millis(100)));
     let seed = node("seed").bind(ANY).await.unwrap();
     let mut updates = seed.updates();
@@ -233,8 +250,9 @@ async fn a_restart_after_a_crash_is_no_problem() {
     until(&mut seed.updates(), has("2")).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_live_duplicate_is_reported_by_name() {
+    advance_in_small_steps();
     let seed = node("c", "seed").bind(ANY).await.unwrap();
     let mut updates = seed.updates();
     let web = || node("c", "web").seed(seed.address()).bind(ANY);

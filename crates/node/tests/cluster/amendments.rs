@@ -10,7 +10,7 @@ use dynamokv_proto::KvRequest;
 use futures_util::future::{join, join_all};
 use tonic::Code;
 
-use crate::support::{TestNode, cluster, eventually, set_keyspace};
+use crate::support::{TestNode, cluster, eventually, network, set_keyspace};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -25,7 +25,7 @@ async fn connect(nodes: &[TestNode]) -> Client {
         .await;
     }
     let addresses = nodes.iter().map(TestNode::address);
-    Client::connect(addresses).await.unwrap()
+    network::connect(addresses).await.unwrap()
 }
 
 /// Returns a client for each kind of keyspace, and for items. Some of five nodes must forward.
@@ -75,7 +75,7 @@ fn reason(error: &Error) -> Reason {
     error.details().unwrap().reason
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn touch_changes_the_ttl_alone_and_keep_ttl_the_value() {
     let nodes = cluster(3).await;
     for client in each_kind(&nodes).await {
@@ -118,7 +118,7 @@ async fn touch_changes_the_ttl_alone_and_keep_ttl_the_value() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
     let nodes = cluster(3).await;
     let check = async |client: Client| {
@@ -141,7 +141,7 @@ async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
     join_all(each_kind(&nodes).await.map(check)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn touch_renews_each_sibling_also_through_a_node_that_forwards() {
     let nodes = cluster(5).await;
     let client = connect(&nodes).await;
@@ -169,7 +169,7 @@ async fn touch_renews_each_sibling_also_through_a_node_that_forwards() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn keep_ttl_with_a_context_replaces_only_what_that_covers() {
     let nodes = cluster(3).await;
     let client = connect(&nodes).await;
@@ -184,7 +184,7 @@ async fn keep_ttl_with_a_context_replaces_only_what_that_covers() {
     assert_eq!(c.expires_ms, b.expires_ms);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
     let nodes = cluster(3).await;
     set_keyspace(&nodes, "sessions", "keys-max=1 ttl-max-s=7200").await;
@@ -212,7 +212,7 @@ async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
     assert!(refused.to_string().contains("no default"), "{refused}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_touch_with_anything_else_to_write_is_refused() {
     let nodes = cluster(3).await;
     connect(&nodes).await.put("k", "a").await.unwrap();
@@ -234,7 +234,7 @@ async fn a_touch_with_anything_else_to_write_is_refused() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_touch_never_undoes_a_write_where_one_writer_wins() {
     let nodes = cluster(3).await;
     let [.., last, locks] = each_kind(&nodes).await;
@@ -254,7 +254,7 @@ async fn a_touch_never_undoes_a_write_where_one_writer_wins() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_keeps_the_ttl_beats_a_touch_and_never_undoes_a_delete() {
     let nodes = cluster(3).await;
     let [.., last, locks] = each_kind(&nodes).await;
@@ -283,7 +283,7 @@ async fn a_write_that_keeps_the_ttl_beats_a_touch_and_never_undoes_a_delete() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_the_holder_of_a_lock_renews_it() {
     let nodes = cluster(3).await;
     let [.., locks] = each_kind(&nodes).await;
@@ -297,7 +297,7 @@ async fn only_the_holder_of_a_lock_renews_it() {
     assert_eq!(refused, Err(Error::VersionDiffers { present }));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_touch_leaves_a_later_value_as_it_is() {
     let nodes = cluster(3).await;
     for client in each_kind(&nodes).await {
@@ -319,7 +319,7 @@ async fn a_repeated_touch_leaves_a_later_value_as_it_is() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn replace_needs_no_context_and_its_repeat_is_one_write() {
     let nodes = cluster(5).await;
     let [plain, _, _, last, locks] = each_kind(&nodes).await;
@@ -360,7 +360,7 @@ async fn replace_needs_no_context_and_its_repeat_is_one_write() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_ignores_the_new_fields_refuses_the_write() {
     let nodes = cluster(3).await;
     let read = connect(&nodes).await.put("k", "a").await.unwrap();

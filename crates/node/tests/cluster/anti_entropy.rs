@@ -22,7 +22,7 @@ async fn tamper_and_exchange(
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_emptied_replica_is_repaired() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
@@ -61,7 +61,7 @@ async fn an_emptied_replica_is_repaired() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_missed_a_delete_does_not_bring_the_key_back() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();

@@ -5,7 +5,7 @@ use tonic::Code;
 
 use crate::support::cluster;
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn bad_input_gets_an_answer_that_names_the_field_and_the_limit() {
     let nodes = cluster(3).await;
     let client = nodes[0].client();

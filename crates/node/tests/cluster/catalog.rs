@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use tonic::{Code, Status};
 
 use crate::support::{
-    Client, TestNode, bodies, cluster, cluster_with, eventually, grow, memory, set_keyspace,
-    settle, upgraded,
+    Client, TestNode, bodies, cluster, cluster_with, eventually, grow, memory, network,
+    set_keyspace, settle, upgraded,
 };
 
 fn request(keyspace: &str, key: &str) -> PutRequest {
@@ -71,7 +71,7 @@ async fn await_ready(node: &TestNode) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn orders_at_the_same_time_all_hold_or_say_that_they_do_not() {
     let nodes = cluster(3).await;
     let through = |n: usize| &nodes[n % 3];
@@ -119,7 +119,7 @@ async fn orders_at_the_same_time_all_hold_or_say_that_they_do_not() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cleared_keyspace_is_empty_and_usable_at_once_with_a_member_down() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -179,9 +179,7 @@ async fn a_cleared_keyspace_is_empty_and_usable_at_once_with_a_member_down() {
         bodies(&client.range(range).await.unwrap().items[0].values),
         ["w"]
     );
-    let mut kv = KvClient::connect(format!("http://{}", nodes[1].address()))
-        .await
-        .unwrap();
+    let mut kv = KvClient::new(network::channel(nodes[1].address()));
     let mut listing = ListKeysRequest {
         keyspace: "chat".to_owned(),
         limit: Some(1),
@@ -228,7 +226,7 @@ async fn a_cleared_keyspace_is_empty_and_usable_at_once_with_a_member_down() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn versions_keep_rising_and_a_dropped_name_takes_another_kind() {
     let mut nodes = cluster(3).await;
     let client = nodes[1].client();
@@ -267,7 +265,7 @@ async fn versions_keep_rising_and_a_dropped_name_takes_another_kind() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_keyspace_that_was_not_created_can_be_refused() {
     let nodes = cluster(3).await;
     set(&nodes[0], "require-keyspaces", "on").await.unwrap();
@@ -288,7 +286,7 @@ async fn a_keyspace_that_was_not_created_can_be_refused() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_never_answers_by_the_defaults_and_serves_alone_by_its_copy() {
     let mut nodes = cluster(3).await;
     set(&nodes[0], "keyspace/locks", "create linearizable")
@@ -359,7 +357,7 @@ async fn a_node_never_answers_by_the_defaults_and_serves_alone_by_its_copy() {
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn usage_reports_that_exceed_a_gossip_value_arrive() {
     let nodes = cluster(4).await;
     let name = |n| format!("{n:0>64}");
@@ -393,7 +391,7 @@ async fn usage_reports_that_exceed_a_gossip_value_arrive() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_upgraded_cluster_takes_its_keyspaces_and_tokens_into_the_catalog() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_with(3, |number, config| {
@@ -471,7 +469,7 @@ async fn an_upgraded_cluster_takes_its_keyspaces_and_tokens_into_the_catalog() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
     for is_emptied in [true, false] {
         let mut nodes = cluster(3).await;
@@ -518,7 +516,7 @@ async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn changes_of_one_request_are_checked_together_and_switches_still_guard() {
     let nodes = cluster(1).await;
     let change = async |changes: [(&str, &str); 2]| {
@@ -556,7 +554,7 @@ async fn changes_of_one_request_are_checked_together_and_switches_still_guard() 
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_record_is_fetched_again_before_the_node_serves() {
     let disk = memory();
     let mut nodes = cluster_with(3, |number, _| {

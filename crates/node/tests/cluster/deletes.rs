@@ -24,7 +24,7 @@ async fn delete_while_a_replica_is_away(nodes: &mut [TestNode]) -> usize {
     away
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_deleted_key_stays_deleted_when_a_replica_that_was_away_returns() {
     let mut nodes = cluster(4).await;
     let away = delete_while_a_replica_is_away(&mut nodes).await;
@@ -43,7 +43,7 @@ async fn a_deleted_key_stays_deleted_when_a_replica_that_was_away_returns() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_tombstone_is_deleted_only_after_every_owner_has_it() {
     let mut nodes = forgetful(4).await;
     let away = delete_while_a_replica_is_away(&mut nodes).await;

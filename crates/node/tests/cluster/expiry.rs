@@ -1,14 +1,15 @@
 //! Values expire on every node, whoever answers, and are then deleted.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dynamokv::rpc::pb::workers_client::WorkersClient;
 use dynamokv::rpc::pb::{DeleteRequest, GetRequest, ListWorkersRequest, PutRequest, PutResponse};
 use dynamokv::storage::{Family, ObjectKey};
+use tokio::time::Instant;
 use tonic::Code;
 
 use crate::support::{
-    Client, TestNode, bodies, cluster, cluster_with, eventually, memory, set_keyspace,
+    Client, TestNode, bodies, cluster, cluster_with, eventually, memory, network, set_keyspace,
 };
 
 const TTL_MS: u64 = 5_000;
@@ -36,7 +37,7 @@ fn expiring(key: &str, value: &str, context: &[u8]) -> PutRequest {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_expired_value_is_hidden_and_deleted_and_a_renewed_one_stays() {
     let nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -65,7 +66,7 @@ fn lasting(key: &str, ttl_ms: u64) -> PutRequest {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_value_lives_for_its_whole_ttl_on_a_node_whose_clock_is_wrong() {
     let nodes = cluster(3).await;
     let right = nodes[0].client();
@@ -87,7 +88,7 @@ async fn a_value_lives_for_its_whole_ttl_on_a_node_whose_clock_is_wrong() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn values_are_back_after_a_short_leap_of_the_clock_of_a_single_node() {
     let nodes = cluster_with(1, |_, config| {
         config.replicas = 1;
@@ -98,8 +99,7 @@ async fn values_are_back_after_a_short_leap_of_the_clock_of_a_single_node() {
     put(&client, lasting("session", 3_600_000)).await;
     nodes[0].adjust_clock(Duration::from_secs(86_400));
     assert!(client.values("session").await.is_empty());
-    let address = format!("http://{}", nodes[0].running().address());
-    let workers = WorkersClient::connect(address).await.unwrap();
+    let workers = WorkersClient::new(network::channel(nodes[0].running().address()));
     let rounds = async || {
         let workers = workers.clone().list_workers(ListWorkersRequest {}).await;
         let workers = workers.unwrap().into_inner().workers;
@@ -115,7 +115,7 @@ async fn values_are_back_after_a_short_leap_of_the_clock_of_a_single_node() {
     assert_eq!(client.values("session").await, ["a"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn requests_follow_the_settings_of_their_keyspace() {
     let nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -152,7 +152,7 @@ fn session(ttl_ms: Option<u64>) -> PutRequest {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn with_a_longest_ttl_tombstones_go_early_and_an_old_disk_brings_nothing_back() {
     let mut nodes = cluster_with(3, |_, config| {
         config.tombstone_grace_s = 32;
@@ -199,7 +199,7 @@ async fn with_a_longest_ttl_tombstones_go_early_and_an_old_disk_brings_nothing_b
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_keyspace_that_has_had_a_lasting_value_gets_no_longest_ttl() {
     let nodes = cluster(3).await;
     let client = nodes[0].client();

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{GetRequest, PutRequest};
-use dynamokv_client::{Client, Context, Operation};
+use dynamokv_client::{Context, Operation};
 use dynamokv_gateway::{Gateway, GatewayConfig};
 use futures_util::TryStreamExt;
 
 use crate::support::http::{self, Answer, sample};
 use crate::support::{
-    TestNode, bodies, cluster, config, eventually, grow, reserved_address, set_keyspace,
+    TestNode, bodies, cluster, config, eventually, grow, network, reserved_address, set_keyspace,
+    start_gateway,
 };
 
 pub(crate) async fn gateway(nodes: &[TestNode]) -> Gateway {
@@ -20,7 +21,7 @@ pub(crate) async fn gateway(nodes: &[TestNode]) -> Gateway {
     config.grpc_listen = Some("127.0.0.1:0".to_owned());
     config.admin_listen = Some("127.0.0.1:0".to_owned());
     config.redis_listen = Some("127.0.0.1:0".to_owned());
-    let gateway = Gateway::start(config).await.unwrap();
+    let gateway = start_gateway(config).await;
     eventually("the gateway is ready", async || {
         http::get(gateway.http_address(), "/readyz").await.0 == 200
     })
@@ -148,7 +149,7 @@ async fn the_keys(address: &str) {
     assert!(wrong.status == 400 && wrong.body.contains("keyspace"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_can_serve_keys_by_http_itself() {
     let mut founder = config("n1");
     founder.bootstrap = true;
@@ -159,14 +160,13 @@ async fn a_node_can_serve_keys_by_http_itself() {
     one_story(&address).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_gateway_answers_http_and_grpc_as_a_node_does() {
     let nodes = cluster(3).await;
     let gateway = gateway(&nodes).await;
     one_story(gateway.http_address()).await;
 
-    let address = format!("http://{}", gateway.grpc_address().unwrap());
-    let mut kv = KvClient::connect(address).await.unwrap();
+    let mut kv = KvClient::new(network::channel(gateway.grpc_address().unwrap()));
     let request = PutRequest {
         key: "milk".into(),
         value: "2 l".into(),
@@ -192,14 +192,14 @@ async fn a_gateway_answers_http_and_grpc_as_a_node_does() {
     gateway.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_client_sends_all_requests_through_the_gateway() {
     let servers = cluster(3).await;
     let gateway = gateway(&servers).await;
     let address = gateway.grpc_address().unwrap();
-    let client = Client::connect([address]).await.unwrap();
+    let client = network::connect([address]).await.unwrap();
     let topology = client.topology();
-    let direct = Client::connect([servers[0].address()]).await.unwrap();
+    let direct = network::connect([servers[0].address()]).await.unwrap();
     assert_eq!(topology.cluster_id(), direct.topology().cluster_id());
     let asked = topology.nodes().iter().map(|node| node.address.as_str());
     assert_eq!(Vec::from_iter(asked), [address]);
@@ -230,7 +230,7 @@ async fn the_client_sends_all_requests_through_the_gateway() {
     client.get("key 1").await.unwrap_err();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_gateway_hides_the_failure_of_a_node() {
     let mut nodes = cluster(4).await;
     let gateway = gateway(&nodes).await;
@@ -256,7 +256,7 @@ async fn a_gateway_hides_the_failure_of_a_node() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_gateway_has_metrics_and_is_ready_while_a_node_answers() {
     let mut nodes = cluster(3).await;
     let gateway = gateway(&nodes).await;
@@ -303,14 +303,14 @@ async fn a_gateway_has_metrics_and_is_ready_while_a_node_answers() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_gateway_can_start_before_the_cluster() {
     let seed = reserved_address();
     let mut settings = GatewayConfig::default();
     settings.seeds = vec![seed.clone()];
     settings.http_listen = "127.0.0.1:0".to_owned();
     settings.timeout_ms = 200;
-    let gateway = Gateway::start(settings).await.unwrap();
+    let gateway = start_gateway(settings).await;
     let address = gateway.http_address();
     assert_eq!(http::get(address, "/livez").await.0, 200);
     assert_eq!(http::get(address, "/readyz").await.0, 503);
@@ -329,7 +329,7 @@ async fn a_gateway_can_start_before_the_cluster() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_a_last_writer_keyspace_refuses_a_write_after_its_deadline() {
     let nodes = cluster(3).await;
     set_keyspace(&nodes, "sessions", "last-writer").await;

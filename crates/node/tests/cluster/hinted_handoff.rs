@@ -5,7 +5,7 @@ use dynamokv::rpc::pb::HintsRequest;
 
 use crate::support::{bodies, cluster, cluster_with, eventually, memory};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_node_gets_its_hints() {
     let mut nodes = cluster(4).await;
     let away = nodes[1].id();
@@ -43,7 +43,7 @@ async fn a_restarted_node_gets_its_hints() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
     let few = |_, config: &mut NodeConfig| {
         config.hints_max = 5;
@@ -100,7 +100,7 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
     assert!(delivered > 100, "only {delivered} objects were delivered");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_hint_that_cannot_be_delivered_stays_durable_until_it_can() {
     let mut nodes = cluster(4).await;
     let away = nodes[1].id();

@@ -70,7 +70,7 @@ fn sorts(items: &[Item]) -> Vec<&str> {
     sorts.map(Result::unwrap).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_range_has_all_items_in_order_with_siblings_and_without_deleted_ones() {
     let nodes = cluster_with_items().await;
     let [writer, reader, other] = [0, 1, 2].map(|node| nodes[node].client());
@@ -114,7 +114,7 @@ async fn a_range_has_all_items_in_order_with_siblings_and_without_deleted_ones()
     assert_eq!(reader.values(ROOM).await, ["an ordinary key"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn limits_are_named() {
     let nodes = cluster_with_items().await;
     let client = nodes[0].client();
@@ -142,7 +142,7 @@ async fn limits_are_named() {
     refused(asked.unwrap_err(), "1..=3");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_lacks_some_of_many_items_is_repaired() {
     const ITEMS: usize = 1_200; // More than a page.
     let mut nodes = cluster_with_items().await;

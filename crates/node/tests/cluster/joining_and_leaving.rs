@@ -9,7 +9,7 @@ use crate::support::{
     Client, TestNode, bodies, cluster, config, eventually, grow, on_all_replicas, settle,
 };
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn growing_from_three_to_twelve_nodes_hides_no_acknowledged_write() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -81,7 +81,7 @@ async fn wait_for_cleanup(nodes: &[TestNode]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn writes_during_a_change_reach_the_new_ring() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -112,7 +112,7 @@ async fn writes_during_a_change_reach_the_new_ring() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leaving_node_sends_all_its_data_to_the_others_first() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
@@ -147,7 +147,7 @@ async fn a_leaving_node_sends_all_its_data_to_the_others_first() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leaving_node_delivers_its_hints_and_continues_to_leave_after_a_restart() {
     let mut nodes = cluster(5).await;
     let client = nodes[0].client();
@@ -174,7 +174,7 @@ async fn a_leaving_node_delivers_its_hints_and_continues_to_leave_after_a_restar
     on_all_replicas(&client, 200).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn new_owners_have_all_data_of_a_removed_member() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
@@ -195,7 +195,7 @@ async fn new_owners_have_all_data_of_a_removed_member() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_join_continues_after_the_removal_of_a_dead_source() {
     let mut nodes = cluster(5).await;
     let client = nodes[0].client();

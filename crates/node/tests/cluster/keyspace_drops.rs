@@ -11,7 +11,9 @@ use dynamokv::rpc::pb::{
 use dynamokv::storage::{Family, FaultEngine};
 use tonic::{Code, Status};
 
-use crate::support::{Client, TestNode, bodies, cluster_with, eventually, memory, upgraded};
+use crate::support::{
+    Client, TestNode, bodies, cluster_with, eventually, memory, network, upgraded,
+};
 
 const KEYS: usize = 50;
 
@@ -78,7 +80,7 @@ async fn filled_cluster() -> (Vec<TestNode>, FaultEngine) {
     (nodes, disk)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_drop_waits_for_a_member_that_is_down_and_then_frees_the_name() {
     let (mut nodes, _) = filled_cluster().await;
     let client = nodes[0].client();
@@ -116,10 +118,7 @@ async fn a_drop_waits_for_a_member_that_is_down_and_then_frees_the_name() {
         keyspace: "sessions".to_owned(),
         ..ListKeysRequest::default()
     };
-    let mut kv =
-        dynamokv::rpc::pb::kv_client::KvClient::connect(format!("http://{}", nodes[1].address()))
-            .await
-            .unwrap();
+    let mut kv = dynamokv::rpc::pb::kv_client::KvClient::new(network::channel(nodes[1].address()));
     let listed = match kv.list_keys(listing).await {
         Ok(pages) => pages.into_inner().message().await.map(drop),
         Err(refused) => Err(refused),
@@ -171,7 +170,7 @@ async fn a_drop_waits_for_a_member_that_is_down_and_then_frees_the_name() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_drop_does_not_wait_for_a_removed_member() {
     let (mut nodes, _) = filled_cluster().await;
     let away = nodes[2].id();
@@ -184,7 +183,7 @@ async fn a_drop_does_not_wait_for_a_removed_member() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_older_copy_of_a_member_does_not_bring_a_dropped_keyspace_back() {
     let (mut nodes, disk) = filled_cluster().await;
     nodes[2].stop().await;

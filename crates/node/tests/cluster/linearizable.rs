@@ -14,7 +14,7 @@ use tonic::Status;
 
 use crate::support::{
     self, TestNode, cluster, cluster_with, eventually, forgetful, grow, http, is_recovering,
-    memory, process,
+    memory, network, process,
 };
 
 async fn order(address: &str, value: Option<&str>) -> Result<(), Status> {
@@ -39,7 +39,7 @@ async fn create(addresses: Vec<&str>) -> Client {
     for address in &addresses {
         await_settings(address, Some("linearizable")).await;
     }
-    Client::connect(addresses)
+    network::connect(addresses)
         .await
         .unwrap()
         .in_keyspace("locks")
@@ -49,7 +49,7 @@ async fn locks(nodes: &[TestNode]) -> Client {
     create(nodes.iter().map(TestNode::address).collect()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn one_client_wins_and_the_others_get_its_version() {
     let nodes = cluster(3).await;
     let client = locks(&nodes).await;
@@ -86,7 +86,7 @@ async fn one_client_wins_and_the_others_get_its_version() {
     assert!(matches!(item, Err(Error::Invalid(_))), "{item:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_owner_shows_its_own_copy() {
     let nodes = cluster(3).await;
     let written = locks(&nodes).await.create("key", "x").await.unwrap();
@@ -111,11 +111,11 @@ async fn each_owner_shows_its_own_copy() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_drop() {
     let nodes = forgetful(3).await;
     let address = nodes[0].address();
-    let client = Client::connect([address])
+    let client = network::connect([address])
         .await
         .unwrap()
         .in_keyspace("locks");
@@ -146,18 +146,18 @@ async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_dro
     await_settings(address, Some("linearizable ttl-s=60")).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_emptied_owner_votes_only_after_it_has_caught_up() {
     votes_only_after_it_has_caught_up(false, |_| memory()).await;
 }
 
 /// No member can tell such a copy from a disk after a crash.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_owner_on_a_recent_copy_of_its_disk_votes_only_after_it_has_caught_up() {
     votes_only_after_it_has_caught_up(true, |disk| Arc::new(disk.image(0))).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_majority_that_has_restarted_answers_without_the_third_owner() {
     let mut nodes = cluster(3).await;
     let client = locks(&nodes).await;
@@ -172,13 +172,13 @@ async fn a_majority_that_has_restarted_answers_without_the_third_owner() {
     client.replace("key", version, "y").await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_owner_that_has_restarted_counts_while_another_one_cannot_write() {
     let disks = [(); 3].map(|()| FaultEngine::new(Family::CLUSTER));
     let mut nodes = cluster_with(3, |number, _| Arc::new(disks[number - 1].clone())).await;
     locks(&nodes).await;
     disks[2].set_full(true);
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     let client = client.in_keyspace("locks");
     let version = client.create("key", "x").await.unwrap().version.unwrap();
     nodes[1].kill().await;
@@ -214,7 +214,7 @@ async fn votes_only_after_it_has_caught_up(
     nodes[2].restart().await.unwrap();
     nodes[1].restart().await.unwrap();
     await_settings(nodes[1].address(), Some("linearizable")).await;
-    let direct = Client::connect([nodes[1].address()]).await.unwrap();
+    let direct = network::connect([nodes[1].address()]).await.unwrap();
     assert!(
         direct
             .in_keyspace("locks")
@@ -235,7 +235,7 @@ async fn votes_only_after_it_has_caught_up(
     assert_eq!(client.get("key").await.unwrap().version, version);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident() {
     const KEYS: usize = 600;
     let mut nodes = cluster(3).await;
@@ -271,7 +271,7 @@ async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident(
     support::settle(&nodes, 3).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn deleted_and_expired_keys_leave_no_record_and_their_versions_go_on() {
     let disks = [memory(), memory(), memory()];
     let nodes = cluster_with(3, |number, config| {
@@ -302,7 +302,7 @@ async fn deleted_and_expired_keys_leave_no_record_and_their_versions_go_on() {
     assert!(client.create("expired", "y").await.unwrap().version > first.version);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn versions_are_entity_tags() {
     let nodes = cluster_with(3, |_, config| {
         config.http_listen = Some("127.0.0.1:0".to_owned());
@@ -348,7 +348,7 @@ async fn versions_are_entity_tags() {
     assert!(nodes[0].client().values("key").await.is_empty());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_lone_member_does_not_pass_for_a_majority_of_three() {
     let mut nodes = cluster(1).await;
     let client = locks(&nodes).await;
@@ -362,6 +362,7 @@ async fn a_lone_member_does_not_pass_for_a_majority_of_three() {
 
 /// `LOCK_SECONDS` sets the least duration.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
     let seconds = std::env::var("LOCK_SECONDS").map_or(8, |seconds| seconds.parse().unwrap());
     // The test ends the holders. This limit ends them if the test is killed.
@@ -418,7 +419,7 @@ async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
     println!("{} turns, {kills} kills", lines.len() / 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_sweep_that_keeps_failing_is_a_problem_until_it_works() {
     let mut nodes = cluster(3).await;
     locks(&nodes).await;

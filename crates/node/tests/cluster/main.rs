@@ -1,4 +1,4 @@
-//! Clusters of real nodes over loopback, in this process. Each file proves one promise of the store.
+//! Clusters of real nodes in this process. Each file proves one promise of the store.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod amendments;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use dynamokv::Restore;
@@ -16,10 +15,10 @@ use dynamokv::storage::{
 };
 use parking_lot::Mutex;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use crate::support::{
-    Client, TestNode, bodies, cluster, cluster_with, config, eventually, memory, settle,
+    Client, TestNode, bodies, cluster, cluster_with, config, eventually, memory, network, now_ms,
+    settle,
 };
 
 /// On a slow machine, this number of partitions keeps a node busy for long enough that connections
@@ -30,8 +29,7 @@ async fn warnings(client: &Client) -> Option<Vec<String>> {
 }
 
 async fn listed(node: &TestNode) -> Result<BTreeSet<String>, Status> {
-    let channel = Channel::from_shared(format!("http://{}", node.address())).unwrap();
-    let mut client = KvClient::new(channel.connect_lazy());
+    let mut client = KvClient::new(network::channel(node.address()));
     let pages = client.list_keys(ListKeysRequest::default()).await;
     let mut pages = pages?.into_inner();
     let mut keys = BTreeSet::new();
@@ -64,7 +62,7 @@ async fn all_have(nodes: &[TestNode], keys: &[String], value: &str) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_works_with_thousands_of_partitions() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_with(3, |number, config| {
@@ -111,8 +109,7 @@ async fn a_cluster_works_with_thousands_of_partitions() {
 
     nodes[2].kill().await;
     let restored = Arc::new(disk.image(0));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let order = Restore::new("snapshot", "data", now.as_millis().try_into().unwrap());
+    let order = Restore::new("snapshot", "data", now_ms());
     dynamokv::restore_on(restored.clone(), &order).unwrap();
     nodes[2].replace_disk(restored);
     nodes[2].restart().await.unwrap();
@@ -153,7 +150,7 @@ fn has_siblings(node: &TestNode, key: &str) -> bool {
     record.is_some_and(|record| record.len() > SIBLINGS * VALUE_BYTES)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_key_larger_than_a_message_reaches_every_owner_and_delays_no_other() {
     let mut nodes = cluster(4).await;
     for node in &mut nodes {
@@ -198,7 +195,7 @@ async fn a_key_larger_than_a_message_reaches_every_owner_and_delays_no_other() {
     assert!(has_siblings(&nodes[heir], "large"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn anti_entropy_repairs_a_key_larger_than_a_message_in_both_directions() {
     let mut nodes = cluster_with(2, |id, config| {
         narrow(config);
@@ -309,7 +306,7 @@ impl Snapshot for RottenSnapshot<'_> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_unreadable_record_delays_no_other_and_is_reported() {
     let disk = Arc::new(Rotten {
         disk: MemoryEngine::new(Family::CLUSTER),

@@ -5,7 +5,7 @@ use tonic::Code;
 
 use crate::support::{cluster, eventually};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn any_node_serves_any_request() {
     let nodes = cluster(5).await;
     for n in 0..40 {
@@ -20,7 +20,7 @@ async fn any_node_serves_any_request() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_quorum_of_two_fails_with_two_of_three_nodes_down() {
     let mut nodes = cluster(3).await;
     for node in &mut nodes[1..] {
@@ -45,7 +45,7 @@ async fn a_quorum_of_two_fails_with_two_of_three_nodes_down() {
     assert!(error.message().contains("2 answers are needed"), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn writes_do_not_wait_for_a_replica_that_is_down() {
     let mut nodes = cluster(3).await;
     let dead = nodes[2].id();

@@ -1,14 +1,17 @@
 //! A keyspace keeps its quotas, through whichever nodes it is used.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dynamokv::gossip::{KEY_USAGE, UsageReport};
 use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest};
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::support::{Client, TestNode, cluster, eventually, grow, holds_within, set_keyspace};
+use crate::support::{
+    Client, TestNode, cluster, eventually, grow, holds_within, network, set_keyspace,
+};
 
 const KEYSPACE: &str = "limited";
 
@@ -73,7 +76,7 @@ async fn fill(nodes: &[TestNode]) -> (u64, Status) {
     (ends.iter().map(|end| end.0).sum(), ends.remove(0).1)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn keys_and_bytes_stop_within_five_percent_of_their_quota() {
     for (settings, quota) in [
         ("keys-max=5000", "`keys-max` of 5000"),
@@ -90,7 +93,7 @@ async fn keys_and_bytes_stop_within_five_percent_of_their_quota() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_full_keyspace_takes_writes_that_do_not_grow_and_deletes_make_room() {
     for kind in ["", " linearizable"] {
         let nodes = cluster(3).await;
@@ -132,7 +135,7 @@ async fn a_full_keyspace_takes_writes_that_do_not_grow_and_deletes_make_room() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn keys_count_that_are_older_than_the_quota_a_start_or_a_member() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -174,9 +177,8 @@ async fn read_through(clients: &[Client]) -> usize {
     reads.iter().flatten().count()
 }
 
-/// The unit tests of the token bucket have the 5 %, in virtual time. Here a busy machine must not
-/// matter: 200 reads take 5 s, and would take a third of that if each node had the whole limit.
-#[tokio::test(flavor = "multi_thread")]
+/// 200 reads take 5 s, and would take a third of that if each node had the whole limit.
+#[tokio::test(start_paused = true)]
 async fn the_nodes_share_one_limit_of_requests() {
     let nodes = cluster(3).await;
     set_keyspace(&nodes, KEYSPACE, "requests-per-second=40").await;
@@ -197,7 +199,7 @@ async fn the_nodes_share_one_limit_of_requests() {
     assert!(took > Duration::from_millis(2_500), "{took:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_listing_of_several_pages_counts_as_one_request() {
     let nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -206,7 +208,7 @@ async fn a_listing_of_several_pages_counts_as_one_request() {
         client.put_request(request).await.unwrap();
     }
     set_keyspace(&nodes, KEYSPACE, "requests-per-second=1").await;
-    let client = dynamokv_client::Client::connect([nodes[0].address()]).await;
+    let client = network::connect([nodes[0].address()]).await;
     let client = client.unwrap().in_keyspace(KEYSPACE);
     let keys: Vec<_> = client.keys().try_collect().await.unwrap();
     assert_eq!(keys.len(), 1_500);

@@ -6,7 +6,7 @@ use futures_util::TryStreamExt;
 use serde_json::{Value as Json, json};
 
 use crate::gateway::gateway;
-use crate::support::{TestNode, cluster_with, eventually, http, memory};
+use crate::support::{TestNode, cluster_with, eventually, http, memory, network};
 
 async fn cluster() -> (Vec<TestNode>, Client) {
     let nodes = cluster_with(3, |_, config| {
@@ -19,7 +19,7 @@ async fn cluster() -> (Vec<TestNode>, Client) {
         let lists = async || send(address, "GET", "items").await.0 == 200;
         eventually("partition keys are listed", lists).await;
     }
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     (nodes, client)
 }
 
@@ -61,7 +61,7 @@ async fn sorts(address: &str, path: &str) -> Vec<Json> {
     items.iter().map(|item| item["sort_text"].clone()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_room_is_paged_trimmed_and_deleted_by_http() {
     let (nodes, client) = cluster().await;
     let gateway = gateway(&nodes).await;
@@ -127,7 +127,7 @@ async fn a_room_is_paged_trimmed_and_deleted_by_http() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_client_trims_a_queue_and_finds_each_partition_key_once() {
     let (_nodes, client) = cluster().await;
     let queue = client.items_of("queue");
@@ -175,7 +175,7 @@ async fn the_client_trims_a_queue_and_finds_each_partition_key_once() {
     assert_eq!(count, rooms.len() + 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_delete_with_swapped_bounds_is_refused() {
     let (nodes, _) = cluster().await;
     let address = nodes[0].running().http_address().unwrap();

@@ -1,11 +1,11 @@
 //! Each port of a node and of a gateway tells a load balancer whether it can serve.
 
-use dynamokv_client::{Client, Context, Options};
+use dynamokv_client::{Context, Options};
 
 use crate::gateway::gateway;
-use crate::support::{Redis, cluster_with, eventually, http, memory};
+use crate::support::{Redis, cluster_with, eventually, http, memory, network};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_node_and_gateway_are_alive_but_not_ready() {
     let mut nodes = cluster_with(3, |_, config| {
         let any_port = Some("127.0.0.1:0".to_owned());
@@ -48,7 +48,7 @@ async fn without_a_quorum_node_and_gateway_are_alive_but_not_ready() {
 
     // Both still serve what they can.
     for address in [last.address(), gateway.grpc_address().unwrap()] {
-        let client = Client::connect([address]).await.unwrap().with(Options {
+        let client = network::connect([address]).await.unwrap().with(Options {
             w: Some(1),
             ..Options::default()
         });

@@ -2,18 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::{Get, Operation, Request, Store, Trusted, Values, Write};
 use dynamokv::storage::ObjectKey;
-use dynamokv_client::{AnswerKind, Client, Options, QuorumMode};
+use dynamokv_client::{AnswerKind, Options, QuorumMode};
 use dynamokv_redis_core::{Command, Program, Protocol};
 use dynamokv_serve::Lanes;
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use crate::gateway::gateway;
-use crate::support::{Redis, TestNode, cluster_with, eventually, memory, now_ms, set_keyspace};
+use crate::support::{
+    Redis, TestNode, cluster_with, eventually, memory, network, now_ms, set_keyspace,
+};
 
 async fn cluster() -> Vec<TestNode> {
     cluster_of(3).await
@@ -40,7 +43,7 @@ async fn other(nodes: &[TestNode], settings: &str) -> Redis {
     redis
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn first_writes_at_all_nodes_create_one_keyspace_and_count_exactly() {
     let mut nodes = cluster().await;
     let gateway = gateway(&nodes).await;
@@ -62,7 +65,7 @@ async fn first_writes_at_all_nodes_create_one_keyspace_and_count_exactly() {
     let all: BTreeSet<String> = (1..=350).map(|number| format!(":{number}")).collect();
     assert_eq!(told.into_iter().collect::<BTreeSet<_>>(), all);
 
-    let client = Client::connect([nodes[0].address()])
+    let client = network::connect([nodes[0].address()])
         .await
         .unwrap()
         .in_keyspace("redis");
@@ -77,10 +80,10 @@ async fn first_writes_at_all_nodes_create_one_keyspace_and_count_exactly() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_usual_database_with_siblings_is_refused_and_keeps_its_keys() {
     let nodes = cluster().await;
-    let client = Client::connect([nodes[0].address()])
+    let client = network::connect([nodes[0].address()])
         .await
         .unwrap()
         .in_keyspace("redis");
@@ -107,7 +110,7 @@ async fn a_usual_database_with_siblings_is_refused_and_keeps_its_keys() {
     redis.check("SET a 1", "+OK").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_first_write_needs_no_member_that_is_down() {
     let mut nodes = cluster().await;
     nodes[2].kill().await;
@@ -118,7 +121,7 @@ async fn a_first_write_needs_no_member_that_is_down() {
     redis.check("SET a 1; INCR a", "+OK; :2").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_first_write_names_too_many_members_that_are_down_and_reads_go_on() {
     let mut nodes = cluster_of(5).await;
     nodes[3].kill().await;
@@ -145,7 +148,7 @@ async fn a_first_write_names_too_many_members_that_are_down_and_reads_go_on() {
     assert!(warnings.contains("WRITE in redis"), "{warnings}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_pipeline_never_reads_a_new_flag_with_old_data() {
     let nodes = cluster().await;
     let gateway = gateway(&nodes).await;
@@ -183,7 +186,7 @@ async fn a_pipeline_never_reads_a_new_flag_with_old_data() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn writes_that_overlap_keep_the_order_of_each_key() {
     let nodes = cluster_with(3, |_, config| {
         config.redis_listen = Some("127.0.0.1:0".to_owned());
@@ -203,7 +206,7 @@ async fn writes_that_overlap_keep_the_order_of_each_key() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_notices_each_change_of_its_key() {
     let nodes = cluster().await;
     let mut ours = at(&nodes[0]).await;
@@ -228,7 +231,7 @@ async fn a_watch_notices_each_change_of_its_key() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn several_keys_go_one_by_one_and_some_need_the_setting() {
     let nodes = cluster().await;
     let mut redis = other(&nodes, "linearizable").await;
@@ -273,7 +276,7 @@ async fn several_keys_go_one_by_one_and_some_need_the_setting() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_scan_goes_on_at_any_node_and_has_each_key_once() {
     let nodes = cluster().await;
     let gateway = gateway(&nodes).await;
@@ -314,7 +317,7 @@ async fn a_scan_goes_on_at_any_node_and_has_each_key_once() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_key_never_expires_early() {
     let nodes = cluster().await;
     let mut holder = at(&nodes[0]).await;
@@ -336,7 +339,7 @@ async fn a_key_never_expires_early() {
     assert!(sent.elapsed() >= Duration::from_millis(300));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_limits_of_a_keyspace_hold_for_the_result() {
     let nodes = cluster().await;
     let settings = "keys-max=2 linearizable ttl-max-s=900 ttl-s=500 value-bytes-max=8";
@@ -357,7 +360,7 @@ async fn the_limits_of_a_keyspace_hold_for_the_result() {
     redis.check("INCR a; DEL a", ":1235; :1").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn where_the_last_writer_wins_nothing_is_approximated() {
     let mut nodes = cluster().await;
     let mut redis = other(&nodes, "last-writer read-quorum=2 write-quorum=1").await;
@@ -391,10 +394,10 @@ async fn where_the_last_writer_wins_nothing_is_approximated() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn with_one_owner_only_commands_that_write_what_they_read_fail() {
     let mut nodes = cluster_of(5).await;
-    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = network::connect([nodes[0].address()]).await.unwrap();
     let owners = client.in_keyspace("other").owners(b"a");
     nodes.sort_by_key(|node| owners.iter().any(|owner| owner.to_string() == node.id()));
 
@@ -447,7 +450,7 @@ async fn with_one_owner_only_commands_that_write_what_they_read_fail() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_read_cannot_write_and_a_repeat_gets_its_reply_unless_that_is_long() {
     let nodes = cluster().await;
     let mut redis = other(&nodes, "linearizable").await;
@@ -482,7 +485,7 @@ async fn a_read_cannot_write_and_a_repeat_gets_its_reply_unless_that_is_long() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_database_has_a_keyspace_of_its_own_that_tools_can_see() {
     let nodes = cluster().await;
     let gateway = gateway(&nodes).await;
@@ -506,7 +509,7 @@ async fn each_database_has_a_keyspace_of_its_own_that_tools_can_see() {
     redis.check(sent, expected).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_command_counts_against_the_request_quota() {
     let nodes = cluster().await;
     let mut redis = other(&nodes, "linearizable requests-per-second=2").await;
@@ -528,7 +531,7 @@ async fn each_command_counts_against_the_request_quota() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_scan_without_matches_returns_before_it_has_seen_all_keys() {
     let nodes = cluster().await;
     let mut redis = other(&nodes, "last-writer").await;

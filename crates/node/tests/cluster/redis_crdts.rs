@@ -96,6 +96,7 @@ async fn put(node: &TestNode, key: &str, sort: Option<&'static str>, value: &'st
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs redis-server; `make test` runs it"]
 async fn random_pipelines_get_the_replies_of_redis() {
     let folder = TempDir::new().unwrap();
     let _server = Command::new("redis-server")
@@ -143,7 +144,7 @@ async fn random_pipelines_get_the_replies_of_redis() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_large_set_is_scanned_in_pages_and_whole_at_another_port() {
     let nodes = cluster().await;
     let mut clients = [at(&nodes[0]).await, at(&nodes[1]).await];
@@ -168,7 +169,7 @@ async fn a_large_set_is_scanned_in_pages_and_whole_at_another_port() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn plain_values_are_strings_and_listings_have_each_key_once() {
     let nodes = cluster().await;
     let mut clients = [at(&nodes[0]).await, at(&nodes[1]).await];
@@ -198,7 +199,7 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_set_is_listed_while_its_replicas_differ() {
     let mut nodes = cluster().await;
     nodes[2].kill().await;
@@ -214,7 +215,7 @@ async fn a_set_is_listed_while_its_replicas_differ() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     let nodes = cluster().await;
     let mut redis = at(&nodes[0]).await;

@@ -2,7 +2,7 @@
 
 use crate::support::{TestNode, config};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_second_node_with_the_same_id_is_refused() {
     let mut founder = config("n1");
     founder.bootstrap = true;
@@ -17,7 +17,7 @@ async fn a_second_node_with_the_same_id_is_refused() {
     assert_eq!(first.client().ring(None).await.shares.len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_with_another_cluster_name_is_refused() {
     let mut founder = config("n1");
     founder.bootstrap = true;

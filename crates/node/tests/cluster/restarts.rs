@@ -2,7 +2,7 @@
 
 use crate::support::{bodies, cluster, eventually};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_restarts_alone_more_than_once_still_knows_the_others() {
     let mut nodes = cluster(2).await;
     for node in &mut nodes {
@@ -22,7 +22,7 @@ async fn a_member_that_restarts_alone_more_than_once_still_knows_the_others() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_node_serves_requests_before_the_first_gossip_round() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -43,7 +43,7 @@ async fn a_restarted_node_serves_requests_before_the_first_gossip_round() {
     assert_eq!(client.values("k").await, ["w"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_was_closed_reports_no_failed_task() {
     let nodes = cluster(1).await;
     nodes[0].running().parts().close().await.unwrap();

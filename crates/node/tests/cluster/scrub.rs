@@ -7,9 +7,8 @@ use std::sync::Arc;
 use dynamokv::storage::bytes::Bytes;
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv::storage::{Batch, Engine, Family, LogEngine, LogOptions, ObjectStore};
-use dynamokv_client::Client;
 
-use crate::support::{TestNode, bodies, cluster_with, eventually, memory, set_keyspace};
+use crate::support::{TestNode, bodies, cluster_with, eventually, memory, network, set_keyspace};
 
 fn records(disk: &dyn Engine) -> Vec<(Bytes, Bytes)> {
     let snapshot = disk.snapshot();
@@ -29,7 +28,7 @@ async fn damage_is_repaired(disk: Arc<dyn Engine>, cache_mib: usize) {
     })
     .await;
     set_keyspace(&nodes, "locks", "linearizable").await;
-    let client = Client::connect(nodes.iter().map(TestNode::address));
+    let client = network::connect(nodes.iter().map(TestNode::address));
     let client = client.await.unwrap();
     nodes[0].client().put("key", "object", b"").await.unwrap();
     let locks = client.in_keyspace("locks");
@@ -57,7 +56,7 @@ async fn damage_is_repaired(disk: Arc<dyn Engine>, cache_mib: usize) {
     eventually("the disk has both records", has_both).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_scrub_in_the_order_of_the_keys_leads_to_a_repair() {
     for cache_mib in [0, 8] {
         damage_is_repaired(memory(), cache_mib).await;

@@ -2,7 +2,7 @@
 
 use crate::support::{bodies, cluster, eventually};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn concurrent_writes_through_one_coordinator_are_all_kept() {
     let nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -15,7 +15,7 @@ async fn concurrent_writes_through_one_coordinator_are_all_kept() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn writes_in_sequence_through_two_coordinators_leave_no_siblings() {
     let nodes = cluster(3).await;
     let clients = [nodes[0].client(), nodes[1].client()];
@@ -33,7 +33,7 @@ async fn writes_in_sequence_through_two_coordinators_leave_no_siblings() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_coordinator_reuses_no_dots() {
     let mut nodes = cluster(3).await;
     let mut context = nodes[0]

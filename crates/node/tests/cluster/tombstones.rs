@@ -24,7 +24,7 @@ async fn remember(nodes: &[&TestNode], key: &str) -> usize {
     remember
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
     let mut nodes = forgetful(4).await;
     let owners = nodes[0].client().owners("k").await;
@@ -87,7 +87,7 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_with_a_wrong_clock_collects_by_the_time_of_the_others() {
     let mut nodes = forgetful(3).await;
     nodes[2].kill().await;
@@ -124,7 +124,7 @@ async fn a_node_with_a_wrong_clock_collects_by_the_time_of_the_others() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn hints_reach_the_owners_although_clocks_have_jumped_by_a_year() {
     let mut nodes = cluster(5).await;
     let owners = nodes[0].client().owners("k").await;
@@ -154,7 +154,7 @@ async fn hints_reach_the_owners_although_clocks_have_jumped_by_a_year() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_was_held_while_the_clock_was_wrong_is_not_old_once_it_is_right() {
     let mut nodes = cluster(4).await;
     let owners = nodes[0].client().owners("k").await;

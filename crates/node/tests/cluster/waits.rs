@@ -118,6 +118,8 @@ async fn a_batch_goes_on_without_its_slow_keys_and_no_write_begins_late() {
     let mut outcomes = service.call(&Trusted, vec![get("fast"), get("1-known-slow"), hurried]);
     assert!(matches!(outcomes.next().await, Some((0, Ok(_)))));
 
+    // The timeout must have passed on a fast machine too.
+    tokio::time::sleep(Duration::from_millis(2)).await;
     disk.is_released.store(true, SeqCst);
     let mut rest: Vec<_> = outcomes.collect().await;
     rest.sort_by_key(|(index, _)| *index);

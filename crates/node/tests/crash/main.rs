@@ -30,23 +30,25 @@ async fn every<K: rounds::Keys>(kills: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_standalone_node_keeps_what_it_acknowledged_over_ten_kills() {
     every::<raw::Keys>(SHORT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_member_of_a_cluster_keeps_what_it_acknowledged_over_ten_kills() {
     every::<versioned_keys::Keys>(SHORT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: cargo test --test crash -- --ignored"]
+#[ignore = "not checked: takes minutes; `make verify-all` runs it"]
 async fn a_standalone_node_keeps_what_it_acknowledged_over_two_hundred_kills() {
     every::<raw::Keys>(LONG).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: cargo test --test crash -- --ignored"]
+#[ignore = "not checked: takes minutes; `make verify-all` runs it"]
 async fn a_member_of_a_cluster_keeps_what_it_acknowledged_over_two_hundred_kills() {
     every::<versioned_keys::Keys>(LONG).await;
 }

@@ -4,5 +4,6 @@
 mod choice;
 mod single;
 mod snapshots;
+mod threaded;
 
 use dynamokv_testkit as support;

@@ -45,6 +45,7 @@ fn keys() -> impl Iterator<Item = String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refilled() {
     let folder = tempfile::tempdir().unwrap();
     let snapshots = folder.path().join("snapshots");
@@ -200,6 +201,7 @@ async fn a_restored_node_is_refused_if_its_snapshot_has_expired_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
     let folder = tempfile::tempdir().unwrap();
     let snapshots = folder.path().join("snapshots");
@@ -261,6 +263,7 @@ async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn errors_of_snapshots_and_restores_name_the_cause() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("n1");

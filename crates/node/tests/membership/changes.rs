@@ -79,7 +79,7 @@ async fn write_and_read(client: Client, stop: Arc<AtomicBool>) -> u32 {
     written
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_single_copy_becomes_three_under_load_once_there_are_three_nodes() {
     let mut founder = config("n1");
     founder.bootstrap = true;
@@ -122,7 +122,7 @@ async fn a_single_copy_becomes_three_under_load_once_there_are_three_nodes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn four_copies_become_two_under_load_and_nothing_is_lost() {
     let nodes = cluster(4).await;
     let client = nodes[0].client();
@@ -152,7 +152,7 @@ async fn four_copies_become_two_under_load_and_nothing_is_lost() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_node_replaces_a_dead_one_in_one_change() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
@@ -195,7 +195,7 @@ async fn a_new_node_replaces_a_dead_one_in_one_change() {
     assert_eq!(client.ring(None).await.change, after.change);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn replacing_an_unknown_member_waits_and_is_reported() {
     let mut nodes = cluster(3).await;
     let mut heir = joiner("heir", &nodes);
@@ -212,7 +212,7 @@ async fn replacing_an_unknown_member_waits_and_is_reported() {
     assert_eq!(client.ring(None).await.shares.len(), 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_weight_and_zone_move_data_and_survive_a_restart() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
@@ -258,7 +258,7 @@ async fn a_new_weight_and_zone_move_data_and_survive_a_restart() {
     assert!(held(&client.ring(None).await)[&light] > held(&before)[&light]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_invalid_weight_or_zone_names_its_field() {
     let nodes = cluster(1).await;
     let refusal = async |weight: Option<u32>, zone: Option<String>| {
@@ -281,7 +281,7 @@ async fn an_invalid_weight_or_zone_names_its_field() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_preview_matches_the_change() {
     let mut servers = cluster(4).await;
     let client = servers[0].client();
@@ -340,7 +340,7 @@ async fn a_preview_matches_the_change() {
     assert!((0.7..1.6).contains(&ratio), "{newcomer:?} for {streamed:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_preview_warns_and_names_invalid_fields() {
     let servers = cluster(3).await;
     let client = servers[0].client();
@@ -397,7 +397,7 @@ async fn a_preview_warns_and_names_invalid_fields() {
     assert_eq!((nothing.moves, nothing.nodes.len()), (0, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn requests_during_a_change_wait_and_show_the_reason() {
     let mut servers = cluster(5).await;
     let client = servers[0].client();
@@ -445,7 +445,7 @@ async fn requests_during_a_change_wait_and_show_the_reason() {
     assert!(weights.contains(&400), "{weights:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_transfer_resumes_after_a_restart_of_either_side() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
@@ -496,7 +496,7 @@ async fn a_transfer_resumes_after_a_restart_of_either_side() {
     read_as(&client, 600, &"v".repeat(4_000)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_join_a_leave_and_a_removal_are_one_change() {
     let mut nodes = cluster(5).await;
     let client = nodes[0].client();

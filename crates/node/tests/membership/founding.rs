@@ -29,7 +29,7 @@ async fn problem(node: &TestNode, kind: &str) -> String {
     found.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nodes_with_the_same_settings_create_exactly_one_cluster() {
     let seeds = addresses::<3>();
     let mut nodes = Vec::new();
@@ -72,7 +72,7 @@ async fn nodes_with_the_same_settings_create_exactly_one_cluster() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_first_member_without_its_disk_stops_when_it_meets_its_old_cluster() {
     let mut nodes = cluster(3).await;
     nodes[1].client().put("key", "value", b"").await.unwrap();
@@ -92,7 +92,7 @@ async fn a_first_member_without_its_disk_stops_when_it_meets_its_old_cluster() {
     assert_eq!(nodes[1].client().values("key").await, ["value"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_unreachable_seed_is_reported_with_the_reason() {
     let nobody = addresses::<2>();
     let mut lost = config("n1");
@@ -117,7 +117,7 @@ async fn an_unreachable_seed_is_reported_with_the_reason() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn bootstrap_names_the_first_seed_if_that_is_another_node() {
     let [first] = addresses::<1>();
     let mut second = config("n2");
@@ -127,7 +127,7 @@ async fn bootstrap_names_the_first_seed_if_that_is_another_node() {
     assert!(waits.contains(&first) && waits.contains("first"), "{waits}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_single_node_serves_at_once_and_restarts_without_options() {
     let mut single = config("n1");
     single.single = true;
@@ -148,7 +148,7 @@ async fn a_single_node_serves_at_once_and_restarts_without_options() {
     problem(&nodes[0], "single-copy").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn quorums_follow_the_cluster_and_settings_without_effect_are_reported() {
     let mut founder = config("n1");
     founder.bootstrap = true;

@@ -35,7 +35,7 @@ async fn all_restart_and_the_last_never_returns(nodes: &mut Vec<TestNode>) -> St
     dead
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_missing_after_a_restart_of_all_is_listed_and_can_be_removed() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
@@ -55,7 +55,7 @@ async fn a_member_missing_after_a_restart_of_all_is_listed_and_can_be_removed() 
     on_all_replicas(&client, 50).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_missing_after_a_restart_of_all_can_be_replaced() {
     let mut servers = cluster(4).await;
     let dead = all_restart_and_the_last_never_returns(&mut servers).await;
@@ -73,7 +73,7 @@ async fn a_member_missing_after_a_restart_of_all_can_be_replaced() {
     settle(&servers, 4).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_removal_without_a_majority_needs_an_explicit_order() {
     let mut nodes = cluster(3).await;
     let dead = [nodes[1].id(), nodes[2].id()];
@@ -104,7 +104,7 @@ async fn a_removal_without_a_majority_needs_an_explicit_order() {
     settle(&nodes, 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_removed_by_mistake_rejoins_with_its_writes() {
     let mut servers = cluster(3).await;
     let removed = servers[2].id();
@@ -162,7 +162,7 @@ async fn a_node_removed_by_mistake_rejoins_with_its_writes() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_restored_during_a_change_does_not_block_it() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster(3).await;
@@ -217,7 +217,7 @@ async fn a_member_restored_during_a_change_does_not_block_it() {
     on_all_replicas(&nodes[0].client(), 50).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_a_removed_node_can_rejoin() {
     let mut nodes = cluster(2).await;
     nodes[1].stop().await;

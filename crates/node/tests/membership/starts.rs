@@ -83,7 +83,7 @@ async fn all_have(nodes: &[TestNode], value: &str) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nodes_that_swap_their_addresses_are_not_confused() {
     let (mut nodes, _) = three().await;
     fill(&nodes[0].client(), "v").await;
@@ -108,7 +108,7 @@ async fn nodes_that_swap_their_addresses_are_not_confused() {
     all_have(&nodes, "v").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stale_disk_is_refilled_before_the_node_counts_in_reads() {
     let (mut nodes, disks) = three().await;
     fill(&nodes[2].client(), "old").await;
@@ -137,7 +137,7 @@ async fn a_stale_disk_is_refilled_before_the_node_counts_in_reads() {
     eventually("it counts again", async || !is_recovering(&nodes[2]).await).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_clone_serves_no_requests_while_the_original_is_live() {
     let (mut nodes, disks) = three().await;
     fill(&nodes[2].client(), "v").await;
@@ -173,7 +173,7 @@ async fn a_clone_serves_no_requests_while_the_original_is_live() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_emptied_disk_has_no_age_although_it_ran_alone_long_ago() {
     let (mut nodes, _) = three().await;
     fill(&nodes[0].client(), "v").await;
@@ -197,7 +197,7 @@ async fn an_emptied_disk_has_no_age_although_it_ran_alone_long_ago() {
     all_have(&nodes, "v").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_emptied_disk_is_refilled_even_if_all_nodes_start_at_once() {
     for all in [false, true] {
         let (mut nodes, _) = three().await;
@@ -225,7 +225,7 @@ async fn an_emptied_disk_is_refilled_even_if_all_nodes_start_at_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn hints_are_delivered_after_a_long_downtime_of_their_holder() {
     let (mut nodes, _) = three().await;
     grow(&mut nodes, 4).await;
@@ -257,7 +257,7 @@ async fn hints_are_delivered_after_a_long_downtime_of_their_holder() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_disk_older_than_the_grace_time_is_refused_permanently() {
     let (mut nodes, disks) = three().await;
     fill(&nodes[2].client(), "v").await;
@@ -297,7 +297,7 @@ async fn start_with_spent_ticket(nodes: &mut [TestNode]) {
     assert!(read.is_err(), "the stale disk has answered");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restart_does_not_make_a_disk_with_a_spent_ticket_trusted() {
     let (mut nodes, _) = three().await;
     start_with_spent_ticket(&mut nodes).await;
@@ -315,7 +315,7 @@ async fn a_restart_does_not_make_a_disk_with_a_spent_ticket_trusted() {
     ));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_disk_with_a_spent_ticket_serves_nothing_until_the_clocks_tell_its_age() {
     let (mut nodes, _) = three().await;
     start_with_spent_ticket(&mut nodes).await;
@@ -327,7 +327,7 @@ async fn a_disk_with_a_spent_ticket_serves_nothing_until_the_clocks_tell_its_age
     assert!(matches!(*ended, Error::OlderDisk { .. }), "{ended}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_old_disk_that_ran_alone_first_is_refused_by_the_others() {
     let (mut nodes, disks) = three().await;
     fill(&nodes[2].client(), "v").await;
@@ -353,7 +353,7 @@ async fn an_old_disk_that_ran_alone_first_is_refused_by_the_others() {
     assert!(matches!(*ended, Error::OlderDisk { .. }), "{ended}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_loss_of_power_makes_no_disk_too_old_however_long_it_lasts() {
     let mut founder = config("n1");
     founder.bootstrap = true;
@@ -383,7 +383,7 @@ async fn a_loss_of_power_makes_no_disk_too_old_however_long_it_lasts() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_single_copy_in_doubt_is_served_and_moved_although_a_change_is_open() {
     let mut founder = config("n1");
     founder.bootstrap = true;
@@ -425,7 +425,7 @@ async fn a_single_copy_in_doubt_is_served_and_moved_although_a_change_is_open() 
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_copy_that_only_a_wrong_clock_makes_old_is_refilled_once_the_clock_is_right() {
     let (mut nodes, disks) = three().await;
     fill(&nodes[2].client(), "v").await;
@@ -452,7 +452,7 @@ async fn a_copy_that_only_a_wrong_clock_makes_old_is_refilled_once_the_clock_is_
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
     let mut nodes = cluster(3).await;
     let mut joining = config("n4");
@@ -499,7 +499,7 @@ async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
     assert!(continued >= made, "{continued} after {made}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn expired_hints_for_a_live_node_go_to_the_other_owners() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let set = |number: usize, config: &mut NodeConfig| match (config.hint_age_max_s = 1, number) {
@@ -535,7 +535,7 @@ async fn expired_hints_for_a_live_node_go_to_the_other_owners() {
 }
 
 /// A disk with the mark of a member and without its ring otherwise belongs to a removed node.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_has_lost_its_ring_with_a_file_starts() {
     let (mut nodes, disks) = three().await;
     fill(&nodes[0].client(), "v").await;

@@ -28,7 +28,7 @@ async fn warnings(node: &TestNode) -> String {
     node.client().status().await.warnings.join("; ")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_with_a_full_disk_serves_reads_passes_writes_on_and_recovers() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let nodes = cluster_on(&disk).await;
@@ -49,7 +49,7 @@ async fn a_member_with_a_full_disk_serves_reads_passes_writes_on_and_recovers() 
     assert!(!warnings(&nodes[2]).await.contains("disk is full"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_with_a_full_disk_blocks_a_change_but_keeps_running() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_on(&disk).await;
@@ -70,7 +70,7 @@ async fn a_member_with_a_full_disk_blocks_a_change_but_keeps_running() {
     settle(&nodes, 4).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_sync_on_a_full_disk_leaves_a_write_unknown_and_the_node_running() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let nodes = cluster_on(&disk).await;
@@ -108,7 +108,7 @@ async fn of_all_owners(node: &TestNode, key: &str) -> Vec<String> {
     found
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_lacks_synced_writes_reports_it_until_it_is_refilled() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_on(&disk).await;
@@ -126,7 +126,7 @@ async fn a_member_that_lacks_synced_writes_reports_it_until_it_is_refilled() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_unreadable_record_is_read_from_other_owners_and_repaired() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_on(&disk).await;
@@ -149,7 +149,7 @@ async fn an_unreadable_record_is_read_from_other_owners_and_repaired() {
     assert!(disk.get(&Family::OBJECTS, &key).unwrap().is_some());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_stops_when_its_engine_fails_and_can_be_restarted() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_on(&disk).await;

@@ -10,7 +10,7 @@ use dynamokv_client::Client;
 use futures_util::stream::{self, StreamExt};
 use tonic::Code;
 
-use crate::support::{TestNode, cluster_with, eventually, set_keyspace};
+use crate::support::{TestNode, cluster_with, eventually, network, set_keyspace};
 
 const RESERVE_BYTES: u64 = 512 << 10;
 const KEYSPACE: &str = "data";
@@ -64,7 +64,7 @@ impl World {
 
     async fn client(&self) -> Client {
         let addresses = self.nodes.iter().map(TestNode::address);
-        let client = Client::connect(addresses.collect::<Vec<_>>()).await;
+        let client = network::connect(addresses.collect::<Vec<_>>()).await;
         client.unwrap().in_keyspace(KEYSPACE)
     }
 
@@ -102,7 +102,7 @@ impl World {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn expiry_empties_a_full_disk() {
     let mut world = World::full(1, "ttl-s=120", LARGE).await;
     let node = &mut world.nodes[0];
@@ -113,21 +113,21 @@ async fn expiry_empties_a_full_disk() {
     world.recovers().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn deletes_empty_the_full_disks_of_all_replicas() {
     let world = World::full(3, "strict", LARGE).await;
     world.delete_all().await;
     world.recovers().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn deletes_of_linearizable_keys_empty_the_full_disks_of_all_replicas() {
     let world = World::full(3, "linearizable", LARGE).await;
     world.delete_all().await;
     world.recovers().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_drop_empties_a_full_disk_after_tombstones_have_taken_their_share_of_the_reserve() {
     let world = World::full(1, "strict", LARGE).await;
     let disk = &world.disks[0];
@@ -142,14 +142,14 @@ async fn a_drop_empties_a_full_disk_after_tombstones_have_taken_their_share_of_t
     world.recovers().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn deletes_of_values_that_are_smaller_than_their_tombstones_empty_a_full_disk() {
     let world = World::full(1, "strict", SMALL).await;
     world.delete_all().await;
     world.recovers().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it_refuses() {
     let mut world = World::full(3, "strict", LARGE).await;
     world.disks[0].set_room(u64::MAX);
@@ -165,7 +165,7 @@ async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it
     world.recovers().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_full_node_passes_writes_on_to_owners_with_room() {
     let world = World::full(3, "strict", LARGE).await;
     world.disks[1].set_room(u64::MAX);
@@ -173,7 +173,7 @@ async fn a_full_node_passes_writes_on_to_owners_with_room() {
     assert_eq!(world.write().await, Ok(()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_linearizable_write_is_refused_like_any_other() {
     let world = World::full(3, "linearizable", LARGE).await;
     let request = PutRequest {

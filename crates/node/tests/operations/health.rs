@@ -2,12 +2,13 @@
 //! what helps, and disappears when it is over.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dynamokv::rpc::pb::{
     ChangeSettingsRequest, MembersRequest, Problem, SettingChange, StatusResponse,
 };
 use dynamokv::storage::{Failing, Family, FaultEngine, FaultPoint, ObjectKey};
+use tokio::time::Instant;
 
 use crate::support::{PATIENCE, TestNode, config, eventually, holds_within, http, settle};
 
@@ -259,7 +260,7 @@ async fn assert_told(world: &World, ids: &[(Who, String)], told: &Told, began: I
     assert!(http::sample(&page, &series) >= 1.0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_fault_is_reported_with_what_helps_until_it_is_over() {
     let mut world = World::new().await;
     for (accident, tellings) in TABLE {
@@ -283,7 +284,7 @@ async fn each_fault_is_reported_with_what_helps_until_it_is_over() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn members_show_the_problems_of_each_other() {
     let mut world = World::new().await;
     let id = world.nodes[1].id();

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use dynamokv::rpc::pb::PutRequest;
 use dynamokv::rpc::pb::kv_client::KvClient;
-use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_gateway::GatewayConfig;
 
 use crate::support::http::{self, sample};
 use crate::support::process::{self, Process};
-use crate::support::{TestNode, config, eventually, grow, reserved_address};
+use crate::support::{TestNode, config, eventually, grow, reserved_address, start_gateway};
 
 fn watched(name: &str) -> dynamokv::NodeConfig {
     let mut config = config(name);
@@ -44,7 +44,7 @@ fn described(page: &str) -> Vec<(String, String, String)> {
         .collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_is_live_before_it_is_ready() {
     let mut alone = watched("n2");
     // No node listens there, so this one waits to join.
@@ -65,7 +65,7 @@ async fn a_node_is_live_before_it_is_ready() {
     assert_eq!(sample(&page(&member).await, "dynamokv_ready"), 1.0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn client_requests_are_counted() {
     let mut servers = vec![founder().await];
     grow(&mut servers, 3).await;
@@ -135,7 +135,7 @@ See [what to monitor](operations.md#what-to-monitor) for the most important metr
 const GATEWAY_METRICS: &str = "\n## A gateway\n\n";
 const HEADING: &str = "| metric | kind | meaning |\n|---|---|---|\n";
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
     let server = founder().await;
     let of_node = described(&page(&server).await);
@@ -143,7 +143,7 @@ async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
     config.seeds = vec![server.address().to_owned()];
     config.http_listen = "127.0.0.1:0".to_owned();
     config.admin_listen = Some("127.0.0.1:0".to_owned());
-    let gateway = Gateway::start(config).await.unwrap();
+    let gateway = start_gateway(config).await;
     let (_, page) = http::get(gateway.admin_address().unwrap(), "/metrics").await;
     let of_gateway = described(&page);
     let table = |metrics: &[(String, String, String)]| {
@@ -196,6 +196,7 @@ fn metrics_in(expression: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_request_id_is_in_the_logs_of_every_node_involved() {
     let folder = tempfile::tempdir().unwrap();
     let log = |name: &str| folder.path().join(name).with_extension("log");

@@ -13,6 +13,7 @@ use crate::support::{bodies, eventually};
 const ATTEMPT: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_write_delayed_by_a_suspended_node_brings_no_deleted_key_back() {
     let folder = tempfile::tempdir().unwrap();
     let nodes = three(folder.path(), &["--engine", "memory"]).await;
@@ -63,6 +64,7 @@ async fn a_write_delayed_by_a_suspended_node_brings_no_deleted_key_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_suspended_node_costs_the_client_no_request() {
     let folder = tempfile::tempdir().unwrap();
     let nodes = three(folder.path(), &["--engine", "memory"]).await;

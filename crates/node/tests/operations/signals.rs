@@ -11,6 +11,7 @@ use crate::support::{PATIENCE, eventually};
 const NODE: [&str; 5] = ["--single", "--engine", "memory", "--listen", "127.0.0.1:0"];
 
 #[tokio::test]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn sighup_stops_a_node_cleanly() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["HUP", "TERM", "INT"] {
@@ -25,6 +26,7 @@ async fn sighup_stops_a_node_cleanly() {
 /// Other systems do not show whether a signal is ignored.
 #[cfg(target_os = "linux")]
 #[tokio::test]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_node_started_with_nohup_survives_its_terminal() {
     let folder = tempfile::tempdir().unwrap();
     let mut nohup = Command::new("nohup");
@@ -43,6 +45,7 @@ async fn a_node_started_with_nohup_survives_its_terminal() {
 /// set.
 #[cfg(target_os = "linux")]
 #[tokio::test]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_node_can_be_stopped_while_it_starts() {
     let mut child = command(&NODE).stderr(Stdio::inherit()).spawn().unwrap();
     let status = format!("/proc/{}/status", child.id().unwrap());

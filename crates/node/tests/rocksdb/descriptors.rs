@@ -1,5 +1,7 @@
 //! Nodes that cannot open further files for a while.
 
+use std::io::Write;
+
 use tokio::process::Command;
 
 use crate::mounted::{MEMBER, STANDALONE, Store};
@@ -17,6 +19,18 @@ async fn allow_files(node: &Process, count: u32) {
 }
 
 async fn takes_writes_again(options: &'static [&'static str]) {
+    if Command::new("prlimit")
+        .arg("--version")
+        .output()
+        .await
+        .is_err()
+    {
+        // Not by `eprintln!`, whose output the test harness captures.
+        let line = b"not checked: needs prlimit; `apt-get install util-linux` installs it\n";
+        std::io::stderr().write_all(line).unwrap();
+        return;
+    }
+
     let folder = tempfile::tempdir().unwrap();
     let options = [options, &["--memory-mib=4", "--cache-mib=0"]].concat();
     let mut node = Process::start(folder.path(), "127.0.0.1:0", &options).await;

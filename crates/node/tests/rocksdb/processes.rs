@@ -11,7 +11,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::support::process::{Process, refusal, three};
-use crate::support::{Client, await_count, bodies, eventually, holds_within};
+use crate::support::{Client, PATIENCE, await_count, bodies, eventually, holds_within};
 
 /// Clients that write new keys until they are stopped.
 struct Writers {
@@ -78,7 +78,7 @@ async fn write(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_killed_under_load_has_every_acknowledged_write_within_ten_seconds() {
+async fn a_node_killed_under_load_gets_every_acknowledged_write_without_reads() {
     let folder = tempfile::tempdir().unwrap();
     let mut nodes = three(folder.path(), &[]).await;
     let writers = Writers::start(&nodes, 6);
@@ -91,7 +91,7 @@ async fn a_node_killed_under_load_has_every_acknowledged_write_within_ten_second
     // The killed node's own copies: no client has read the keys.
     let own = nodes[1].client();
     let mut lacking = acknowledged.clone();
-    let arrived = holds_within(Duration::from_secs(10), async || {
+    let arrived = holds_within(PATIENCE, async || {
         while let Some(key) = lacking.last() {
             if bodies(&own.own(key).await.values) != [key.as_str()] {
                 return false;

@@ -31,7 +31,7 @@ impl Tmpfs {
         use std::io::Write;
         let _ = writeln!(
             std::io::stderr(),
-            "NOT RUN on a real disk: no mount namespace may be made here; tests/operations/disk_faults.rs does the same on the fault engine"
+            "not checked: a small disk needs a mount namespace, which `unshare` cannot make here"
         );
         None
     }

@@ -13,10 +13,10 @@ use super::support::http;
 use super::*;
 
 /// Opens a stream that its client never ends.
-async fn stream(security: &ClientSecurity, address: &str) -> Streaming<PipelineResponse> {
+async fn stream(security: &ClientSecurity, address: &str) -> Fallible<Streaming<PipelineResponse>> {
     let mut kv = KvClient::new(security.channel(&endpoint(address).unwrap()));
     let opened = kv.pipeline(pending::<PipelineRequest>()).await;
-    opened.unwrap().into_inner()
+    Ok(opened?.into_inner())
 }
 
 async fn ends(mut stream: Streaming<PipelineResponse>) {
@@ -29,15 +29,17 @@ async fn open_connections_end_when_the_certificate_of_their_client_expires() {
     let certificates = Certificates::new();
     let node = single(certificates.issue("n1 node"), |_| {}).await;
     let gateway = gateway_with(&certificates, vec![node.address().to_owned()], |_| {}).await;
-    // Too short for a connection to be retired first.
-    let short = certificates.issue_for("shop write", Duration::from_secs(5));
-    let shop = with_certificate(&short, TlsMode::Required);
-    let mut open = Vec::new();
-    for address in [node.address(), gateway.grpc_address().unwrap()] {
-        let client = raw(&shop, address);
-        client.put("cart", "tea", b"").await.unwrap();
-        open.push((client, stream(&shop, address).await));
-    }
+    let prepare = async |short: &Path| {
+        let shop = try_with_certificate(short, TlsMode::Required)?;
+        let mut open = Vec::new();
+        for address in [node.address(), gateway.grpc_address().unwrap()] {
+            let client = raw(&shop, address);
+            client.put("cart", "tea", b"").await?;
+            open.push((client, stream(&shop, address).await?));
+        }
+        Ok((shop, open))
+    };
+    let (shop, open) = certificates.before_expiry("shop write", prepare).await;
     for (client, stream) in open {
         ends(stream).await;
         eventually("requests fail", async || client.get("cart").await.is_err()).await;
@@ -51,8 +53,10 @@ async fn an_expired_certificate_makes_nodes_and_gateways_not_ready_until_it_is_r
     let node = single(certificates.issue("n1 node"), |_| {}).await;
     let gateway = gateway_with(&certificates, vec![node.address().to_owned()], |_| {}).await;
     for identity in ["n1 node", "gw gateway"] {
-        certificates.issue_for(identity, Duration::from_secs(8));
+        certificates.issue_for(identity, PATIENCE);
     }
+    // They must load the certificates before these expire, and no test can set that clock.
+    tokio::time::sleep(PATIENCE / 2).await;
     let ports = [node.running().admin_address(), gateway.admin_address()].map(Option::unwrap);
     for port in ports {
         eventually("it is not ready", async || {
@@ -109,7 +113,7 @@ async fn a_denied_certificate_is_refused_by_nodes_and_through_gateways() {
     let [lost, peer, proxy] = paths
         .each_ref()
         .map(|path| with_certificate(path, TlsMode::Required));
-    let open = stream(&lost, &address).await;
+    let open = stream(&lost, &address).await.unwrap();
     let behind = through(&gateway, &lost).await;
     behind.put("cart", "tea").await.unwrap();
 

@@ -47,7 +47,12 @@ async fn far_nodes_join_and_serve_clients_and_gateways() {
     })
     .await;
 
-    let gateway = gateway_with(&certificates, vec![seed], |_| {}).await;
+    let gateway = gateway_with(&certificates, vec![seed], |config| {
+        let default = dynamokv_gateway::GatewayConfig::default();
+        config.timeout_ms = default.timeout_ms;
+        config.connect_timeout_ms = default.connect_timeout_ms;
+    })
+    .await;
     let client = through(&gateway, &writer).await;
     eventually("the gateway reads", async || {
         let read = client.get("cart").await;

@@ -5,7 +5,7 @@ use dynamokv_client::{Client, Error, Token};
 use dynamokv_gateway::{Gateway, GatewayConfig};
 use futures_util::future::join_all;
 
-use super::support::{eventually, http};
+use super::support::{eventually, http, start_gateway};
 use super::*;
 
 async fn gateway(certificates: &Certificates, nodes: &[TestNode]) -> Gateway {
@@ -24,8 +24,10 @@ pub(super) async fn gateway_with(
     config.grpc_listen = Some("127.0.0.1:0".to_owned());
     config.admin_listen = Some("127.0.0.1:0".to_owned());
     config.tls_cert = Some(certificates.issue("gw gateway"));
+    config.timeout_ms = 60_000;
+    config.connect_timeout_ms = 10_000;
     change(&mut config);
-    let gateway = Gateway::start(config).await.unwrap();
+    let gateway = start_gateway(config).await;
     eventually("the gateway connects", async || gateway.is_connected()).await;
     gateway
 }
@@ -34,16 +36,10 @@ pub(super) async fn gateway_with(
 pub(super) async fn through(gateway: &Gateway, security: &ClientSecurity) -> Client {
     let address = gateway.grpc_address().unwrap();
     eventually("the gateway serves", async || {
-        connect(security, address).await.is_ok()
+        try_connect(security, address).await.is_ok()
     })
     .await;
-    let patient = ClientConfig {
-        timeout: PATIENCE,
-        attempt_timeout: PATIENCE / 4,
-        ..ClientConfig::default()
-    };
-    let client = dynamokv_client::Client::connect_secured(security.clone(), patient, [address]);
-    client.await.unwrap()
+    connect(security, address).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,7 +95,9 @@ async fn a_gateway_has_no_access_of_its_own() {
 
     let gateway = gateway(&certificates, &nodes).await;
     let address = gateway.grpc_address().unwrap();
-    let refused = connect(&certificates.nobody(), address).await.unwrap_err();
+    let refused = try_connect(&certificates.nobody(), address)
+        .await
+        .unwrap_err();
     assert!(
         refused.to_string().contains("no valid identity"),
         "{refused}"
@@ -150,7 +148,7 @@ async fn a_gateway_answers_nothing_for_a_wrong_token() {
     let security = certificates
         .nobody()
         .with_token(revoked.token.parse().unwrap());
-    let topology = connect(&security, grpc).await.unwrap_err().to_string();
+    let topology = try_connect(&security, grpc).await.unwrap_err().to_string();
     assert!(topology.contains("the token was revoked"), "{topology}");
 
     node.stop().await;

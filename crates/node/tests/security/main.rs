@@ -15,7 +15,7 @@ mod unusable;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use dynamokv::NodeConfig;
 use dynamokv::rpc::endpoint;
@@ -26,6 +26,8 @@ use support::{Client, PATIENCE, TestNode, config, eventually};
 use tempfile::TempDir;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 
 /// An authority and its certificates.
 struct Certificates(TempDir);
@@ -46,6 +48,28 @@ impl Certificates {
         let identity = identity.parse().unwrap();
         let issued = authority.issue(&identity, &[], lifetime(valid_for));
         issued.unwrap().certificate
+    }
+
+    /// Runs `prepare` with a certificate that expires within 5 s, so that no connection is retired
+    /// first. Only a preparation that has outlasted its certificate may fail, and gets a new one.
+    async fn before_expiry<T>(
+        &self,
+        identity: &str,
+        prepare: impl AsyncFn(&Path) -> Fallible<T>,
+    ) -> T {
+        let valid_for = Duration::from_secs(5);
+        let began = Instant::now();
+        loop {
+            // The end of a certificate is rounded down to a second.
+            let end = SystemTime::now() + valid_for - Duration::from_secs(1);
+            match prepare(&self.issue_for(identity, valid_for)).await {
+                Ok(prepared) => return prepared,
+                Err(error) => assert!(
+                    SystemTime::now() >= end && began.elapsed() < PATIENCE,
+                    "{error}"
+                ),
+            }
+        }
     }
 
     fn authority(&self) -> PathBuf {
@@ -72,8 +96,15 @@ fn lifetime(valid_for: Duration) -> Lifetime {
 }
 
 fn with_certificate(path: &Path, mode: TlsMode) -> ClientSecurity {
+    try_with_certificate(path, mode).unwrap()
+}
+
+fn try_with_certificate(path: &Path, mode: TlsMode) -> Fallible<ClientSecurity> {
     let files = Files::with_certificate(path, None, None);
-    ClientSecurity::tls(Arc::new(Credentials::load(files).unwrap()), mode)
+    Ok(ClientSecurity::tls(
+        Arc::new(Credentials::load(files)?),
+        mode,
+    ))
 }
 
 /// A client of one node that sends only what it is told to.
@@ -81,13 +112,31 @@ fn raw(security: &ClientSecurity, address: &str) -> Client {
     Client::over(security.channel(&endpoint(address).unwrap()))
 }
 
+/// Returns the settings of a client that waits for a slow machine.
+fn patient_client() -> ClientConfig {
+    ClientConfig {
+        timeout: PATIENCE,
+        attempt_timeout: PATIENCE / 2,
+        connect_timeout: PATIENCE / 4,
+        ..ClientConfig::default()
+    }
+}
+
 async fn connect(
+    security: &ClientSecurity,
+    address: &str,
+) -> dynamokv_client::Result<dynamokv_client::Client> {
+    dynamokv_client::Client::connect_secured(security.clone(), patient_client(), [address]).await
+}
+
+/// Connects where a refusal is likely. Each attempt is patient, but none begins after 2 s.
+async fn try_connect(
     security: &ClientSecurity,
     address: &str,
 ) -> dynamokv_client::Result<dynamokv_client::Client> {
     let config = ClientConfig {
         timeout: Duration::from_secs(2),
-        ..ClientConfig::default()
+        ..patient_client()
     };
     dynamokv_client::Client::connect_secured(security.clone(), config, [address]).await
 }

@@ -76,6 +76,7 @@ fn trusting_too(certificate: &Path, ours: &Certificates, authority: &str) -> Cli
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
     let ours = Certificates::new();
     let foreign = Certificates::new();
@@ -92,9 +93,13 @@ async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
 
     let authority = fs::read_to_string(foreign.authority()).unwrap();
     let foreigner = trusting_too(&foreign.issue("shop write"), &ours, &authority);
-    let short = ours.issue_for("late write", Duration::from_secs(5));
-    let [late, resumed] = [(); 2].map(|()| with_certificate(&short, TlsMode::Required));
-    connect(&resumed, address).await.unwrap();
+    let prepare = async |short: &Path| {
+        let late = try_with_certificate(short, TlsMode::Required)?;
+        let resumed = try_with_certificate(short, TlsMode::Required)?;
+        try_connect(&resumed, address).await?;
+        Ok([late, resumed])
+    };
+    let [late, resumed] = ours.before_expiry("late write", prepare).await;
     eventually("the certificate expires", async || {
         late.credentials().unwrap().expires_in() == Some(Duration::ZERO)
     })
@@ -144,7 +149,10 @@ async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
         ),
     ] {
         let before = node.log().len();
-        let error = connect(&security, address).await.unwrap_err().to_string();
+        let error = try_connect(&security, address)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(reason), "{who}: {error}");
         let what = format!("{who}: the log says {logged:?}");
         eventually(&what, async || node.log()[before..].contains(logged)).await;
@@ -157,12 +165,13 @@ async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
 
     let folder = tempfile::tempdir().unwrap();
     let plain = Logged::start(folder.path(), &[]).await;
-    let error = connect(&shop, &plain.node.address).await.unwrap_err();
+    let error = try_connect(&shop, &plain.node.address).await.unwrap_err();
     assert!(error.to_string().contains("does not use TLS"), "{error}");
     plain.says("client with TLS", "client uses TLS").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     let certificates = Certificates::new();
     let folder = tempfile::tempdir().unwrap();
@@ -290,6 +299,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
     let folder = tempfile::tempdir().unwrap();
     let node = Logged::start(folder.path(), &["--redis-listen", "127.0.0.1:0"]).await;
@@ -306,6 +316,7 @@ async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn the_audit_log_says_who_restores_which_keyspace() {
     let certificates = Certificates::new();
     let own = certificates.issue("n1 node");

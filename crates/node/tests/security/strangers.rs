@@ -6,7 +6,7 @@ use dynamokv::rpc::pb::{FetchRangeRequest, LeaveRequest, PushGossipRequest, Stat
 use dynamokv_client::Context;
 use tonic::Code;
 
-use super::support::{TestNode, config, eventually, http, memory};
+use super::support::{TestNode, eventually, http, memory};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,7 +32,7 @@ async fn a_token_works_on_all_nodes_until_it_is_revoked() {
     let shop = certificates.nobody().with_token(token);
     for node in &nodes {
         eventually("the token is known", async || {
-            connect(&shop, node.address()).await.is_ok()
+            try_connect(&shop, node.address()).await.is_ok()
         })
         .await;
     }
@@ -67,7 +67,7 @@ async fn a_token_works_on_all_nodes_until_it_is_revoked() {
     .await;
     for node in &nodes {
         eventually("no node accepts it", async || {
-            let error = connect(&shop, node.address()).await.err();
+            let error = try_connect(&shop, node.address()).await.err();
             error.is_some_and(|error| error.to_string().contains("revoked"))
         })
         .await;
@@ -85,7 +85,7 @@ async fn calls_that_follow_each_other_are_denied_once_their_token_is_revoked() {
         .nobody()
         .with_token(created.token.parse().unwrap());
     for node in &nodes {
-        let is_known = async || connect(&shop, node.address()).await.is_ok();
+        let is_known = async || try_connect(&shop, node.address()).await.is_ok();
         eventually("the token is known", is_known).await;
     }
     let client = connect(&shop, nodes[0].address()).await.unwrap();
@@ -148,7 +148,7 @@ async fn a_node_that_was_down_never_accepts_a_token_that_was_revoked_meanwhile()
             .nobody()
             .with_token(created.token.parse().unwrap());
         eventually("it accepts the token", async || {
-            connect(&shop, nodes[2].address()).await.is_ok()
+            try_connect(&shop, nodes[2].address()).await.is_ok()
         })
         .await;
         nodes[2].kill().await;
@@ -158,7 +158,7 @@ async fn a_node_that_was_down_never_accepts_a_token_that_was_revoked_meanwhile()
             .unwrap();
         nodes[2].restart().await.unwrap();
         eventually("it knows of the revocation", async || {
-            let refused = connect(&shop, nodes[2].address()).await.err().unwrap();
+            let refused = try_connect(&shop, nodes[2].address()).await.err().unwrap();
             refused.to_string().contains("revoked")
         })
         .await;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::coordinator::{Error, GetRequest, Options};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{
@@ -14,16 +13,16 @@ use dynamokv::storage::{ObjectKey, visible_values};
 use dynamokv::vclock::CausalContext;
 use tokio::time::sleep;
 
-use crate::network::{Network, keyspace, members, order, put, until};
+use crate::cluster::{Network, Node, keyspace, members, order, put, until};
 
-async fn values(through: &Parts<Network>, key: &ObjectKey) -> Result<usize, Error> {
+async fn values(through: &Node, key: &ObjectKey) -> Result<usize, Error> {
     let key = key.clone();
     let options = Options::default();
     let reply = through.service().get(GetRequest { key, options }).await?;
     Ok(visible_values(&reply.state).len())
 }
 
-async fn is_revoked(node: &Parts<Network>) -> bool {
+async fn is_revoked(node: &Node) -> bool {
     let listed = node
         .service()
         .tokens(TokensRequest::default())
@@ -186,7 +185,7 @@ async fn a_drop_that_only_its_node_has_does_not_take_effect_when_that_returns() 
 async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one() {
     let network = Network::default();
     let nodes: [_; 3] = members(3, &network).await;
-    let deny = async |node: &Parts<Network>, value: Option<&str>| {
+    let deny = async |node: &Node, value: Option<&str>| {
         let name = "certificate/0A".to_owned();
         let value = value.map(str::to_owned);
         let changes = vec![SettingChange { name, value }];
@@ -197,7 +196,7 @@ async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one(
             })
             .await
     };
-    let is_denied = async |node: &Parts<Network>| {
+    let is_denied = async |node: &Node| {
         let all = node
             .service()
             .settings(SettingsRequest::default())
@@ -221,7 +220,7 @@ async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one(
     until(async || is_denied(&nodes[0]).await).await;
 }
 
-async fn change_all(through: &Parts<Network>, changes: &[(&str, &str)]) -> Result<(), AdminError> {
+async fn change_all(through: &Node, changes: &[(&str, &str)]) -> Result<(), AdminError> {
     let changes = changes.iter().map(|&(name, value)| SettingChange {
         name: name.to_owned(),
         value: Some(value.to_owned()),
@@ -244,7 +243,7 @@ async fn a_command_with_a_refused_change_has_no_effect() {
         put(&nodes[0], &key, Some("v"), CausalContext::new()).await;
     }
 
-    let version = async |node: &Parts<Network>| {
+    let version = async |node: &Node| {
         let settings = node.service().settings(SettingsRequest::default()).await;
         settings.unwrap().version
     };

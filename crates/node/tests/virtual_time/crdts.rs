@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::Parts;
 use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Kind};
 use dynamokv::api::{
     DeleteRange, Deleted, Failure, Items, Range, Reason, Request, Store, Trusted, Values, Write,
@@ -12,7 +11,7 @@ use dynamokv::storage::ObjectKey;
 use dynamokv_objects::crdt::sort_key;
 use tokio::time::Instant;
 
-use crate::network::{Network, members, set_keyspace, until};
+use crate::cluster::{Network, Node, members, set_keyspace, until};
 
 /// The nodes by their places in [`Shop::nodes`].
 const OWNER: usize = 0;
@@ -26,7 +25,7 @@ const QUORUMS: &str = "read-quorum=2 write-quorum=2";
 struct Shop {
     network: Network,
     /// The three owners, then the two stand-ins.
-    nodes: [Parts<Network>; 5],
+    nodes: [Node; 5],
 }
 
 fn key() -> ObjectKey {

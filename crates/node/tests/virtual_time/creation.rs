@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::coordinator::{Options, PutRequest};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{LeaveRequest, ReadRecordsRequest, StatusRequest};
@@ -12,9 +11,7 @@ use dynamokv::vclock::CausalContext;
 use dynamokv_api::{ErrorKind, Failure, Outcome, Reason, Request, Store, Trusted, Write};
 use tokio::time::sleep;
 
-use crate::network::{Network, keyspace, members, order, put, start, until};
-
-type Node = Parts<Network>;
+use crate::cluster::{Network, Node, keyspace, members, order, put, start, until};
 
 const KEYS: usize = 100;
 /// Longer than both passes that delete an ended incarnation.

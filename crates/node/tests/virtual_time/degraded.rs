@@ -13,7 +13,7 @@ use dynamokv::rpc::KvService;
 use dynamokv::storage::ObjectKey;
 use tokio::time::{Instant, sleep};
 
-use crate::network::{Network, members, set_keyspace, until};
+use crate::cluster::{Network, Node, members, set_keyspace, until};
 
 const FOR_EVER: Duration = Duration::from_secs(600);
 
@@ -21,7 +21,7 @@ const FOR_EVER: Duration = Duration::from_secs(600);
 struct Shop {
     network: Network,
     /// The three owners, then the two stand-ins. The last one takes the requests.
-    nodes: [Parts<Network>; 5],
+    nodes: [Node; 5],
 }
 
 fn key() -> ObjectKey {

@@ -4,15 +4,12 @@ use std::ops::Bound::Unbounded;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::ring::NodeId;
 use dynamokv::storage::{Family, ObjectKey};
 use dynamokv_api::{Outcome, Reason, Request, Store, Trusted, Write};
 use tokio::time::{interval, sleep};
 
-use crate::network::{Network, members, set_keyspace, start, until};
-
-type Node = Parts<Network>;
+use crate::cluster::{Network, Node, members, set_keyspace, start, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

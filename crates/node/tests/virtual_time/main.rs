@@ -4,11 +4,12 @@
 
 mod catalog;
 mod cleanup;
+mod cluster;
 mod crdts;
 mod creation;
 mod degraded;
 mod expiry;
-mod network;
+mod faulty_peers;
 mod registers;
 mod scans;
 mod sick_nodes;

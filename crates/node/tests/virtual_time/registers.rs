@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::ring::TokenRange;
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
@@ -12,9 +11,9 @@ use dynamokv_register::Action;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::network::{Network, members, put, set_keyspace, start, until};
+use crate::cluster::{Network, Node, members, put, set_keyspace, start, until};
 
-async fn cluster(network: &Network) -> [Parts<Network>; 3] {
+async fn cluster(network: &Network) -> [Node; 3] {
     let nodes = members(3, network).await;
     set_keyspace(&nodes, "locks", "linearizable").await;
     nodes
@@ -26,7 +25,7 @@ fn keys() -> impl Iterator<Item = ObjectKey> {
 
 /// Writes through the first node, with 300 ms between the phases. Many such writes in a row meet
 /// several sweeps.
-async fn put_slowly(network: &Network, nodes: &[Parts<Network>], key: &ObjectKey) {
+async fn put_slowly(network: &Network, nodes: &[Node], key: &ObjectKey) {
     let delay = Duration::from_millis(300);
     let slow = nodes.iter().map(|node| (node.id(), delay));
     network.delays.lock().extend(slow);
@@ -58,7 +57,7 @@ async fn a_repair_does_not_outbid_a_write_until_its_time_is_over() {
     }
 }
 
-async fn write(through: &Parts<Network>, key: &str, write: Write) -> Outcome {
+async fn write(through: &Node, key: &str, write: Write) -> Outcome {
     let request = Request::new("locks", key.to_owned(), write);
     through.service().send(&Trusted, request).await
 }
@@ -118,7 +117,7 @@ async fn the_writes_of_all_nodes_share_the_rounds_of_one_owner() {
 }
 
 /// Reads 100 keys at once, and checks their values.
-async fn read_all(through: &Parts<Network>, expected: &str) {
+async fn read_all(through: &Node, expected: &str) {
     let read = async |key: u32| {
         let request = Request::new("locks", key.to_string(), Get::default());
         let read: dynamokv_api::Values = through.service().send(&Trusted, request).await.unwrap();
@@ -205,13 +204,13 @@ async fn registers_expire_and_are_repaired_while_a_change_is_open() {
 
     let view = joining.view();
     for key in keys().take(50) {
-        let has_record = |node: &Parts<Network>| node.store().register(&key).unwrap().is_some();
+        let has_record = |node: &Node| node.store().register(&key).unwrap().is_some();
         let awaits_owner = view.stores(nodes[2].id(), key.token());
         assert_eq!(nodes.iter().any(has_record), awaits_owner);
     }
 
     network.apart.lock().clear();
-    let is_empty = |node: &Parts<Network>| !node.store().has_registers(TokenRange::ALL).unwrap();
+    let is_empty = |node: &Node| !node.store().has_registers(TokenRange::ALL).unwrap();
     until(async || nodes.iter().chain([&joining]).all(is_empty)).await;
     assert!(joining.view().next.is_some());
 }

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::api::{DeleteRange, Deleted, Keys, ListKeys, Request, Store, Trusted};
 use dynamokv::coordinator::{AnswerKind, Error, Options};
 use dynamokv::rpc::{ItemPage, ItemsRequest, KeysRequest, KvService};
@@ -11,10 +10,10 @@ use dynamokv::storage::{ItemRange, Keyspace, ObjectKey, Value};
 use dynamokv::vclock::{CausalContext, HybridTime};
 use tokio::time::Instant;
 
-use crate::network::{Network, members, put, set_keyspace, until};
+use crate::cluster::{Network, Node, members, put, set_keyspace, until};
 
 /// Starts three nodes whose own R is 1, with a keyspace that has another one.
-async fn cluster(network: &Network, read_quorum: usize) -> [Parts<Network>; 3] {
+async fn cluster(network: &Network, read_quorum: usize) -> [Node; 3] {
     let nodes = members(3, network).await;
     set_keyspace(&nodes, "shop", &format!("read-quorum={read_quorum}")).await;
     until(async || range(&nodes[0], Options::default()).await.is_ok()).await;
@@ -22,7 +21,7 @@ async fn cluster(network: &Network, read_quorum: usize) -> [Parts<Network>; 3] {
 }
 
 /// Writes some keys, and returns them in the order of a listing.
-async fn fill(through: &Parts<Network>) -> Vec<ObjectKey> {
+async fn fill(through: &Node) -> Vec<ObjectKey> {
     let keys = (0..40).map(|number| ObjectKey::new("shop", number.to_string()).unwrap());
     let mut keys: Vec<ObjectKey> = keys.collect();
     for key in &keys {
@@ -32,7 +31,7 @@ async fn fill(through: &Parts<Network>) -> Vec<ObjectKey> {
     keys
 }
 
-async fn list(through: &Parts<Network>) -> Result<Vec<ObjectKey>, Error> {
+async fn list(through: &Node) -> Result<Vec<ObjectKey>, Error> {
     let mut keys = Vec::new();
     let mut after = None;
     loop {
@@ -50,7 +49,7 @@ async fn list(through: &Parts<Network>) -> Result<Vec<ObjectKey>, Error> {
     }
 }
 
-async fn range(through: &Parts<Network>, options: Options) -> Result<ItemPage, Error> {
+async fn range(through: &Node, options: Options) -> Result<ItemPage, Error> {
     let request = ItemsRequest {
         key: ObjectKey::new("shop", "room").unwrap(),
         range: ItemRange::default(),
@@ -167,13 +166,13 @@ fn item(number: usize) -> ObjectKey {
     ObjectKey::item("shop", "room", format!("{number:05}")).unwrap()
 }
 
-async fn delete_range(through: &Parts<Network>, range: DeleteRange, timeout_ms: u64) -> Deleted {
+async fn delete_range(through: &Node, range: DeleteRange, timeout_ms: u64) -> Deleted {
     let mut request = Request::new("shop", "room", range);
     request.timeout = Some(Duration::from_millis(timeout_ms));
     through.service().send(&Trusted, request).await.unwrap()
 }
 
-async fn partition_keys(through: &Parts<Network>) -> Keys {
+async fn partition_keys(through: &Node) -> Keys {
     let mut list = ListKeys::default();
     list.partition_keys = true;
     let request = Request::new("shop", "", list);

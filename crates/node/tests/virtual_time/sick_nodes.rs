@@ -16,7 +16,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::network::{Network, members, set_keyspace, until};
+use crate::cluster::{Network, Node, members, set_keyspace, until};
 
 const SICK: NodeId = NodeId(5);
 
@@ -114,7 +114,7 @@ fn call<M>(message: M, limit: Duration) -> tonic::Request<M> {
     call
 }
 
-async fn cluster() -> (Network, [Parts<Network>; 5]) {
+async fn cluster() -> (Network, [Node; 5]) {
     let network = Network::with_majorities();
     let nodes = members(3, &network).await;
     set_keyspace(&nodes, "counts", "linearizable").await;
@@ -122,7 +122,7 @@ async fn cluster() -> (Network, [Parts<Network>; 5]) {
     (network, nodes)
 }
 
-async fn passes(node: &Parts<Network>, probe: Probe, keyspace: &str) -> bool {
+async fn passes(node: &Node, probe: Probe, keyspace: &str) -> bool {
     let store = node.service();
     let answer = store.send::<Response>(&Trusted, probe.request(keyspace));
     answer.await.is_ok()

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::KvFrontEnd;
 use dynamokv::rpc::pb::kv_server::Kv;
@@ -17,7 +16,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep};
 
-use crate::network::{Network, ROUND_TRIP, members, site_of};
+use crate::cluster::{Network, Node, ROUND_TRIP, members, site_of};
 
 /// The network as a client in one site has it.
 struct FromSite {
@@ -62,8 +61,8 @@ fn call<M>(message: M) -> tonic::Request<M> {
 }
 
 /// Returns a client in each site, with R = W = `quorum`.
-async fn clients(nodes: &[Parts<Network>], quorum: u32) -> Vec<Client<FromSite>> {
-    let front_end = |node: &Parts<Network>| {
+async fn clients(nodes: &[Node], quorum: u32) -> Vec<Client<FromSite>> {
+    let front_end = |node: &Node| {
         let front_end = node.service().front_end();
         (node.id(), front_end.local_caller(Arc::new(Trusted)))
     };
@@ -111,7 +110,7 @@ async fn read(client: &Client<FromSite>, key: String) {
 }
 
 /// Starts clusters with two and with three nodes in each site.
-async fn clusters() -> [Vec<Parts<Network>>; 2] {
+async fn clusters() -> [Vec<Node>; 2] {
     [
         members::<4>(4, &Network::of_two_sites()).await.into(),
         members::<6>(4, &Network::of_two_sites()).await.into(),

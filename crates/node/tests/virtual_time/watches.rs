@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::Parts;
 use dynamokv::api::crdt::{Action, Crdt, Entry, Kind};
 use dynamokv::api::{
     Failure, Get, ListKeys, Operation, Range, Reason, Request, Response, Store, Trusted, Value,
@@ -14,7 +13,7 @@ use dynamokv::storage::ObjectKey;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::network::{Network, members, order, set_keyspace, until};
+use crate::cluster::{Network, Node, members, order, set_keyspace, until};
 
 /// The nodes by their places in [`Cluster::nodes`].
 const OWNER: usize = 0;
@@ -31,7 +30,7 @@ const AT_ONCE: Duration = Duration::from_millis(10);
 struct Cluster {
     network: Network,
     /// The three owners, then the two stand-ins.
-    nodes: [Parts<Network>; 5],
+    nodes: [Node; 5],
 }
 
 #[derive(Clone)]
@@ -274,7 +273,7 @@ async fn a_delete_whose_tombstone_is_collected_is_shown_once_all_owners_answer()
     let mut later = watcher.clone();
 
     cluster.write(OWNER, request(set(""))).await;
-    let has_none = |node: &Parts<Network>| node.store().get(&key()).unwrap().is_none();
+    let has_none = |node: &Node| node.store().get(&key()).unwrap().is_none();
     until(async || cluster.nodes.iter().all(has_none)).await;
 
     cluster.cut(&[OTHER_OWNER]);

@@ -21,6 +21,7 @@ fn commands() -> Vec<Vec<Bytes>> {
 }
 
 #[test]
+#[ignore = "not checked: needs redis-server; `make test` runs it"]
 fn scripts_reply_as_in_redis() {
     let mut server = Server::start();
     for (hello, protocol) in [("hello 2", Protocol::Resp2), ("hello 3", Protocol::Resp3)] {
@@ -39,6 +40,7 @@ fn scripts_reply_as_in_redis() {
 }
 
 #[test]
+#[ignore = "not checked: needs redis-server; `make test` runs it"]
 fn every_command_of_redis_7_0_is_known_to_scripts() {
     let mut server = Server::start();
     let info = encode(&server.ask("info server"), Protocol::Resp2);

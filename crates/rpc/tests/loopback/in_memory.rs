@@ -9,51 +9,36 @@ use dynamokv_coordinator::{ReplicaError, ReplicaTransport};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::pb::{self, kv_client::KvClient};
 use dynamokv_rpc::{
-    AddressBook, Connector, Listener, PauseDetector, Peers, PeersConfig, ServerBuilder,
-    ServerConfig, channel_over,
+    AddressBook, Listener, PauseDetector, Peers, ServerBuilder, ServerConfig, channel_over,
 };
+use dynamokv_testkit::{PipeListener, Pipes};
 use futures_util::future::join_all;
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::fakes::{FakeKv, FakePeer, NODE, Received, write};
+use crate::peers::patient;
 use crate::running::{TIMEOUT, in_time};
 
 const ADDRESS: &str = "somewhere:1";
-const PIPE_BYTES: usize = 1 << 16;
 
-/// Accepts the connections of [`Caller`]s.
-struct Pipes(UnboundedReceiver<io::Result<DuplexStream>>);
+/// A listener that returns an error before its first connection.
+struct Faulty {
+    error: Option<io::Error>,
+    listener: PipeListener,
+}
 
-impl Listener for Pipes {
+impl Listener for Faulty {
     type Connection = DuplexStream;
 
     async fn accept(&mut self) -> io::Result<DuplexStream> {
-        match self.0.recv().await {
-            Some(accepted) => accepted,
-            None => std::future::pending().await,
+        match self.error.take() {
+            Some(error) => Err(error),
+            None => self.listener.accept().await,
         }
-    }
-}
-
-#[derive(Clone)]
-struct Caller(UnboundedSender<io::Result<DuplexStream>>);
-
-impl Connector for Caller {
-    type Connection = DuplexStream;
-
-    async fn connect(&self, address: &str) -> io::Result<DuplexStream> {
-        if address != ADDRESS {
-            return Err(io::ErrorKind::ConnectionRefused.into());
-        }
-        let (near, far) = tokio::io::duplex(PIPE_BYTES);
-        let sent = self.0.send(Ok(far));
-        sent.map_err(|_| io::ErrorKind::ConnectionRefused)?;
-        Ok(near)
     }
 }
 
@@ -65,34 +50,34 @@ impl AddressBook for Everybody {
     }
 }
 
-fn peers(address: &'static str, caller: &Caller) -> Peers {
+fn peers(address: &'static str, pipes: &Pipes) -> Peers {
     let book = Arc::new(Everybody(address));
-    Peers::over(book, PeersConfig::default(), caller.clone())
+    Peers::over(book, patient(), pipes.clone())
 }
 
 #[tokio::test]
 async fn peers_and_clients_can_use_another_transport() {
-    let (sender, receiver) = unbounded_channel();
-    let caller = Caller(sender);
+    let pipes = Pipes::default();
+    let listener = pipes.bind(ADDRESS).unwrap();
     let fake = Arc::new(FakePeer::default());
     let server = ServerBuilder::new(ServerConfig::default()).peer(Arc::clone(&fake));
-    let serving = tokio::spawn(server.serve(Pipes(receiver), std::future::pending()));
-
     // The server continues after an error of the listener.
-    caller.0.send(Err(io::ErrorKind::Other.into())).unwrap();
-    let reached = peers(ADDRESS, &caller);
+    let error = Some(io::ErrorKind::Other.into());
+    let serving = tokio::spawn(server.serve(Faulty { error, listener }, std::future::pending()));
+
+    let reached = peers(ADDRESS, &pipes);
     in_time(reached.write(NODE, write("w"), TIMEOUT))
         .await
         .unwrap();
     assert_eq!(fake.take_received(), [Received::PutAll(vec![write("w")])]);
 
     let endpoint = Endpoint::from_shared(format!("http://{ADDRESS}")).unwrap();
-    let mut health = HealthClient::new(channel_over(&endpoint, caller.clone()));
+    let mut health = HealthClient::new(channel_over(&endpoint, pipes.clone()));
     in_time(health.check(HealthCheckRequest::default()))
         .await
         .unwrap();
 
-    let missed = peers("elsewhere:1", &caller)
+    let missed = peers("elsewhere:1", &pipes)
         .write(NODE, write("w"), TIMEOUT)
         .await;
     assert!(
@@ -108,9 +93,10 @@ async fn peers_and_clients_can_use_another_transport() {
 /// Paused time advances only when no task has anything left to do.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_arrives_cancelled_does_not_start() {
-    let (sender, receiver) = unbounded_channel();
+    let pipes = Pipes::default();
+    let listener = pipes.bind(ADDRESS).unwrap();
     let endpoint = Endpoint::from_shared(format!("http://{ADDRESS}")).unwrap();
-    let mut client = KvClient::new(channel_over(&endpoint, Caller(sender)));
+    let mut client = KvClient::new(channel_over(&endpoint, pipes));
     let put = |key: &'static str| pb::PutRequest {
         key: key.into(),
         ..Default::default()
@@ -122,7 +108,7 @@ async fn a_write_that_arrives_cancelled_does_not_start() {
 
     let fake = Arc::new(FakeKv::default());
     let server = ServerBuilder::new(ServerConfig::default()).kv(Arc::clone(&fake));
-    tokio::spawn(server.serve(Pipes(receiver), std::future::pending()));
+    tokio::spawn(server.serve(listener, std::future::pending()));
     in_time(client.put(put("wanted"))).await.unwrap();
     let states = fake.states.lock();
     let written: Vec<&[u8]> = states.keys().map(|key| key.key().as_ref()).collect();
@@ -131,9 +117,10 @@ async fn a_write_that_arrives_cancelled_does_not_start() {
 
 #[tokio::test(start_paused = true)]
 async fn many_calls_that_arrive_cancelled_leave_the_connection_open() {
-    let (sender, receiver) = unbounded_channel();
+    let pipes = Pipes::default();
+    let listener = pipes.bind(ADDRESS).unwrap();
     let endpoint = Endpoint::from_shared(format!("http://{ADDRESS}")).unwrap();
-    let client = KvClient::new(channel_over(&endpoint, Caller(sender)));
+    let client = KvClient::new(channel_over(&endpoint, pipes));
     let get = || {
         let mut client = client.clone();
         let key = "key".into();
@@ -150,14 +137,14 @@ async fn many_calls_that_arrive_cancelled_leave_the_connection_open() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 
     let server = ServerBuilder::new(ServerConfig::default()).kv(Arc::new(FakeKv::default()));
-    tokio::spawn(server.serve(Pipes(receiver), std::future::pending()));
+    tokio::spawn(server.serve(listener, std::future::pending()));
     in_time(get()).await.unwrap();
 }
 
 #[tokio::test]
 async fn connections_from_before_a_pause_are_closed_unread() {
-    let (sender, receiver) = unbounded_channel();
-    let caller = Caller(sender);
+    let pipes = Pipes::default();
+    let listener = pipes.bind(ADDRESS).unwrap();
     let fake = Arc::new(FakePeer::default());
     let pauses = Arc::new(PauseDetector::default());
     let millis = Arc::new(AtomicU64::new(0));
@@ -170,9 +157,9 @@ async fn connections_from_before_a_pause_are_closed_unread() {
         .peer(Arc::clone(&fake))
         .close_after_pauses(Arc::clone(&pauses));
     let load = server.load();
-    tokio::spawn(server.serve(Pipes(receiver), std::future::pending()));
-    let peer = peers(ADDRESS, &caller);
-    let idle = peers(ADDRESS, &caller);
+    tokio::spawn(server.serve(listener, std::future::pending()));
+    let peer = peers(ADDRESS, &pipes);
+    let idle = peers(ADDRESS, &pipes);
     for peer in [&peer, &idle] {
         in_time(peer.write(NODE, write("before"), TIMEOUT))
             .await

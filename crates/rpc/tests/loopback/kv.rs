@@ -336,7 +336,7 @@ async fn options_of_a_request_reach_the_coordinator() {
     assert_eq!(seen[1], Default::default());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_deadline_of_a_call_limits_the_operation() {
     let (client, fake, _server) = server().await;
     let with = |timeout_ms, deadline: Duration| {

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dynamokv_antientropy::{Difference, ExchangeRequest, ExchangeResponse as TreeAnswer};
 use dynamokv_coordinator::{
@@ -19,8 +19,10 @@ use dynamokv_rpc::{
     ServerConfig,
 };
 use dynamokv_storage::StateHash;
+use dynamokv_testkit::network;
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpSocket;
+use tokio::time::Instant;
 use tonic::Code;
 
 use crate::fakes::{Barrier, FakePeer, NODE, Received, fence, forwarded, key, read, state, write};
@@ -44,14 +46,24 @@ impl AddressBook for Book {
     }
 }
 
+/// Returns settings with which a slow machine loses no connection.
+pub(crate) fn patient() -> PeersConfig {
+    PeersConfig {
+        connect_timeout: TIMEOUT,
+        keep_alive_timeout: TIMEOUT,
+        gossip_timeout: TIMEOUT,
+        ..PeersConfig::default()
+    }
+}
+
 pub(crate) fn peers_at(address: SocketAddr) -> Peers {
-    peers_with(address, PeersConfig::default())
+    peers_with(address, patient())
 }
 
 pub(crate) fn peers_with(address: SocketAddr, config: PeersConfig) -> Peers {
     let book = Book::default();
     book.0.lock().insert(NODE, address.to_string());
-    Peers::new(Arc::new(book), config)
+    Peers::secured(Arc::new(book), config, network::security())
 }
 
 pub(crate) fn builder(fake: &Arc<FakePeer>) -> ServerBuilder {
@@ -136,7 +148,7 @@ async fn a_node_refuses_calls_for_another_one_at_its_address() {
     for node in [NODE, gone] {
         book.0.lock().insert(node, server.address.to_string());
     }
-    let peers = Peers::new(Arc::new(book), PeersConfig::default());
+    let peers = Peers::new(Arc::new(book), patient());
     let is_unreachable =
         |answer: Result<(), ReplicaError>| matches!(answer, Err(ReplicaError::Unreachable(_)));
     // Alternate between the nodes: the stream of one must not be used for the other.
@@ -384,14 +396,12 @@ async fn a_node_without_address_or_listener_is_unreachable() {
 
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// Requires that the request ends before a later timer of the same runtime does. Unlike a duration,
-/// that order holds on a busy machine.
 async fn at_deadline<T>(request: impl Future<Output = T>) -> T {
-    let ended = tokio::time::timeout(3 * DEADLINE, request).await;
+    let ended = tokio::time::timeout(DEADLINE + DEADLINE / 10, request).await;
     ended.expect("it ends at its deadline")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_to_a_stalled_peer_is_lost_at_its_deadline() {
     let (fake, peers, _server) = start(FakePeer {
         barrier: Barrier::closed(),
@@ -405,11 +415,11 @@ async fn a_request_to_a_stalled_peer_is_lost_at_its_deadline() {
     assert_eq!(fake.take_received().len(), 1, "it was sent");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_silent_peer_times_out_at_the_deadline() {
-    // The operating system accepts connections to this listener; no server ever answers.
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let peers = peers_at(silent.local_addr().unwrap());
+    // This listener takes connections; no server ever answers.
+    let silent = network::listen().await;
+    let peers = peers_at(silent.address.parse().unwrap());
     let result = at_deadline(peers.write(NODE, write("k"), DEADLINE)).await;
     assert!(result.is_err(), "{result:?}");
 }
@@ -460,7 +470,7 @@ async fn a_peer_is_reached_at_its_new_address() {
     let book = Arc::new(Book::default());
     let config = PeersConfig {
         addresses_max: 1,
-        ..PeersConfig::default()
+        ..patient()
     };
     let peers = Peers::new(Arc::clone(&book) as Arc<dyn AddressBook>, config);
     book.0.lock().insert(NODE, first.address.to_string());

@@ -42,7 +42,7 @@ fn get(key: &'static str) -> pb::GetRequest {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_has_the_value_of_the_function_and_no_version() {
     let (_running, mut client) = start().await;
     let found = client.get(get("gold")).await.unwrap().into_inner();
@@ -56,7 +56,7 @@ async fn a_read_has_the_value_of_the_function_and_no_version() {
     assert!(topology.unwrap().into_inner().topology.unwrap().front);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_client_gets_the_status_and_message_of_the_function() {
     let (_running, mut client) = start().await;
     let status = client.get(get("sealed")).await.unwrap_err();
@@ -64,7 +64,7 @@ async fn the_client_gets_the_status_and_message_of_the_function() {
     assert_eq!(failure_in(&status).unwrap().message, "the vault is sealed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_and_items_are_refused() {
     let (_running, mut client) = start().await;
     let put = pb::PutRequest {
@@ -84,7 +84,7 @@ async fn writes_and_items_are_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_timeout_ends_a_read() {
     let (_running, mut client) = start().await;
     let slow = pb::GetRequest {
@@ -95,7 +95,7 @@ async fn the_timeout_ends_a_read() {
     assert_eq!(status.code(), Code::Unavailable, "{status}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_without_the_role_reads_nothing() {
     struct Stranger;
     impl Caller for Stranger {

@@ -10,12 +10,13 @@ use dynamokv_coordinator::{
 use dynamokv_rpc::pb::{self, dynamo_rpc_client::DynamoRpcClient};
 use dynamokv_rpc::{PeersConfig, ServerBuilder, ServerConfig};
 use dynamokv_storage::{State, Value};
+use dynamokv_testkit::network;
 use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
 use futures_util::future::{join, join_all};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::fakes::{Barrier, FakePeer, NODE, Received, read, siblings, state, write};
-use crate::peers::{builder, peers_at, peers_with, start};
+use crate::peers::{builder, patient, peers_at, peers_with, start};
 use crate::running::{Running, TIMEOUT, in_time};
 
 #[tokio::test]
@@ -76,7 +77,7 @@ async fn large_copies_are_sent_in_separate_messages() {
     let server = Running::start(builder(&fake)).await;
     let config = PeersConfig {
         message_bytes_max: 200_000,
-        ..PeersConfig::default()
+        ..patient()
     };
     let peers = peers_with(server.address, config);
     let asked = (0..50).map(|_| peers.read(NODE, read("r"), TIMEOUT));
@@ -132,7 +133,7 @@ async fn a_copy_larger_than_a_message_is_sent_in_parts() {
     let server = Running::start(ServerBuilder::new(config).peer(Arc::clone(&fake))).await;
     let config = PeersConfig {
         message_bytes_max: 60_000,
-        ..PeersConfig::default()
+        ..patient()
     };
     let peers = peers_with(server.address, config);
     let read = in_time(peers.read(NODE, read("r"), TIMEOUT)).await;
@@ -154,11 +155,11 @@ async fn a_copy_larger_than_a_message_is_sent_in_parts() {
     assert_eq!(joined, copy.state);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_queue_for_a_silent_node_is_limited() {
-    // The operating system accepts connections to this listener; no server ever answers.
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let peers = peers_at(silent.local_addr().unwrap());
+    // This listener takes connections; no server ever answers.
+    let silent = network::listen().await;
+    let peers = peers_at(silent.address.parse().unwrap());
     let large = |_| peers.write(NODE, mebibyte(), Duration::from_millis(500));
     let results = in_time(join_all((0..40).map(large))).await;
     let refused = results.iter().filter(

@@ -1,13 +1,15 @@
-//! A server under test.
+//! A server under test: on TCP, or on pipes if time is paused.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use dynamokv_rpc::{Health, Result, ServerBuilder};
+use dynamokv_rpc::{Health, Listener, Result, ServerBuilder};
+use dynamokv_testkit::PATIENCE;
+use dynamokv_testkit::network::{self, Incoming};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
@@ -18,16 +20,21 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) async fn start(server: ServerBuilder) -> Self {
-        Self::start_on(listen("127.0.0.1:0".parse().unwrap()), server)
+        let port = network::listen().await;
+        let address = port.address.parse().unwrap();
+        // Only the listener of TCP itself tells the addresses of callers.
+        match port.listener {
+            Incoming::Tcp(listener) => Self::start_on(listener, address, server),
+            Incoming::Pipes(listener) => Self::start_on(listener, address, server),
+        }
     }
 
     /// Starts on an address that was in use a moment ago.
     pub(crate) fn restart(address: SocketAddr, server: ServerBuilder) -> Self {
-        Self::start_on(listen(address), server)
+        Self::start_on(listen(address), address, server)
     }
 
-    fn start_on(listener: TcpListener, server: ServerBuilder) -> Self {
-        let address = listener.local_addr().unwrap();
+    fn start_on(listener: impl Listener, address: SocketAddr, server: ServerBuilder) -> Self {
         let health = server.health();
         let (stop, stopped) = oneshot::channel::<()>();
         let task = tokio::spawn(server.serve(listener, async move {
@@ -42,9 +49,7 @@ impl Running {
     }
 
     pub(crate) fn channel(&self) -> Channel {
-        Endpoint::from_shared(format!("http://{}", self.address))
-            .unwrap()
-            .connect_lazy()
+        network::channel(&self.address.to_string())
     }
 
     pub(crate) fn ask_to_stop(&mut self) {
@@ -70,7 +75,7 @@ fn listen(address: SocketAddr) -> TcpListener {
 }
 
 /// Long enough for a busy machine; tests continue as soon as their condition holds.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = PATIENCE;
 
 pub(crate) async fn in_time<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, work)

@@ -1,10 +1,12 @@
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dynamokv_rpc::pb::{self, kv_client::KvClient};
 use dynamokv_rpc::{ServerBuilder, ServerConfig};
+use dynamokv_testkit::network;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 use tonic::Code;
 use tonic::body::Body;
 use tonic::codec::EncodeBody;
@@ -166,14 +168,12 @@ async fn requests_above_the_limit_are_refused_at_once() {
 }
 
 /// A channel of tonic would end the call by a timer of its own.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_is_cancelled_at_its_deadline() {
     let builder = ServerBuilder::new(ServerConfig::default()).kv(stuck());
     let load = builder.load();
     let server = Running::start(builder).await;
-    let stream = tokio::net::TcpStream::connect(server.address)
-        .await
-        .unwrap();
+    let stream = network::dial(&server.address.to_string()).await.unwrap();
     let handshake =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.unwrap();
@@ -243,7 +243,7 @@ async fn a_clean_stop_finishes_requests_and_reports_not_serving() {
     drop(idle);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stuck_request_does_not_delay_the_stop() {
     let fake = stuck();
     let config = ServerConfig {

@@ -433,8 +433,20 @@ fn the_first_end_in_the_chain_counts() {
         assert!(given.ends_with(problem), "{given}");
         assert!(node.expires_soon() && !guard.has_expired());
     }
-    let foreign = Foreign::new(YEAR_S, 3);
-    let (guard, node) = of_node(foreign.issue("node", BOTH));
+
+    // The node must load the chain before its end. If a slow machine misses that, it gets more time.
+    let loaded = [3, 15, 60].into_iter().find_map(|seconds: u32| {
+        let end = SystemTime::now() + Duration::from_secs(u64::from(seconds) - 1);
+        let foreign = Foreign::new(YEAR_S, seconds.into());
+        let settings = SecuritySettings {
+            certificate: Some(foreign.issue("node", BOTH)),
+            ..SecuritySettings::default()
+        };
+        let loaded = settings.load_as(Role::Node);
+        (SystemTime::now() < end).then(|| (loaded.unwrap().0, foreign))
+    });
+    let (guard, _foreign) = loaded.unwrap();
+    let node = guard.credentials.clone().unwrap();
     wait_for(&node, &|| guard.has_expired());
 }
 

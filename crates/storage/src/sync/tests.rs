@@ -196,14 +196,14 @@ fn a_sync_waits_for_as_many_writers_as_the_last_one_had() {
         shared.wait_for_more_writers(&mut queue, &BatchingWindow::new(2, LONG, LONG));
         told.send(queue.rounds.waiters()).unwrap();
     });
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while sync.shared.queue.lock().expected_writers != 2 {
         assert!(Instant::now() < deadline, "it does not wait for the second");
         std::thread::yield_now();
     }
     assert!(company.try_recv().is_err());
     let _second = sync.wait_durable(write(&sync).unwrap());
-    assert_eq!(company.recv_timeout(Duration::from_secs(20)), Ok(2));
+    assert_eq!(company.recv_timeout(Duration::from_secs(60)), Ok(2));
     assert_eq!(sync.shared.queue.lock().expected_writers, 0);
 }
 
@@ -366,7 +366,7 @@ struct Gate {
 
 impl Gate {
     fn sync_begins(&self) {
-        let begun = self.started.recv_timeout(Duration::from_secs(20));
+        let begun = self.started.recv_timeout(Duration::from_secs(60));
         begun.expect("a sync begins");
     }
 }
@@ -465,7 +465,7 @@ fn the_sync_thread_recovers_from_a_full_disk() {
     engine.fail(FaultPoint::SyncWithoutRoom, Failing::Next(1));
     write(&sync).unwrap();
     assert!(matches!(sync.sync_now(), Err(Error::Unsynced { .. })));
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while let Err(error) = write(&sync) {
         assert!(matches!(error, Error::DiskFull { .. }), "{error}");
         assert!(Instant::now() < deadline);

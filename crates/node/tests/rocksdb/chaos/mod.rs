@@ -10,13 +10,8 @@ use dynamokv_testkit::PATIENCE;
 use dynamokv_testkit::seeded_rng::SeededRng;
 use harness::accident::Accident;
 use harness::run::run;
-use tokio::sync::Semaphore;
-
-/// Two clusters at a time are enough for two cores.
-static CLUSTERS: Semaphore = Semaphore::const_new(2);
 
 async fn survives(accident: Accident, lasts: Duration) {
-    let _turn = CLUSTERS.acquire().await.unwrap();
     let rng = SeededRng::new("DYNAMOKV_CHAOS_SEED");
     let report = run(accident, lasts, 2 * PATIENCE, rng).await;
     println!("{report}");

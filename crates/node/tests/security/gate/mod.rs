@@ -9,7 +9,7 @@ use dynamokv::api::{
 };
 use dynamokv::rpc::pb::CreateTokenRequest;
 use dynamokv::vclock::{ActorId, CausalContext, ContextToken, Dot, Epoch};
-use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_gateway::Gateway;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
@@ -128,7 +128,7 @@ impl Setup {
         let token = created.unwrap().into_inner().token;
         let stranger = certificates.nobody().with_token(token.parse().unwrap());
         for node in &nodes {
-            let knows = async || connect(&stranger, node.address()).await.is_ok();
+            let knows = async || try_connect(&stranger, node.address()).await.is_ok();
             eventually("the token is known", knows).await;
             let mut expiring = PLAIN;
             expiring.ttl_s = Some(60);
@@ -141,14 +141,12 @@ impl Setup {
             };
             eventually("the node knows the time", serves).await;
         }
-        let mut config = GatewayConfig::default();
-        config.seeds = vec![nodes[0].address().to_owned()];
-        config.http_listen = "127.0.0.1:0".to_owned();
-        config.grpc_listen = Some("127.0.0.1:0".to_owned());
-        config.tls_cert = Some(certificates.issue("gw gateway write"));
-        config.tls_clients = Some(TlsMode::Optional);
-        let gateway = Gateway::start(config).await.unwrap();
-        eventually("the gateway serves", async || gateway.is_connected()).await;
+        let seeds = vec![nodes[0].address().to_owned()];
+        let gateway = gateways::gateway_with(&certificates, seeds, |config| {
+            config.tls_cert = Some(certificates.issue("gw gateway write"));
+            config.tls_clients = Some(TlsMode::Optional);
+        })
+        .await;
         Self {
             of_node: front_ends(&nodes[0]),
             of_gateway: FrontEnd::at(gateway.grpc_address().unwrap(), gateway.http_address()),
@@ -278,14 +276,14 @@ async fn only_an_ordinary_keyspace_needs_the_context_of_a_delete() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_small_limit_does_not_make_many_empty_pages() {
     let nodes = cluster_with(3, |_, _| memory()).await;
     nodes[0].client().fill(300).await;
     let service = nodes[0].running().parts().service();
     let mut list = ListKeys::default();
     list.limit = Some(1);
-    // On a busy machine a page may end by its time limit.
+    // A page may end by its time limit.
     for _ in 0..10 {
         let request = Request::new("empty", "", list.clone());
         let page: Keys = service.send(&Trusted, request).await.unwrap();
@@ -338,7 +336,7 @@ async fn a_node_outside_a_cluster_serves_no_operation() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_reason_of_a_forwarded_write_reaches_its_client() {
     let nodes = cluster_with(4, |_, config| {
         config.siblings_soft = 1;

@@ -308,23 +308,27 @@ fn the_time_that_writers_wait_for_memory_is_counted() {
         ..RocksOptions::default()
     };
     let engine = RocksEngine::open(folder.path(), FAMILIES, &options).unwrap();
-    let began = Instant::now();
-    // Twice the size of the buffers, while flushes write 1 MiB a second.
-    for n in 0..64_u32 {
+    let write = |key: &'static str| {
         let mut batch = Batch::new();
-        batch.put(
-            &Family::OBJECTS,
-            n.to_be_bytes().to_vec(),
-            vec![1; 64 << 10],
-        );
+        batch.put(&Family::OBJECTS, key, vec![1; 3 << 20]);
         engine.write(batch).unwrap();
-    }
-    let took = began.elapsed();
-    let stalled = engine.statistics().unwrap().unwrap().stalled;
-    assert!(
-        stalled <= took && stalled >= took / 2,
-        "{stalled:?} of {took:?}"
-    );
+    };
+    let stalled = || engine.statistics().unwrap().unwrap().stalled;
+
+    // One value exceeds the buffers, and only the next write starts their flush.
+    let began = Instant::now();
+    write("first");
+    assert!(engine.setup.write_buffers_are_full());
+    let delay = std::time::Duration::from_millis(20);
+    engine
+        .stalls
+        .watch(&engine.setup, || std::thread::sleep(delay));
+    let before = stalled();
+    assert!(before >= delay, "{before:?}");
+
+    write("second");
+    let after = stalled();
+    assert!(before < after && after <= began.elapsed(), "{after:?}");
 }
 
 #[cfg(unix)]

@@ -252,7 +252,7 @@ fn the_thread_writes_a_mark_and_statistics_count() {
     put(&engine, "key");
     engine.sync().unwrap();
     let syncs = || engine.statistics().unwrap().unwrap().log_syncs;
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while syncs() < 2 && std::time::Instant::now() < deadline {
         std::thread::yield_now();
     }

@@ -1,0 +1,248 @@
+//! Clusters on the pipes of the test kit, without a latency, whose calls can have faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use dynamokv::coordinator::{Options, PutReply, PutRequest};
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::register::Action;
+use dynamokv::ring::NodeId;
+use dynamokv::rpc::pb::{ChangeSettingsRequest, SettingChange, SettingsRequest, SettingsResponse};
+use dynamokv::rpc::{
+    AdminError, AdminService, KvService, Peers, PeersConfig, ServerBuilder, ServerConfig,
+};
+use dynamokv::storage::{Engine, Family, FaultEngine, MemoryEngine, ObjectKey, SyncMode};
+use dynamokv::vclock::CausalContext;
+use dynamokv::{EngineKind, NodeConfig, Parts, Surroundings};
+use dynamokv_testkit::Pipes;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::faulty_peers::FaultyPeers;
+
+pub(crate) type Node = Parts<FaultyPeers>;
+
+/// The settings of a cluster, the faults of its calls, and a record of some calls.
+#[derive(Clone, Default)]
+pub(crate) struct Network {
+    pipes: Pipes,
+    pub(crate) has_sites: bool,
+    has_majorities: bool,
+    has_default_times: bool,
+    requires_catch_up: bool,
+    /// Nodes that cannot catch up with registers, because their surveys fail.
+    pub(crate) failing_surveys: Arc<Mutex<BTreeSet<NodeId>>>,
+    /// Calls from the first node to the second get no answer.
+    pub(crate) mute_links: Arc<Mutex<BTreeSet<(NodeId, NodeId)>>>,
+    /// How long the syncs of a node take, in a cluster [with majorities](Self::with_majorities).
+    pub(crate) slow_syncs: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    /// Nodes that reach only each other.
+    pub(crate) apart: Arc<Mutex<BTreeSet<NodeId>>>,
+    /// All calls but gossip fail.
+    pub(crate) broken: Arc<AtomicBool>,
+    /// Hints are not delivered.
+    pub(crate) keeps_hints: Arc<AtomicBool>,
+    /// Transfers of partitions fail, so that a membership change stays open.
+    pub(crate) stalls_transfers: Arc<AtomicBool>,
+    /// How long the answers of a node to scans, to prepares and about the catalog take.
+    pub(crate) delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    /// How long the answers of a node to reads of a key take.
+    pub(crate) read_delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    /// Nodes refuse subscriptions, as those of earlier releases do.
+    pub(crate) lacks_subscriptions: Arc<AtomicBool>,
+    /// The number of reads of a key at other nodes.
+    pub(crate) reads: Arc<AtomicUsize>,
+    /// What owners of registers were asked.
+    pub(crate) actions: Arc<Mutex<Vec<Action>>>,
+}
+
+/// The round trip between two sites.
+pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(80);
+
+pub(crate) fn site_of(node: NodeId) -> &'static str {
+    ["east", "west"][node.0 as usize % 2]
+}
+
+impl Network {
+    /// Each node is in the zone of its site. Reads and writes of the other site take a round trip.
+    pub(crate) fn of_two_sites() -> Self {
+        Self {
+            has_sites: true,
+            ..Self::default()
+        }
+    }
+
+    /// R and W are majorities, and writes wait for a sync.
+    pub(crate) fn with_majorities() -> Self {
+        Self {
+            has_majorities: true,
+            ..Self::default()
+        }
+    }
+
+    /// As [`Self::with_majorities`], and only proven voters count.
+    pub(crate) fn with_required_catch_up() -> Self {
+        Self {
+            requires_catch_up: true,
+            ..Self::with_majorities()
+        }
+    }
+
+    /// Tombstones, hints and anti-entropy have the times of the default settings.
+    pub(crate) fn with_default_times() -> Self {
+        Self {
+            has_default_times: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// Starts node `id`. The first one creates a cluster with this number of replicas, the others
+/// join it.
+pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Node {
+    let mut config = NodeConfig::default();
+    config.id = Some(NodeId(id).to_string());
+    config.engine = EngineKind::Memory;
+    if network.has_sites {
+        config.zone = site_of(NodeId(id)).to_owned();
+    }
+    config.partitions = 8;
+    config.replicas = replicas;
+    config.require_catch_up = network.requires_catch_up;
+    let engine: Arc<dyn Engine> = if network.has_majorities {
+        config.partitions = 64;
+        Arc::new(FaultEngine::new(Family::CLUSTER))
+    } else {
+        config.read_quorum = 1;
+        config.write_quorum = 1;
+        Arc::new(MemoryEngine::new(Family::CLUSTER))
+    };
+    if !network.has_default_times {
+        // Tombstones can be deleted within the test.
+        config.tombstone_grace_s = 12;
+        config.hint_age_max_s = 6;
+        config.tombstone_interval_ms = 500;
+        // The test checks whether hints arrive before the owners compare their replicas.
+        config.exchange_interval_ms = 60_000;
+    }
+    config.bootstrap = id == 1;
+    config.seeds = (id > 1).then(|| "node:1".to_owned()).into_iter().collect();
+    let began = Instant::now();
+    let around = Surroundings {
+        engine,
+        sync_mode: SyncMode::Manual,
+        random_seed: id,
+        wall_clock: Arc::new(move || 1_000 + began.elapsed().as_millis() as u64),
+        address: format!("node:{id}"),
+    };
+
+    let listener = network.pipes.bind(&around.address).unwrap();
+    let connect = |book| FaultyPeers {
+        peers: Peers::over(
+            Arc::new(book),
+            PeersConfig::default(),
+            network.pipes.clone(),
+        ),
+        sender: NodeId(id),
+        network: network.clone(),
+    };
+    let parts = Parts::start(&config, around, connect).unwrap();
+    let server = ServerBuilder::new(ServerConfig::default()).peer(parts.service());
+    tokio::spawn(server.serve(listener, std::future::pending()));
+
+    let slow_syncs = Arc::clone(&network.slow_syncs);
+    let store = Arc::clone(parts.store());
+    // A test of many minutes would spend most of its CPU time in this loop.
+    let usual = Duration::from_millis(if network.has_default_times { 50 } else { 1 });
+    tokio::spawn(async move {
+        loop {
+            store.run_pending_syncs();
+            let slow = slow_syncs.lock().get(&NodeId(id)).copied();
+            sleep(slow.unwrap_or(usual)).await;
+        }
+    });
+    parts
+}
+
+pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let held = timeout(Duration::from_secs(120), async {
+        while !holds().await {
+            sleep(Duration::from_millis(100)).await;
+        }
+    });
+    held.await.unwrap();
+}
+
+/// Starts the members of a cluster with this number of replicas.
+pub(crate) async fn members<const COUNT: usize>(
+    replicas: usize,
+    network: &Network,
+) -> [Node; COUNT] {
+    let nodes = std::array::from_fn(|index| start(index as u64 + 1, replicas, network));
+    let has_all = |parts: &Node| {
+        let view = parts.view();
+        view.current.members().len() == COUNT && view.next.is_none()
+    };
+    until(async || nodes.iter().all(has_all)).await;
+    nodes
+}
+
+/// Writes through a node. A delete has no value.
+pub(crate) async fn put(
+    through: &Node,
+    key: &ObjectKey,
+    value: Option<&str>,
+    context: CausalContext,
+) -> PutReply {
+    let request = PutRequest {
+        key: key.clone(),
+        value: value.map(|value| value.to_owned().into()),
+        content_type: None,
+        context,
+        return_values: false,
+        idempotency_key: None,
+        options: Options::default(),
+    };
+    through.service().put(request).await.unwrap()
+}
+
+/// Gives an order for a keyspace.
+pub(crate) async fn order(
+    through: &Node,
+    name: &str,
+    value: &str,
+) -> Result<SettingsResponse, AdminError> {
+    let changes = vec![SettingChange {
+        name: KeyspaceSettings::name_of(name),
+        value: Some(value.to_owned()),
+    }];
+    let request = ChangeSettingsRequest {
+        changes,
+        ..ChangeSettingsRequest::default()
+    };
+    through.service().change_settings(request).await
+}
+
+/// Returns the settings that a node has of a keyspace.
+pub(crate) async fn keyspace(node: &Node, name: &str) -> Option<String> {
+    let all = node
+        .service()
+        .settings(SettingsRequest::default())
+        .await
+        .unwrap()
+        .settings;
+    let found = all
+        .into_iter()
+        .find(|setting| setting.name == KeyspaceSettings::name_of(name));
+    found.map(|setting| setting.value)
+}
+
+/// Gives a keyspace its settings on all nodes.
+pub(crate) async fn set_keyspace(nodes: &[Node], name: &str, value: &str) {
+    order(&nodes[0], name, value).await.unwrap();
+    for node in nodes {
+        assert_eq!(keyspace(node, name).await.unwrap(), value);
+    }
+}
