@@ -1,42 +1,56 @@
-.PHONY: demo check test test-console test-clients test-manual test-embedding setup verify verify-all release accept fix
+.PHONY: demo check test test-first-tier test-processes test-features test-simulator test-console
+.PHONY: test-clients test-manual test-embedding python-client setup verify verify-all release accept fix
 
-# A C++ compiler that compiles RocksDB in less than half of the time.
-unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
-
-install_python_client = python3 -m venv target/python && target/python/bin/pip install --quiet --editable clients/python
+# No build may run beside tests that have deadlines.
+.NOTPARALLEL:
 
 # Builds what is needed and plays the six scenes. No C++ is compiled.
 demo:
 	cargo run --example demo
 
-# For every change: format, lints, the quick tests and a few seeds. No C++ is compiled.
+# For every change: format, lints and the first tier of tests. No C++ is compiled.
 check:
-	@./scripts/setup.sh redis-server
 	cargo fmt --all --check
 	scripts/cargo.sh lean clippy --all-targets -- -D warnings
-	scripts/run_tests.py --quick
-	scripts/cargo.sh lean build --bin dynamokv-sim
-	target/debug/dynamokv-sim --seeds 6
+	cargo test
 
-# Every test of every crate, those across processes too. Goes on after a failure, and lists all at the end.
-test: setup
-	@./scripts/setup.sh redis-server
-	scripts/run_tests.py
+# Both tiers. Goes on after a failure.
+test:
+	@$(MAKE) --no-print-directory --keep-going test-first-tier test-processes test-features test-simulator
+
+test-first-tier:
+	cargo test --no-fail-fast
+
+# The command line, and the tests that `cargo test` ignores. They start examples as processes.
+test-processes:
+	@scripts/setup.sh cargo-nextest redis-server
+	scripts/cargo.sh lean build --example lock
+	scripts/cargo.sh lean nextest --test '*' --run-ignored only
+	scripts/cargo.sh lean nextest --test commands --test compatibility --test docs
+
+# The tests that need a feature which `cargo test` lacks, such as RocksDB, or that have cases for one.
+feature_tests = crash engine_store engines folders log_disk planted rocksdb
+test-features:
+	@scripts/setup.sh cargo-nextest
+	scripts/cargo.sh full build
+	scripts/cargo.sh full nextest --run-ignored all --lib $(feature_tests:%=--test %)
+	scripts/cargo.sh full test --doc
+
+# The tests of the simulator, and its planted bugs, in an optimised build.
+test-simulator:
+	@scripts/setup.sh cargo-nextest
+	cargo nextest run --package dynamokv-sim --all-features --cargo-profile sim --test '*'
 
 # The scripts of the console, and its pages in a browser.
 test-console:
-	@./scripts/setup.sh chromium
-	@./scripts/setup.sh redis-server
-	@./scripts/setup.sh npm
+	@scripts/setup.sh chromium npm redis-server
 	scripts/cargo.sh lean build --bin dynamokv
 	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test
 
 # The clients for Python, TypeScript and Rust against real nodes, and the packages of the first two.
-test-clients:
-	@./scripts/setup.sh npm
-	@PATH="$$PATH:/usr/sbin" ./scripts/setup.sh nginx
+test-clients: python-client
+	@scripts/setup.sh nginx npm
 	scripts/cargo.sh lean build --bin dynamokv --example conformance-driver
-	$(install_python_client)
 	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && DYNAMOKV=../../target/debug/dynamokv npm test
 	target/python/bin/python tests/clients/test_python.py target/debug/dynamokv
 	target/python/bin/python tests/clients/test_python_failures.py
@@ -45,12 +59,11 @@ test-clients:
 	tests/clients/packages.py target/debug/dynamokv
 
 # The code blocks of README.md, docs/start and docs/guides, or only those of PAGES.
-test-manual:
-	@for tool in curl ip jq nginx npm openssl redis-server; do PATH="$$PATH:/usr/sbin" ./scripts/setup.sh $$tool || exit; done
-	@[ ! -e /etc/debian_version ] || ./scripts/setup.sh mmdebstrap
-	$(install_python_client)
+test-manual: python-client
+	@scripts/setup.sh curl ip jq nginx npm openssl redis-server
+	@[ ! -e /etc/debian_version ] || scripts/setup.sh mmdebstrap
 	cd clients/typescript && npm ci --no-audit --no-fund && npx tsc
-	scripts/cargo.sh lean build --bin dynamokv --message-format json-render-diagnostics >target/lean.json
+	scripts/cargo.sh lean build --bin dynamokv --example playground --message-format json-render-diagnostics >target/lean.json
 	target/python/bin/python tests/manual/test_runner.py
 	target/python/bin/python tests/manual/run.py --build target/lean.json target/debug/dynamokv $(PAGES)
 
@@ -58,32 +71,38 @@ test-manual:
 test-embedding: export CARGO_TARGET_DIR ?= $(CURDIR)/target/embed
 test-embedding: export CARGO_PROFILE_DEV_DEBUG = false
 test-embedding:
-	@./scripts/setup.sh ip
+	@scripts/setup.sh ip
 	cargo fetch --locked
 	CARGO_NET_OFFLINE=true python3 tests/manual/run.py --patience 900 target/debug/dynamokv docs/guides/embedding.md
 
-# What RocksDB's build needs, installed only where it is missing.
-setup:
-	@./scripts/setup.sh
+python-client:
+	@scripts/setup.sh python3
+	python3 -m venv target/python
+	target/python/bin/pip install --quiet --editable clients/python
 
-# Everything that CI checks; changes nothing.
+# Installs what RocksDB's build needs, where it is missing. Uses sudo.
+setup:
+	@scripts/setup.sh
+
+# Everything that CI checks. Names missing programs instead of installing them.
 verify:
-	.ci/run
+	CI=$(CI) .ci/run
 
 # That, and what takes too long for each run of CI: soaks, containers, the release.
-verify-all: verify
-	$(unity) scripts/verify_long.sh
+verify-all:
+	CI=$(CI) .ci/run --all
 
 # The files of a release in target/dist, each tested. Publishes nothing.
 release:
-	$(unity) scripts/release.sh
+	scripts/release.sh
 
 # Lists what has become public since the last release, in tests/compatibility/unreleased.
-accept: setup
+accept:
+	@scripts/setup.sh c++ libclang
 	ACCEPT_ADDITIONS=1 scripts/cargo.sh lean test --test compatibility
 	scripts/public_api.py accept
 
 # Formats, and applies what clippy can mend by itself.
-fix: setup
+fix:
 	cargo fmt --all
-	$(unity) cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	scripts/cargo.sh lean clippy --all-targets --fix --allow-dirty --allow-staged

@@ -48,10 +48,12 @@ mkdir "$dist"
 
 if [ -z "$program" ]; then
     step "the program"
-    scripts/setup.sh
+    scripts/setup.sh c++ libclang
     cargo build --release --locked -p dynamokv-cli
     program=${CARGO_TARGET_DIR:-target}/release/dynamokv
 fi
+! ldd "$program" | grep librocksdb >&2 ||
+    refuse "$program links the prebuilt RocksDB of the tests; leave out --program"
 said=$("$program" --version)
 [ "$said" = "dynamokv $version" ] || refuse "$program is $said, the checkout is $version; build it anew"
 

@@ -1,16 +1,22 @@
 #!/bin/sh
-# Installs a C++ compiler and libclang, which RocksDB needs to build, if they are missing.
-# `setup.sh TOOL` installs a tool instead, if its package has the same name everywhere: valgrind for
-# benches/instructions.sh, ccache for CI, chromium and npm for the console, redis-server as an oracle,
-# nginx for the clients.
-# `setup.sh ip` installs iproute2, for tests/network.py.
+# Checks that programs are there, and names the command that installs the missing ones.
+#
+#   scripts/setup.sh PROGRAM...   only checks, unless the variable CI is set: then it installs them
+#   scripts/setup.sh              installs c++ and libclang, which the build of RocksDB needs
 set -eu
 
-have_compiler() {
-    command -v c++ >/dev/null 2>&1 || command -v g++ >/dev/null 2>&1 || command -v clang++ >/dev/null 2>&1
+PATH=$PATH:/usr/sbin
+may_install=${CI:-}
+if [ $# -eq 0 ]; then
+    may_install=yes
+    set -- c++ libclang
+fi
+
+has() {
+    command -v "$1" >/dev/null 2>&1
 }
 
-have_libclang() {
+has_libclang() {
     for folder in "${LIBCLANG_PATH:-}" /usr/lib /usr/lib64 /usr/lib/*-linux-gnu /usr/local/lib \
         /usr/lib/llvm*/lib /usr/lib64/llvm*/lib /opt/homebrew/opt/llvm/lib /usr/local/opt/llvm/lib \
         /Library/Developer/CommandLineTools/usr/lib; do
@@ -23,46 +29,72 @@ have_libclang() {
     return 1
 }
 
-as_root() {
-    if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
-}
-
-install() {
-    echo "setup: installing $2 with $1 ($3)"
-    # Split the packages into words.
-    # shellcheck disable=SC2086
-    case "$1" in
-        apt-get) as_root apt-get update -qq && as_root apt-get install -y -qq --no-install-recommends $2 ;;
-        dnf) as_root dnf install -y -q $2 ;;
-        pacman) as_root pacman -S --needed --noconfirm $2 ;;
-        zypper) as_root zypper --non-interactive install $2 ;;
-        apk) as_root apk add --quiet $2 ;;
-        brew) brew install $2 ;;
+is_there() {
+    case $1 in
+        libclang) has_libclang ;;
+        c++) has c++ || has g++ || has clang++ ;;
+        *) has "$1" ;;
     esac
 }
 
-missing() { # what, packages for: apt-get dnf pacman zypper apk brew
-    what=$1
-    shift
-    for manager in apt-get dnf pacman zypper apk brew; do
-        if command -v "$manager" >/dev/null 2>&1; then
-            install "$manager" "$1" "for $what, which was not found"
-            return
-        fi
-        shift
-    done
-    echo "setup: $what is missing, and no supported package manager was found: install it yourself" >&2
-    exit 1
+# Prints the package of the program $1 for the package manager $2.
+package() {
+    case $1:$2 in
+        c++:apt-get) echo g++ ;;
+        c++:apk) echo g++ musl-dev ;;
+        c++:pacman) echo base-devel ;;
+        c++:brew) echo gcc ;;
+        c++:*) echo gcc-c++ ;;
+        libclang:apt-get) echo libclang-dev ;;
+        libclang:apk) echo clang-dev ;;
+        libclang:pacman) echo clang ;;
+        libclang:brew) echo llvm ;;
+        libclang:*) echo clang-devel ;;
+        ip:dnf) echo iproute ;;
+        ip:*) echo iproute2 ;;
+        redis-server:apt-get) echo redis-server ;;
+        redis-server:*) echo redis ;;
+        npm:brew) echo node ;;
+        timeout:*) echo coreutils ;;
+        *) echo "$1" ;;
+    esac
 }
 
-if [ "${1:-}" = ip ]; then
-    command -v ip >/dev/null 2>&1 || missing ip iproute2 iproute iproute2 iproute2 iproute2 iproute2
-    exit
-fi
-if [ $# -gt 0 ]; then
-    command -v "$1" >/dev/null 2>&1 || missing "$1" "$1" "$1" "$1" "$1" "$1" "$1"
-    exit
-fi
-have_compiler || missing "a C++ compiler" g++ gcc-c++ base-devel gcc-c++ "g++ musl-dev" gcc
-have_libclang || missing "libclang" libclang-dev clang-devel clang clang-devel clang-dev llvm
-echo "setup: a C++ compiler and libclang are installed"
+# Prints the command that installs the program $1, or nothing without a known package manager.
+installation() {
+    if [ "$1" = cargo-nextest ]; then
+        echo "cargo install --locked cargo-nextest"
+        return
+    fi
+
+    sudo='sudo '
+    [ "$(id -u)" -ne 0 ] || sudo=
+    for manager in apt-get dnf pacman zypper apk brew; do
+        has "$manager" || continue
+        case $manager in
+            apt-get) install="${sudo}apt-get update -qq && ${sudo}apt-get install -y -qq --no-install-recommends" ;;
+            dnf) install="${sudo}dnf install -y -q" ;;
+            pacman) install="${sudo}pacman -S --needed --noconfirm" ;;
+            zypper) install="${sudo}zypper --non-interactive install" ;;
+            apk) install="${sudo}apk add --quiet" ;;
+            brew) install="brew install" ;;
+        esac
+        echo "$install $(package "$1" "$manager")"
+        return
+    done
+}
+
+status=0
+for program; do
+    ! is_there "$program" || continue
+
+    command=$(installation "$program")
+    if [ -n "$may_install" ] && [ -n "$command" ]; then
+        echo "setup: $command" >&2
+        sh -c "$command" >&2
+    else
+        echo "not checked: $program is missing; install it${command:+ with: $command}" >&2
+        status=1
+    fi
+done
+exit $status

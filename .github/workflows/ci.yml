@@ -59,7 +59,7 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install 1.90.0 --profile minimal && rustup default 1.90.0
       - run: make setup
-      - run: scripts/cargo.sh full check --locked --all-targets
+      - run: ROCKSDB_LIB_DIR=target cargo check --workspace --all-features --exclude dynamokv-benches --locked --all-targets
 
   advisories:
     runs-on: ubuntu-24.04

@@ -13,7 +13,7 @@ from shell import Outcome, Shell
 
 # What a server prints when it is ready, by the command that starts it.
 READY = {
-    r"dynamokv playground\b": "Ctrl-C",
+    r"(dynamokv|--example) playground\b": "Ctrl-C",
     r"dynamokv (serve|gateway|join|replace)\b": " listens on ",
 }
 
