@@ -25,7 +25,7 @@ test-first-tier:
 test-processes:
 	@scripts/setup.sh cargo-nextest redis-server
 	scripts/cargo.sh lean build --example lock
-	scripts/cargo.sh lean nextest --test '*' --run-ignored only
+	cargo nextest run --run-ignored only
 	scripts/cargo.sh lean nextest --test commands --test compatibility --test docs
 
 # The tests that need a feature which `cargo test` lacks, such as RocksDB, or that have cases for one.

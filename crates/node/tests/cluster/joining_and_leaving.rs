@@ -10,6 +10,7 @@ use crate::support::{
 };
 
 #[tokio::test(start_paused = true)]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn growing_from_three_to_twelve_nodes_hides_no_acknowledged_write() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();

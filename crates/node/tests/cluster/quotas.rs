@@ -77,6 +77,7 @@ async fn fill(nodes: &[TestNode]) -> (u64, Status) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn keys_and_bytes_stop_within_five_percent_of_their_quota() {
     for (settings, quota) in [
         ("keys-max=5000", "`keys-max` of 5000"),

@@ -12,11 +12,7 @@ const SHORT: usize = 10;
 /// Kills in a run by hand or at night: see docs/internals/testing.md.
 const LONG: usize = 200;
 /// The engines that keep data on disk.
-const ENGINES: &[&str] = if cfg!(feature = "rocksdb") {
-    &["rocksdb", "log"]
-} else {
-    &["log"]
-};
+const ENGINES: [&str; 2] = ["rocksdb", "log"];
 /// Acknowledged from the disk, or from the operating system only.
 const DURABILITIES: [&str; 2] = ["sync", "os"];
 
@@ -30,13 +26,11 @@ async fn every<K: rounds::Keys>(kills: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_standalone_node_keeps_what_it_acknowledged_over_ten_kills() {
     every::<raw::Keys>(SHORT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_member_of_a_cluster_keeps_what_it_acknowledged_over_ten_kills() {
     every::<versioned_keys::Keys>(SHORT).await;
 }

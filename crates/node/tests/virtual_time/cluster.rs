@@ -154,13 +154,11 @@ pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Node {
 
     let slow_syncs = Arc::clone(&network.slow_syncs);
     let store = Arc::clone(parts.store());
-    // A test of many minutes would spend most of its CPU time in this loop.
-    let usual = Duration::from_millis(if network.has_default_times { 50 } else { 1 });
     tokio::spawn(async move {
-        loop {
+        while store.engine().needs_sync() {
             store.run_pending_syncs();
             let slow = slow_syncs.lock().get(&NodeId(id)).copied();
-            sleep(slow.unwrap_or(usual)).await;
+            sleep(slow.unwrap_or(Duration::from_millis(1))).await;
         }
     });
     parts

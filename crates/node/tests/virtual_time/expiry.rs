@@ -81,6 +81,7 @@ fn ranked<'a>(nodes: &'a [Node], key: &str) -> Vec<&'a Node> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn records_are_level_while_a_member_is_away() {
     let network = Network::with_default_times();
     let nodes: [_; 5] = cluster(&network).await;

@@ -158,6 +158,7 @@ async fn check_load(doors: &[Arc<impl Store>], fault: Fault) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn healthy_nodes_go_around_a_sick_one() {
     for fault in Fault::ALL {
         let (network, nodes) = cluster().await;
@@ -169,6 +170,7 @@ async fn healthy_nodes_go_around_a_sick_one() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn a_gateway_goes_around_a_sick_node_that_it_reaches() {
     for fault in Fault::ALL {
         let (network, nodes) = cluster().await;
