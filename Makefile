@@ -1,4 +1,4 @@
-.PHONY: demo check test test-first-tier test-processes test-features test-simulator test-console
+.PHONY: demo check test test-first-tier test-processes test-commands test-features test-simulator test-console
 .PHONY: test-clients test-manual test-embedding python-client setup verify verify-all release accept fix
 
 # No build may run beside tests that have deadlines.
@@ -14,19 +14,25 @@ check:
 	scripts/cargo.sh lean clippy --all-targets -- -D warnings
 	cargo test
 
-# Both tiers. Goes on after a failure.
+# Both tiers. Goes on to the next part after a failure.
 test:
-	@$(MAKE) --no-print-directory --keep-going test-first-tier test-processes test-features test-simulator
+	@$(MAKE) --no-print-directory --keep-going test-first-tier test-processes test-commands test-features test-simulator
 
 test-first-tier:
 	cargo test --no-fail-fast
 
-# The command line, and the tests that `cargo test` ignores. They start examples as processes.
+# The tests that `cargo test` ignores. They start examples as processes.
 test-processes:
 	@scripts/setup.sh cargo-nextest redis-server
 	scripts/cargo.sh lean build --example lock
 	cargo nextest run --run-ignored only
-	scripts/cargo.sh lean nextest --test commands --test compatibility --test docs
+
+# The command line as a program, and the links of the manual.
+command_tests = commands compatibility docs
+test-commands:
+	@scripts/setup.sh cargo-nextest redis-server
+	scripts/cargo.sh lean build
+	scripts/cargo.sh lean nextest $(command_tests:%=--test %)
 
 # The tests that need a feature which `cargo test` lacks, such as RocksDB, or that have cases for one.
 feature_tests = crash engine_store engines folders log_disk planted rocksdb

@@ -63,7 +63,7 @@ package() {
 # Prints the command that installs the program $1, or nothing without a known package manager.
 installation() {
     if [ "$1" = cargo-nextest ]; then
-        echo "cargo install --locked cargo-nextest"
+        echo "cargo install --locked cargo-nextest@0.9.143"
         return
     fi
 

@@ -96,7 +96,7 @@ async fn main() -> ExitCode {
     // In any case the cluster is dropped: its nodes stop and its folder is deleted.
     let played = tokio::select! {
         biased;
-        asked = asked_to_stop() => asked.map(|()| false),
+        asked = asked_to_stop() => asked.and(Err(std::io::Error::other("the demo was interrupted"))),
         played = run(engine, step) => played,
     };
     match played {

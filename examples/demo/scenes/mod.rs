@@ -23,10 +23,13 @@ async fn one_ring(cluster: &Cluster, stage: &mut Stage, claim: &str) -> Result<(
             let ring = node.ring().await?;
             if ring.open.is_some() || ring.shares.len() != nodes {
                 let change = ring.open.map_or_else(String::new, |open| {
-                    format!(", a change at stage {}", open.stage)
+                    format!(
+                        ", and a membership change is under way (stage {})",
+                        open.stage
+                    )
                 });
                 return Err(format!(
-                    "{} sees {} members{change}",
+                    "{} sees a ring of {}{change}",
                     node.name(),
                     ring.shares.len()
                 ));
