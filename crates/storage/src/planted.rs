@@ -69,6 +69,30 @@ bugs! {
     LagNotTold = "lag-not-told",
     /// A node takes its own membership change for chosen, without a vote.
     ChangeNotVotedOn = "change-not-voted-on",
+    /// Reads move to the next ring before the change is committed.
+    CommitNotAwaited = "commit-not-awaited",
+    /// A change is aborted although it was committed.
+    CommitOverruled = "commit-overruled",
+    /// The outcome of a change needs a majority of the next ring too.
+    OutcomeNeedsJoiners = "outcome-needs-joiners",
+    /// A change goes on without a joiner that is lost.
+    LostJoinerAdmitted = "lost-joiner-admitted",
+    /// A joiner stands in for a replica of the old ring before the commit.
+    JoinerStandsIn = "joiner-stands-in",
+    /// A replica in one ring is no stand-in for the other.
+    StandInsShared = "stand-ins-shared",
+    /// A node that has missed an abort takes the partitions that it had copied for its own.
+    AbortedGainsKept = "aborted-gains-kept",
+    /// A former joiner hands over its copies, however old they are.
+    OldCopiesHandedOver = "old-copies-handed-over",
+    /// A cancelled request is planned again.
+    WithdrawalIgnored = "withdrawal-ignored",
+    /// A member is removed although its replacement has failed.
+    VacancyIgnored = "vacancy-ignored",
+    /// Registers are deleted although most of their successors are being removed.
+    LastCopyReleased = "last-copy-released",
+    /// The successors of removed owners do not ask for the copies that other nodes have kept.
+    KeptCopiesIgnored = "kept-copies-ignored",
     /// A copy for an absent owner is given up without a hint.
     AbsentOwnerForgotten = "absent-owner-forgotten",
     /// The remove of a counter does not keep the totals that it has seen.

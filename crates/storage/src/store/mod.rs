@@ -367,6 +367,17 @@ impl ObjectStore {
         self.format.raise(identity::MARKS_FORMAT, &self.sync)
     }
 
+    /// Raises the data format to 9, so that earlier releases refuse the store. That includes
+    /// [`begin_marks`](Self::begin_marks).
+    ///
+    /// # Errors
+    /// The failure of the engine.
+    #[doc(hidden)]
+    pub fn begin_format_9(&self) -> Result<()> {
+        self.refuse_if_closed()?;
+        self.format.raise(identity::ABORTS_FORMAT, &self.sync)
+    }
+
     /// Returns whether writes have marks: see [`begin_marks`](Self::begin_marks).
     pub fn has_marks(&self) -> bool {
         self.format.has_reached(identity::MARKS_FORMAT)

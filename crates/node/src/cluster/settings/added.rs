@@ -8,6 +8,10 @@ pub(crate) const ABSENT_MEMBERS: &str = "absent-members";
 /// The switch for counters, sets and maps. An earlier release would store an addition as a value.
 pub(crate) const CRDTS: &str = "crdts";
 
+/// The switch for all that the releases before data format 9 would misread, such as an aborted
+/// membership change. It needs `write-order`, which that format implies, and [`ABSENT_MEMBERS`].
+pub(crate) const FORMAT_9: &str = "format-9";
+
 /// The settings beyond the frozen [`Definition::KNOWN`](dynamokv_gossip::Definition::KNOWN).
 ///
 /// The node announces, checks and shows each of them, and turns a switch on once all members
@@ -21,5 +25,10 @@ pub(crate) const ADDED: &[AddedSetting] = &[
     AddedSetting::switch(
         CRDTS,
         "on: CRDTs (counters, sets and maps) can be used; cannot be switched off",
+    ),
+    AddedSetting::switch(
+        FORMAT_9,
+        "on: membership changes can be cancelled, and earlier releases refuse the data \
+         directories; cannot be switched off",
     ),
 ];

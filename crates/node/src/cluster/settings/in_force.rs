@@ -15,7 +15,7 @@ use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::added::{ABSENT_MEMBERS, CRDTS};
+use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9};
 use super::late_keys;
 use super::names::{Name, ON};
 use super::restores::Restores;
@@ -34,6 +34,7 @@ pub(crate) struct InForce {
     receipts: AtomicBool,
     absent_members: AtomicBool,
     crdts: AtomicBool,
+    format_9: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
     /// The meters of the quotas of the keyspaces.
@@ -82,6 +83,7 @@ impl InForce {
             receipts: AtomicBool::default(),
             absent_members: AtomicBool::default(),
             crdts: AtomicBool::default(),
+            format_9: AtomicBool::default(),
             store,
             keyspaces,
             quotas,
@@ -108,6 +110,11 @@ impl InForce {
     /// Returns whether the switch [`CRDTS`] is on.
     pub(crate) fn has_crdts(&self) -> bool {
         self.crdts.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the switch [`FORMAT_9`] is on.
+    pub(crate) fn has_format_9(&self) -> bool {
+        self.format_9.load(Ordering::Acquire)
     }
 
     /// The serial numbers of the denied certificates.
@@ -251,6 +258,14 @@ impl InForce {
         self.absent_members.store(allows_absence, Ordering::Release);
         self.crdts
             .store(record.get(CRDTS) == Some(ON), Ordering::Release);
+
+        // The entries of the switches may arrive in any order.
+        let has_format_9 =
+            record.get(FORMAT_9) == Some(ON) && allows_absence && record.is_on(Feature::WriteOrder);
+        if has_format_9 && let Err(error) = self.store.begin_format_9() {
+            tracing::warn!(%error, "data format not raised");
+        }
+        self.format_9.store(has_format_9, Ordering::Release);
 
         if let Err(error) = self
             .cluster
