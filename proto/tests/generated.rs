@@ -17,8 +17,9 @@ const CLIENTS: [&str; 5] = [
     "dynamokv/v1/store.proto",
 ];
 /// What only nodes and their command line use, in `dynamokv-rpc`.
-const NODES: [&str; 10] = [
+const NODES: [&str; 11] = [
     "dynamokv/v1/backups.proto",
+    "dynamokv/v1/control.proto",
     "dynamokv/v1/gossip.proto",
     "dynamokv/v1/keyspaces.proto",
     "dynamokv/v1/monitor.proto",
@@ -30,7 +31,8 @@ const NODES: [&str; 10] = [
     "dynamokv/v1/workers.proto",
 ];
 /// Files whose messages and oneofs may grow after their release.
-const EXTENSIBLE: [&str; 5] = [
+const EXTENSIBLE: [&str; 6] = [
+    "dynamokv/v1/control.proto",
     "dynamokv/v1/crdt.proto",
     "dynamokv/v1/peer_call.proto",
     "dynamokv/v1/recovery.proto",

@@ -20,6 +20,7 @@ mod record_service;
 mod replica_service;
 mod server;
 mod service;
+mod shortage;
 mod status;
 mod visible;
 

@@ -12,6 +12,9 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, TimeoutExpired};
 
+use crate::pb;
+pub use crate::shortage::Shortage;
+
 /// A node that is silent for this time while a response is awaited is probed.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// After this time without an answer, the next address is tried as well.
@@ -89,6 +92,35 @@ impl Link {
                 Err(Status::deadline_exceeded(message))
             }
         }
+    }
+}
+
+/// Returns the call that cancels the membership requests of `scope`, or previews that.
+pub fn cancel_call(scope: pb::cancel_request::Scope, dry_run: bool) -> pb::ControlCall {
+    let request = pb::CancelRequest {
+        dry_run,
+        scope: Some(scope),
+    };
+    pb::ControlCall {
+        operation: Some(pb::control_call::Operation::Cancel(request)),
+        ..pb::ControlCall::default()
+    }
+}
+
+/// Sends a [`cancel_call`]. This is a method for [`Link::call`].
+///
+/// # Errors
+/// The status of the node or of the connection.
+pub async fn cancel(
+    channel: Channel,
+    call: Request<pb::ControlCall>,
+) -> Result<Response<pb::CancelResponse>, Status> {
+    let reply = pb::control_client::ControlClient::new(channel)
+        .run(call)
+        .await?;
+    match reply.into_inner().outcome {
+        Some(pb::control_reply::Outcome::Cancel(response)) => Ok(Response::new(response)),
+        None => Err(Status::unknown("the reply has no outcome")),
     }
 }
 

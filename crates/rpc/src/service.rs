@@ -285,6 +285,15 @@ pub trait AdminService: Send + Sync + 'static {
         std::future::ready(Err(AdminError::Precondition(reason)))
     }
 
+    /// Runs an admin command of the service `Control`.
+    fn control(
+        &self,
+        _call: pb::ControlCall,
+    ) -> impl Future<Output = Result<pb::ControlReply, AdminError>> + Send {
+        let reason = "this node does not have this admin command".to_owned();
+        std::future::ready(Err(AdminError::Precondition(reason)))
+    }
+
     /// Creates a token.
     fn create_token(
         &self,

@@ -127,6 +127,7 @@ impl<T: Transport> AdminService for Service<T> {
             -> Result<pb::KeyspaceSizeResponse, AdminError>;
         fn count_keyspaces(request: pb::CountKeyspacesRequest)
             -> Result<pb::CountKeyspacesResponse, AdminError>;
+        fn control(call: pb::ControlCall) -> Result<pb::ControlReply, AdminError>;
         fn create_token(request: pb::CreateTokenRequest)
             -> Result<pb::CreateTokenResponse, AdminError>;
         fn tokens(request: pb::TokensRequest) -> Result<pb::TokensResponse, AdminError>;

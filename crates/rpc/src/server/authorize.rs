@@ -18,6 +18,7 @@ use super::codec::Answer;
 use super::traced::{serves, serves_clients, serves_peers};
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::backups_server::SERVICE_NAME as BACKUPS;
+use crate::pb::control_server::SERVICE_NAME as CONTROL;
 use crate::pb::keyspaces_server::SERVICE_NAME as KEYSPACES;
 use crate::pb::monitor_server::SERVICE_NAME as MONITOR;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
@@ -62,7 +63,7 @@ fn need(path: &str) -> Need {
         || serves(path, RESOURCES)
     {
         Need::Identity
-    } else if serves(path, KEYSPACES) {
+    } else if serves(path, KEYSPACES) || serves(path, CONTROL) {
         Need::Role(Role::Maintain)
     } else if serves(path, BACKUPS) || serves(path, RECOVERY) {
         match method() {
@@ -215,6 +216,7 @@ mod tests {
             ("Backups/ReadTokens", Role::Operate),
             ("Backups/RestoreRecords", Role::Operate),
             ("Recovery/RestoreBatch", Role::Operate),
+            ("Control/Run", Role::Maintain),
             ("RawKV/RawGet", Role::Read),
             ("RawKV/RawScan", Role::Read),
             ("RawKV/RawPut", Role::Write),

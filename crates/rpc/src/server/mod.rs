@@ -6,6 +6,7 @@ mod authorize;
 mod batch;
 mod budgeted;
 mod codec;
+mod control;
 mod health;
 mod http1;
 mod inbound;
@@ -206,17 +207,20 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves `Admin` and `Keyspaces`. The limit of requests does not apply, so operators have access under
-    /// overload.
+    /// Serves `Admin`, `Control` and `Keyspaces`. The limit of requests does not apply, so
+    /// operators have access under overload.
     #[must_use]
     pub fn admin(mut self, service: Arc<impl AdminService>) -> Self {
         let keyspaces = keyspaces::Handler(Arc::clone(&service));
         let orders = order::Orders::new(&self.witness);
+        let handler = Arc::new(admin::Handler { service, orders });
         self.routes
-            .add_service(AdminServer::new(admin::Handler { service, orders }))
+            .add_service(AdminServer::from_arc(Arc::clone(&handler)))
+            .add_service(pb::control_server::ControlServer::from_arc(handler))
             .add_service(pb::keyspaces_server::KeyspacesServer::new(keyspaces));
         self.services.extend([
             pb::admin_server::SERVICE_NAME,
+            pb::control_server::SERVICE_NAME,
             pb::keyspaces_server::SERVICE_NAME,
         ]);
         self

@@ -147,7 +147,7 @@ impl Record {
 }
 
 /// Describes changes for every caller. Only operators may learn of tokens.
-fn describe(changes: &[(String, String)]) -> String {
+pub(super) fn describe(changes: &[(String, String)]) -> String {
     let show = |(subject, change): &(String, String)| match subject.split('/').next() {
         Some("token") => format!("a token: {}", change.split(' ').next().unwrap_or_default()),
         _ if subject == THIS_NODE => format!("this node: {change}"),

@@ -6,6 +6,7 @@ use tracing::Instrument;
 
 use super::codec::Answer;
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
+use crate::pb::control_server::SERVICE_NAME as CONTROL;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::items_server::SERVICE_NAME as ITEMS;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
@@ -26,7 +27,7 @@ pub(super) fn traced<B, F: Future<Output = Answer> + Send + 'static>(
     call: impl FnOnce(Request<B>) -> F,
 ) -> BoxFuture<'static, Answer> {
     let path = request.uri().path();
-    let of_client = serves_clients(path) || serves(path, OPERATORS);
+    let of_client = serves_clients(path) || serves(path, OPERATORS) || serves(path, CONTROL);
     let id = match request_id(request.headers()) {
         Some(id) if of_client || serves_peers(path) => id,
         None if of_client => ids.draw(),

@@ -1,0 +1,70 @@
+//! Compares what a node would receive in a membership change with the room on its disk.
+
+use std::fmt;
+
+use dynamokv_storage::LogOptions;
+
+/// The share by which the sampled size of a change may be too large.
+const SAMPLING_ERROR: f64 = 0.2;
+
+/// A node whose disk has less room than a membership change needs.
+#[derive(Debug)]
+pub struct Shortage {
+    name: String,
+    need_bytes: u64,
+    room_bytes: u64,
+}
+
+impl Shortage {
+    /// Returns `None` if `need_bytes` fit into `free_bytes`, less the reserve of the engine.
+    pub fn of(name: &str, need_bytes: u64, free_bytes: u64) -> Option<Self> {
+        let room_bytes = free_bytes.saturating_sub(reserve_bytes());
+        (need_bytes > room_bytes).then(|| Self {
+            name: name.to_owned(),
+            need_bytes,
+            room_bytes,
+        })
+    }
+
+    /// Returns whether the error of the sample cannot explain the shortage.
+    pub fn is_clear(&self) -> bool {
+        self.need_bytes as f64 * (1.0 - SAMPLING_ERROR) > self.room_bytes as f64
+    }
+}
+
+impl fmt::Display for Shortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mib = |bytes| bytes as f64 / f64::from(1 << 20);
+        write!(
+            f,
+            "{} would receive about {:.1} MiB, but has room for {:.1} MiB",
+            self.name,
+            mib(self.need_bytes),
+            mib(self.room_bytes),
+        )
+    }
+}
+
+/// Both engines keep this reserve, and a node has no setting for it.
+fn reserve_bytes() -> u64 {
+    LogOptions::default().room_bytes_min
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_is_no_room_and_a_narrow_shortage_is_not_clear() {
+        for (need_mib, free_mib, is_clear) in [
+            (0, 0, None),
+            (100, 164, None),
+            (110, 164, Some(false)),
+            (130, 164, Some(true)),
+            (1, 60, Some(true)),
+        ] {
+            let shortage = Shortage::of("n1", need_mib << 20, free_mib << 20);
+            assert_eq!(shortage.map(|of| of.is_clear()), is_clear, "{need_mib}");
+        }
+    }
+}
