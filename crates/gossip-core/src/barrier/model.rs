@@ -4,6 +4,8 @@
 //! say. The requests come from a member that no stage waits for, so they follow any stage that a
 //! node has reached. A write reaches its replicas one by one, at any time.
 
+mod abort;
+
 use std::collections::{HashMap, HashSet};
 
 use dynamokv_ring::{Member, ReadRing, WriteRings};
