@@ -134,20 +134,15 @@ impl Barrier {
             }
         }
 
-        let can_store: Nodes = target.ids().filter(|id| present.contains(id)).collect();
         let has_majority =
             |owners: &Nodes| owners.intersection(&present).count() * 2 > owners.len();
         for Move { old, new } in &self.moves {
             if stage >= Stage::ReadNew {
                 let without_majority = [old, new].into_iter().filter(|set| !has_majority(set));
                 in_minority.extend(without_majority.flatten());
-            } else if stage <= Stage::Double && !has_majority(new) {
-                // Double writes must not fail where single ones succeed: neither strict ones, nor
-                // sloppy ones, for which an old owner is no stand-in.
-                let outgoing = old.difference(new).filter(|id| can_store.contains(id));
-                if has_majority(old) || (can_store.len() - outgoing.count()) * 2 <= new.len() {
-                    in_minority.extend(new);
-                }
+            } else if stage <= Stage::Double && has_majority(old) && !has_majority(new) {
+                // Strict double writes must not fail where single ones succeed.
+                in_minority.extend(new);
             }
         }
         missing & &in_minority

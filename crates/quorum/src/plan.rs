@@ -3,7 +3,8 @@
 //! The *owners* of a key are the N nodes that the ring names for it. All other live members are its
 //! *stand-ins* ([`Fallbacks`]), in an order that the ring fixes, so that reads look for hints where
 //! writes have left them. While a membership change sends writes to two rings, a write has two sets
-//! of owners, and needs W copies in each. A read always has one set.
+//! of owners, and needs W copies in each. An owner in one set is a stand-in for the other. A joiner
+//! stands in for the current ring only once reads have left it. A read always has one set.
 //!
 //! Invariant: a write gets a plan only if the live nodes could make up W in every set. So a write
 //! without a plan has stored nothing, and fails as "not applied" instead of "unknown".
@@ -13,6 +14,8 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use dynamokv_ring::{NodeId, Token};
+#[cfg(feature = "planted-bugs")]
+use dynamokv_storage::planted::{self, Bug};
 
 use crate::{Answer, AnswerKind, QuorumError, QuorumMode, View};
 
@@ -88,6 +91,22 @@ impl Fallbacks {
             });
             ranked
         })
+    }
+
+    /// Returns whether the copy of a stand-in may count in the owner set with this index.
+    pub(crate) fn counts_in(&self, set: usize, node: NodeId) -> bool {
+        let source = self.source.as_ref();
+        set > 0 || source.is_none_or(|source| source.view.outlasts_abort(node))
+    }
+
+    /// Returns whether a node with a copy for one set may stand in for the other. A ranking that
+    /// was given names all stand-ins.
+    pub(crate) fn spans_sets(&self) -> bool {
+        #[cfg(feature = "planted-bugs")]
+        if planted::is(Bug::StandInsShared) {
+            return false;
+        }
+        self.source.is_some()
     }
 }
 
@@ -185,10 +204,29 @@ impl WritePlan {
         self.local != LocalRole::Owner || self.sets.iter().any(|set| set.contains(&self.me))
     }
 
+    /// Returns the number of live nodes that can stand in for the owners of a set.
+    fn stand_ins(&self, set: usize) -> usize {
+        let own_hint = (self.local != LocalRole::Owner).then_some(&self.me);
+        let of_other_set = self.sets.iter().flatten().filter(|node| {
+            self.fallbacks.spans_sets()
+                && self.live.contains(node)
+                && !self.sets[set].contains(node)
+        });
+
+        let nodes = self
+            .fallbacks
+            .ranked()
+            .iter()
+            .chain(own_hint)
+            .chain(of_other_set);
+        nodes
+            .filter(|node| self.fallbacks.counts_in(set, **node))
+            .count()
+    }
+
     /// Checks that the live owners and stand-ins could make up W in each set.
     fn check_reachable(&self, needed: [usize; 2]) -> Result<(), QuorumError> {
-        let own_hint = usize::from(matches!(self.local, LocalRole::HoldsFor(_)));
-        for (set, needed) in self.sets.iter().zip(needed) {
+        for (index, (set, needed)) in self.sets.iter().zip(needed).enumerate() {
             let live = set.iter().filter(|owner| self.live.contains(owner)).count();
             if live >= needed {
                 continue;
@@ -197,7 +235,7 @@ impl WritePlan {
             // Each stand-in can replace one owner that is down.
             let stand_ins = match self.mode {
                 QuorumMode::Strict => 0,
-                QuorumMode::Sloppy => self.fallbacks.ranked().len() + own_hint,
+                QuorumMode::Sloppy => self.stand_ins(index),
             };
 
             let reachable = live + stand_ins.min(set.len() - live);

@@ -11,8 +11,13 @@
 //! 4. The write goes on for the empty slots. If a slot runs out of nodes or time, this node keeps a
 //!    hint for its owner (a *marker*), which does not count.
 //!
-//! Invariant: no node counts twice towards W. A slot counts once, however many copies it has, and a
-//! node is asked for one slot only.
+//! Each ring gets its stand-ins by itself. So a node that has stored its copy for one ring may be
+//! asked again, to hold it as a hint for the other. It never has two open requests.
+//!
+//! Invariant: no node counts twice towards the W of a ring. A slot counts once, however many copies
+//! it has, and in each ring a node is asked for one slot only.
+
+mod slot;
 
 use std::collections::VecDeque;
 
@@ -21,6 +26,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::planted::{self, Bug};
 use smallvec::SmallVec;
 
+use self::slot::{CopyState, Request, Sets, Slot};
 use crate::plan::needed;
 use crate::{Answer, AnswerKind, Fallbacks, LocalRole, QuorumMode, WritePlan};
 
@@ -53,62 +59,8 @@ pub struct PutVerdict {
     pub answers: Vec<Answer>,
 }
 
-/// The state of the request to one node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum CopyState {
-    Pending,
-    Copied,
-    Failed(String),
-}
-
-/// The copy that one owner should have.
-#[derive(Debug, Clone)]
-struct Slot {
-    owner: NodeId,
-    /// The state of each node that was asked for this copy: the owner, its stand-ins, or both.
-    asked: SmallVec<[(NodeId, CopyState); 1]>,
-    /// Whether this node keeps a hint for the owner, as a last resort.
-    marker_kept: bool,
-}
-
-impl Slot {
-    fn pending(&self) -> bool {
-        self.asked
-            .iter()
-            .any(|(_, state)| *state == CopyState::Pending)
-    }
-
-    fn copied(&self) -> bool {
-        self.asked
-            .iter()
-            .any(|(_, state)| *state == CopyState::Copied)
-    }
-
-    #[cfg(feature = "planted-bugs")]
-    fn asks(&self, node: NodeId) -> bool {
-        self.asked.iter().any(|(asked, _)| *asked == node)
-    }
-
-    fn counts(&self, mode: QuorumMode) -> bool {
-        self.asked
-            .iter()
-            .any(|(node, state)| *state == CopyState::Copied && may_count(mode, *node, self.owner))
-    }
-
-    fn may_still_count(&self, mode: QuorumMode) -> bool {
-        self.counts(mode)
-            || self.asked.iter().any(|(node, state)| {
-                *state == CopyState::Pending && may_count(mode, *node, self.owner)
-            })
-    }
-}
-
 /// Number of owners that need no heap allocation.
 const INLINE_CAPACITY: usize = 3;
-
-fn may_count(mode: QuorumMode, node: NodeId, owner: NodeId) -> bool {
-    mode == QuorumMode::Sloppy || node == owner
-}
 
 /// One write, from the local apply, which issues the write's id (its *dot*), to the last slot.
 ///
@@ -120,15 +72,13 @@ pub struct PutOp {
     /// Whether this node is itself a stand-in, and for which owner.
     local: LocalRole,
     mode: QuorumMode,
-    /// The number of copies that each of `sets` needs.
+    /// The number of copies that each owner set needs.
     needed: [usize; 2],
     slots: SmallVec<[Slot; INLINE_CAPACITY]>,
-    /// Indices into `slots`, one list for each owner set.
-    sets: SmallVec<[SmallVec<[usize; INLINE_CAPACITY]>; 1]>,
+    /// The number of owner sets.
+    sets: usize,
     live: std::sync::Arc<std::collections::BTreeSet<NodeId>>,
     stand_ins: Fallbacks,
-    /// Number of stand-ins that were asked.
-    stand_ins_used: usize,
     responded: bool,
     /// Whether the deadline has passed.
     ended: bool,
@@ -140,19 +90,14 @@ impl PutOp {
     pub fn new(plan: WritePlan) -> Self {
         // An owner in both rings has one slot, which counts in both sets.
         let mut slots: SmallVec<[Slot; INLINE_CAPACITY]> = SmallVec::new();
-        let mut place_of = |owner: NodeId| {
-            let known = slots.iter().position(|slot| slot.owner == owner);
-            known.unwrap_or_else(|| {
-                slots.push(Slot {
-                    owner,
-                    asked: SmallVec::new(),
-                    marker_kept: false,
-                });
-                slots.len() - 1
-            })
-        };
-        let places = |set: &Vec<NodeId>| set.iter().map(|owner| place_of(*owner)).collect();
-        let sets = plan.sets.iter().map(places).collect();
+        for (set, owners) in plan.sets.iter().enumerate() {
+            for owner in owners {
+                match slots.iter_mut().find(|slot| slot.owner == *owner) {
+                    Some(slot) => slot.sets |= Slot::bit(set),
+                    None => slots.push(Slot::new(*owner, Slot::bit(set))),
+                }
+            }
+        }
 
         Self {
             me: plan.me,
@@ -160,10 +105,9 @@ impl PutOp {
             mode: plan.mode,
             needed: [plan.quorum; 2],
             slots,
-            sets,
+            sets: plan.sets.len().min(2),
             live: plan.live,
             stand_ins: plan.fallbacks,
-            stand_ins_used: 0,
             responded: false,
             ended: false,
             actions: VecDeque::new(),
@@ -174,35 +118,33 @@ impl PutOp {
     /// was passed to [`WritePlan::of`]. Must be called before [`start`](Self::start).
     #[must_use]
     pub fn needing(mut self, quorums: &[usize]) -> Self {
-        self.needed = needed(quorums, self.sets.len());
+        self.needed = needed(quorums, self.sets);
         self
     }
 
     /// Asks every live owner, and a stand-in for each one that counts as down.
     pub fn start(&mut self) {
-        let mut of_down_owners = Vec::new();
         for at in 0..self.slots.len() {
-            let owner = self.slots[at].owner;
+            let Slot { owner, sets, .. } = self.slots[at];
+
             // The caller stores this node's copy, so that needs no action.
-            if self.local == LocalRole::HoldsFor(owner) || owner == self.me {
-                self.slots[at].asked.push((self.me, CopyState::Pending));
-            }
             if owner == self.me {
+                self.slots[at].asked.push(Request::new(owner, sets));
                 continue;
+            }
+            if self.local == LocalRole::HoldsFor(owner) {
+                let own = Request::new(self.me, sets & self.free_sets(self.me));
+                self.slots[at].asked.push(own);
             }
 
             if self.live.contains(&owner) {
-                self.ask(at, owner);
-            } else if self.slots[at].asked.is_empty() {
-                of_down_owners.push(at);
+                self.ask(at, owner, sets);
             }
         }
 
         // Stand-ins are asked after all live owners. If they are too few, the first owners in ring
         // order get them.
-        for at in of_down_owners {
-            self.ask_stand_in(at);
-        }
+        self.fill_slots();
         self.decide();
     }
 
@@ -213,31 +155,19 @@ impl PutOp {
 
     /// Reports that `from` has a durable copy, or failed.
     pub fn on_reply(&mut self, from: NodeId, result: Result<(), String>) {
-        for at in 0..self.slots.len() {
-            let Some((_, state)) = self.slots[at]
-                .asked
-                .iter_mut()
-                .find(|(node, _)| *node == from)
-            else {
-                continue;
-            };
-            if *state != CopyState::Pending {
-                return;
-            }
-
-            match &result {
-                Ok(()) => *state = CopyState::Copied,
-                Err(reason) => {
-                    *state = CopyState::Failed(reason.clone());
-                    if !self.slots[at].pending() && !self.slots[at].copied() {
-                        self.ask_stand_in(at);
-                    }
-                }
-            }
-
-            self.decide();
+        let mut requests = self.slots.iter_mut().flat_map(|slot| &mut slot.asked);
+        let is_open = |request: &&mut Request| request.node == from && request.is_pending();
+        let Some(request) = requests.find(is_open) else {
             return;
+        };
+
+        // A success frees the node to stand in for the other set.
+        let may_need_stand_ins = result.is_err() || self.sets > 1;
+        request.state = result.map_or_else(CopyState::Failed, |()| CopyState::Copied);
+        if may_need_stand_ins {
+            self.fill_slots();
         }
+        self.decide();
     }
 
     /// Reports that replicas are slow. Each slot that still waits gets a stand-in as well.
@@ -248,12 +178,8 @@ impl PutOp {
 
         for at in order {
             let slot = &self.slots[at];
-            if slot.pending()
-                && !slot.copied()
-                && slot.owner != self.me
-                && self.next_stand_in().is_some()
-            {
-                self.ask_stand_in(at);
+            if slot.pending() && slot.owner != self.me {
+                self.ask_stand_ins(at, slot.sets_without(Request::is_copied));
             }
         }
         self.decide();
@@ -296,27 +222,79 @@ impl PutOp {
                     .all(|slot| slot.copied() || slot.marker_kept || !slot.pending()))
     }
 
-    fn ask(&mut self, at: usize, to: NodeId) {
+    fn ask(&mut self, at: usize, to: NodeId, sets: Sets) {
         let owner = self.slots[at].owner;
-        self.slots[at].asked.push((to, CopyState::Pending));
+        self.slots[at].asked.push(Request::new(to, sets));
         let hint_for = (to != owner).then_some(owner);
         self.actions.push_back(PutAction::Send { to, hint_for });
     }
 
-    /// Asks the next stand-in for a slot. If none is left, this node keeps the hint.
-    fn ask_stand_in(&mut self, at: usize) {
-        match self.next_stand_in() {
-            Some(node) => {
-                self.stand_ins_used += 1;
-                self.ask(at, node);
+    /// Asks stand-ins for the slots that lack a node. If none is left, this node keeps the hint.
+    fn fill_slots(&mut self) {
+        for at in 0..self.slots.len() {
+            let lacking = self.slots[at].sets_without(Request::may_be_copied);
+            if lacking == 0 {
+                continue;
             }
-            None => self.keep_marker(at),
+
+            self.ask_stand_ins(at, lacking);
+            if !self.slots[at].pending() && !self.slots[at].copied() {
+                self.keep_marker(at);
+            }
         }
     }
 
-    /// The next stand-in that was not asked yet.
-    fn next_stand_in(&self) -> Option<NodeId> {
-        self.stand_ins.ranked().get(self.stand_ins_used).copied()
+    /// Asks the next stand-in of each of these sets for a slot. That is usually one node.
+    fn ask_stand_ins(&mut self, at: usize, mut lacking: Sets) {
+        while lacking != 0
+            && let Some(node) = self.next_stand_in(lacking)
+        {
+            let sets = lacking & self.free_sets(node);
+            self.ask(at, node, sets);
+            lacking &= !sets;
+        }
+    }
+
+    /// Returns the next node that can stand in for one of these sets. While a set lacks its W,
+    /// the nodes with a copy for the other set come first, since they are sure to be reachable.
+    fn next_stand_in(&self, sets: Sets) -> Option<NodeId> {
+        let is_short = |set: &usize| self.count(*set, Request::is_copied) < self.needed[*set];
+        let short: Sets = (0..self.sets).filter(is_short).map(Slot::bit).sum();
+        let with_copy = self.reusable().filter(|node| {
+            self.free_sets(*node) & sets & short != 0
+                && self.requests_to(*node).all(Request::is_copied)
+        });
+
+        let unasked = self.stand_ins.ranked().iter().copied().filter(|node| {
+            self.requests_to(*node).next().is_none() && self.free_sets(*node) & sets != 0
+        });
+        with_copy.chain(unasked).next()
+    }
+
+    /// Returns the nodes that were asked for one set, and may be asked for the other when they
+    /// have their copy.
+    fn reusable(&self) -> impl Iterator<Item = NodeId> {
+        let is_useful = self.sets > 1
+            && self.mode == QuorumMode::Sloppy
+            && !self.responded
+            && self.stand_ins.spans_sets();
+        let requests = self.slots.iter().flat_map(|slot| &slot.asked);
+        requests
+            .filter(move |request| is_useful && request.may_be_copied())
+            .map(|request| request.node)
+    }
+
+    fn requests_to(&self, node: NodeId) -> impl Iterator<Item = &Request> {
+        let requests = self.slots.iter().flat_map(|slot| &slot.asked);
+        requests.filter(move |request| request.node == node)
+    }
+
+    /// Returns the sets in which a node may stand in, and was not asked yet.
+    fn free_sets(&self, node: NodeId) -> Sets {
+        let allowed = (0..self.sets).filter(|set| self.stand_ins.counts_in(*set, node));
+        let allowed: Sets = allowed.map(Slot::bit).sum();
+        self.requests_to(node)
+            .fold(allowed, |free, request| free & !request.sets)
     }
 
     fn keep_marker(&mut self, at: usize) {
@@ -337,8 +315,7 @@ impl PutOp {
             return;
         }
 
-        let hopeless = !self.enough(|slot| slot.may_still_count(self.mode));
-        if self.reached() || hopeless {
+        if self.reached() || self.is_hopeless() {
             self.respond();
         }
     }
@@ -356,39 +333,47 @@ impl PutOp {
     }
 
     fn reached(&self) -> bool {
-        self.enough(|slot| slot.counts(self.mode))
+        (0..self.sets).all(|set| self.count(set, Request::is_copied) >= self.needed[set])
     }
 
-    /// Returns whether at least W slots of each set satisfy `counts`.
-    fn enough(&self, counts: impl Fn(&Slot) -> bool) -> bool {
-        self.sets.iter().zip(self.needed).all(|(set, needed)| {
-            let counted = || {
-                set.iter()
-                    .map(|at| &self.slots[*at])
-                    .filter(|slot| counts(slot))
-            };
-            let copies = counted().count();
-            #[cfg(feature = "planted-bugs")]
-            let copies = if planted::is(Bug::NodeCountedTwice) {
-                copies + counted().filter(|slot| slot.asks(self.me)).count()
-            } else {
-                copies
-            };
-            copies >= needed
+    fn is_hopeless(&self) -> bool {
+        (0..self.sets).any(|set| {
+            let may_follow = self.reusable().filter(|node| {
+                self.free_sets(*node) & Slot::bit(set) != 0
+                    && self.requests_to(*node).any(Request::is_pending)
+            });
+            let asked = self.count(set, Request::may_be_copied);
+            asked < self.needed[set] && asked + may_follow.count() < self.needed[set]
         })
+    }
+
+    /// Returns the number of slots with a request that counts in a set, and satisfies `is`.
+    fn count(&self, set: usize, is: impl Fn(&Request) -> bool) -> usize {
+        let counted = || {
+            self.slots
+                .iter()
+                .filter(|slot| slot.counts(set, self.mode, &is))
+        };
+
+        #[cfg(feature = "planted-bugs")]
+        if planted::is(Bug::NodeCountedTwice) {
+            let asks_me = |slot: &&Slot| slot.asked.iter().any(|request| request.node == self.me);
+            return counted().count() + counted().filter(asks_me).count();
+        }
+        counted().count()
     }
 
     fn answers(&self) -> Vec<Answer> {
         let mut answers = Vec::new();
         for slot in &self.slots {
-            if !slot.asked.iter().any(|(node, _)| *node == slot.owner) {
+            if !slot.asked.iter().any(|request| request.node == slot.owner) {
                 answers.push(Answer {
                     node: slot.owner,
                     kind: AnswerKind::Down,
                 });
             }
 
-            for (node, state) in &slot.asked {
+            for Request { node, state, .. } in &slot.asked {
                 let kind = match state {
                     CopyState::Copied if *node == slot.owner => AnswerKind::Replica,
                     CopyState::Copied => AnswerKind::Holder {

@@ -14,6 +14,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, Token, WriteRings};
+#[cfg(feature = "planted-bugs")]
+use dynamokv_storage::planted::{self, Bug};
 use smallvec::SmallVec;
 
 use crate::ReplicaError;
@@ -235,17 +237,32 @@ impl View {
         Ok(())
     }
 
-    /// Every member in the order of the sloppy quorum, without the owners in `sets`.
+    /// Every member in the order of the sloppy quorum, without the owners in `sets`. Nodes that
+    /// leave come last once writes go to the next ring.
     pub fn fallbacks(&self, token: Token, sets: &[&[NodeId]]) -> Vec<NodeId> {
-        let ring = match (self.writes, &self.next) {
-            (WriteRings::Current, _) | (_, None) => &self.current,
-            (_, Some(next)) => next,
-        };
-        let owned = |node: &NodeId| sets.iter().any(|set| set.contains(node));
-        ring.ranking(token)
-            .into_iter()
-            .filter(|node| !owned(node))
-            .collect()
+        let mut ranking = self.current.ranking(token);
+        if let Some(next) = self
+            .next
+            .as_ref()
+            .filter(|_| self.writes != WriteRings::Current)
+        {
+            ranking.retain(|node| !next.contains(*node));
+            ranking.splice(..0, next.ranking(token));
+        }
+
+        ranking.retain(|node| !sets.iter().any(|set| set.contains(node)));
+        ranking
+    }
+
+    /// Returns whether a copy on `node` outlasts an abort of the open change. That is possible
+    /// until reads move, and leaves only the members of the current ring.
+    #[doc(hidden)]
+    pub fn outlasts_abort(&self, node: NodeId) -> bool {
+        #[cfg(feature = "planted-bugs")]
+        if planted::is(Bug::JoinerStandsIn) {
+            return true;
+        }
+        self.next.is_none() || self.reads == ReadRing::Next || self.current.contains(node)
     }
 
     /// Returns whether `node` is a member in the zone of this node.

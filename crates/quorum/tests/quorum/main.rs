@@ -5,5 +5,6 @@ mod breakers;
 mod degraded_interleavings;
 #[cfg(feature = "storage")]
 mod get_interleavings;
+mod put_during_change;
 mod put_interleavings;
 mod scan_interleavings;
