@@ -405,6 +405,12 @@ pub enum WaitReason {
         /// The node to be removed.
         removed: NodeId,
     },
+    /// The node gossips, but does not answer calls as a node that can join.
+    Silent,
+    /// Changes were aborted because of the node. It must answer for some time before the next one.
+    Probation,
+    /// The replacement of this member has failed or was cancelled.
+    Replacement(NodeId),
 }
 
 impl fmt::Display for WaitReason {
@@ -413,6 +419,11 @@ impl fmt::Display for WaitReason {
             WaitReason::Change(change) => write!(f, "change {change} is open"),
             WaitReason::Proposal(node) => write!(f, "{node} is about to propose it"),
             WaitReason::Down => f.write_str("it is down"),
+            WaitReason::Silent => f.write_str("it does not answer calls at its address"),
+            WaitReason::Probation => {
+                f.write_str("its last join has failed, so it must first stay up for a while")
+            }
+            WaitReason::Replacement(dead) => write!(f, "{dead} waits for another replacement"),
             WaitReason::StillLive(dead) => write!(f, "{dead} is live: stop it first"),
             WaitReason::Unknown(dead) => {
                 write!(

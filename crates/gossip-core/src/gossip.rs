@@ -1,6 +1,7 @@
 //! The gossip state machine: its state, and the calls of the program that drives it. Submodules
 //! hold the rounds, the message exchange and the failure detection.
 
+mod abort;
 mod absence;
 mod clock;
 mod cluster_time;
@@ -44,6 +45,7 @@ use memory::RememberedNode;
 use probing::Probing;
 use stopping::SentState;
 
+pub use self::abort::HeldRequests;
 pub use clock::ClockCheck;
 pub use cluster_time::ClusterTime;
 pub use contacts::Contact;
@@ -95,6 +97,7 @@ pub struct Gossip {
     barrier: Option<Barrier>,
     /// See [`set_absent`](Self::set_absent).
     absent: BTreeSet<NodeId>,
+    held: HeldRequests,
     /// See [`define_settings`](Self::define_settings).
     pub(crate) added_settings: &'static [AddedSetting],
     /// See [`set_local_setting`](Self::set_local_setting).
@@ -186,6 +189,7 @@ impl Gossip {
             partial_facts: None,
             barrier: None,
             absent: BTreeSet::new(),
+            held: HeldRequests::default(),
             added_settings: &[],
             local_settings: BTreeMap::new(),
             process: rng.next_u64(),

@@ -32,6 +32,8 @@ pub use deprecated::*;
 pub use error::{Error, Refusal};
 pub use event::Event;
 pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
+#[doc(hidden)]
+pub use gossip::HeldRequests;
 pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KnownNode, Outgoing};
 pub use ids::{format_ids, parse_ids};
 pub use message::{

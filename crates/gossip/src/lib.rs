@@ -15,6 +15,8 @@ pub use problem::Problem;
 pub use udp::UdpTransport;
 pub use updates::{Update, Updates};
 
+#[doc(hidden)]
+pub use dynamokv_gossip_core::HeldRequests;
 pub use dynamokv_gossip_core::{
     Ack, Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, ClockCheck,
     ClusterFacts, ClusterTime, Config, Contact, Delta, Digest, Error, Event, FORMAT_OLDEST,

@@ -55,21 +55,32 @@ impl Gossip {
     /// [open](Self::open) it.
     pub fn proposal(&self) -> Option<Change> {
         let me = self.local.id;
+        let change = self.with_planner_of_present(|planner| {
+            let planned = planner.change_keeping(me, &self.held_removals(planner.remove));
+            self.with_replicas(&planner, me, planned)
+        })?;
+        change.filter(|change| !self.only_closes_vacancies(change))
+    }
+
+    /// As [`is_proposer`](Self::is_proposer), among the members that are not absent.
+    #[doc(hidden)]
+    pub fn leads(&self) -> bool {
+        self.with_planner_of_present(|planner| planner.proposer()) == Some(Some(self.local.id))
+    }
+
+    /// An absent member may still gossip, but the others must not leave the proposal to it.
+    fn with_planner_of_present<R>(&self, look: impl FnOnce(ChangePlanner<'_>) -> R) -> Option<R> {
         self.with_planner(|planner| {
-            // An absent member may still gossip, but the others must not leave the proposal to it.
             let mut candidates = planner.candidates.to_vec();
             for candidate in &mut candidates {
                 let is_absent = self.absent.contains(&candidate.member.id);
                 candidate.live &= !is_absent || candidate.status != Status::Up;
             }
-            let planner = ChangePlanner {
+            look(ChangePlanner {
                 candidates: &candidates,
                 ..planner
-            };
-
-            let planned = planner.change_keeping(me, &self.held_removals(planner.remove));
-            self.with_replicas(&planner, me, planned)
-        })?
+            })
+        })
     }
 
     /// Adds a new number of copies (N) to the planned change, or plans a change for it, if an
@@ -82,7 +93,7 @@ impl Gossip {
         planned: Option<Change>,
     ) -> Option<Change> {
         let current = &planner.facts.current;
-        let ordered = self.ordered_replicas();
+        let ordered = self.ordered_replicas().filter(|_| !self.held.replicas);
         let Some(replicas) = ordered.filter(|ordered| *ordered != current.replicas) else {
             return planned;
         };
@@ -121,6 +132,8 @@ impl Gossip {
             .with_planner(|planner| planner.pending())
             .unwrap_or_default();
         for request in &mut pending {
+            request.waits_for = self.hold_of(request).or(request.waits_for);
+
             let removed = match request.wish {
                 MembershipRequest::Remove => request.node,
                 MembershipRequest::Replace(dead) if !self.is_live(dead) => dead,
@@ -185,11 +198,14 @@ impl Gossip {
         let candidate = |state: &NodeState| Candidate {
             member: state.member(),
             status: state.profile.status,
-            live: self.is_live(state.id),
+            live: self.is_live(state.id) && !self.held.joiners.contains_key(&state.id),
             replaces: state.replaces(),
         };
         let may_own = |state: &&NodeState| self.in_a_ring(state.id) || self.may_enter(state.id);
-        self.members().filter(may_own).map(candidate).collect()
+        let candidates = self.members().filter(may_own).map(candidate);
+        candidates
+            .filter_map(|candidate| self.without_withdrawn(candidate))
+            .collect()
     }
 
     fn with_planner<R>(&self, look: impl FnOnce(ChangePlanner<'_>) -> R) -> Option<R> {
@@ -238,10 +254,15 @@ impl Gossip {
         let in_twin = |state: &NodeState| {
             open.is_some_and(|(id, fingerprint)| state.is_in_twin_of(id, fingerprint))
         };
+
+        // The mark of a later change does not tell whether the open one was finished or aborted.
+        let is_later =
+            |mark: &StageMark| open.is_some_and(|(id, _)| mark.change.number > id.number);
         let marks = self
             .members()
             .filter(|state| !in_twin(state))
-            .filter_map(|state| Some((state.id, state.stage_mark()?)));
+            .filter_map(|state| Some((state.id, state.stage_mark()?)))
+            .filter(|(_, mark)| !is_later(mark));
         ChangeView {
             marks: marks.collect::<BTreeMap<NodeId, StageMark>>(),
             excused: self.not_awaited(),

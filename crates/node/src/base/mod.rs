@@ -14,4 +14,6 @@ pub(crate) mod view; // the current view of the cluster
 mod shared; // the struct `Base`, which holds the modules above
 pub(crate) mod workers; // paces, restarts and reports the background loops
 
+pub(crate) mod joiner_copies; // whether a former joiner may still send its copies
+
 pub(crate) use shared::{Base, deref_to_base};

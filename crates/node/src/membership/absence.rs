@@ -17,7 +17,7 @@ use crate::cluster::settings::added::ABSENT_MEMBERS;
 use crate::cluster::settings::names::ON;
 
 /// The grace time, in gossip intervals.
-const GRACE_INTERVALS: u32 = 15;
+pub(super) const GRACE_INTERVALS: u32 = 15;
 
 /// Since when each node has been down or avoided.
 #[derive(Default)]

@@ -24,6 +24,10 @@ pub(crate) fn on_refusal(error: &Error) -> String {
 /// Returns the message for a membership request that waits.
 pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason) -> String {
     let (removed, why) = match wait {
+        WaitReason::Replacement(dead) => {
+            return format!("{wait}: start one, or run `dynamokv remove {dead}` to go on without");
+        }
+        WaitReason::Silent => return format!("{wait}: check its firewall and `advertise`"),
         WaitReason::Majority { removed, .. } => (removed, wait.to_string()),
         WaitReason::Owners { removed } => (removed, OWNERS.to_owned()),
         WaitReason::Proposal(_) => return on_minority(gossip).unwrap_or_else(|| wait.to_string()),

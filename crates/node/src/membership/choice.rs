@@ -4,13 +4,16 @@
 //! change open. A proposer keeps a value that begins at its own ring, and replaces any other. That
 //! is an old one: a majority refuses a proposer whose ring is outdated.
 //!
+//! A change that needs a [verdict](super::verdict) also has its [`Terms`] there, after a space.
+//!
 //! Invariant: one change is chosen for each ring.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dynamokv_gossip::ClusterFacts;
+use dynamokv_gossip::{ClusterFacts, RingMembers};
 use dynamokv_rpc::{AdminError, decode_facts, encode_facts};
 use dynamokv_storage::planted::{self, Bug};
+use prost::Message;
 
 use crate::base::Base;
 use crate::cluster::catalog::{Catalog, Entry, Next, Proposer};
@@ -20,16 +23,41 @@ use crate::cluster::settings::names::Name;
 /// Number of changes that the catalog remembers.
 const SLOTS: u64 = 64;
 
-/// Returns `facts` with the change that was chosen for their current ring, if this node knows it.
-pub(super) fn chosen(catalog: &Catalog, facts: &ClusterFacts) -> Option<ClusterFacts> {
-    chosen_in(&catalog.entry(&name(facts)), facts)
+/// What the proposer of a change knew, as far as the verdict depends on it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Terms {
+    /// The serial of its ledger. The change may grant requests that were withdrawn after that.
+    #[prost(uint64, tag = "1")]
+    pub(super) serial: u64,
+    /// The members that joiners replace.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub(super) replaced: Vec<u64>,
+}
+
+/// Returns the terms of the open change, if it has any and this node knows them.
+pub(super) fn terms(catalog: &Catalog, facts: &ClusterFacts) -> Option<Terms> {
+    let entry = catalog.entry(&name(facts.current.number));
+    facts_in(&entry).filter(|chosen| chosen == facts)?;
+    Terms::decode(part_of(&entry, 1)?.as_slice()).ok()
+}
+
+/// Returns the members of a ring up to that of `now`, if this node knows them. The target of a change
+/// would not tell them, since it may have been aborted.
+pub(super) fn ring(catalog: &Catalog, now: &ClusterFacts, number: u64) -> Option<RingMembers> {
+    if number == now.current.number {
+        return Some(now.current.clone());
+    }
+    let left = facts_in(&catalog.entry(&name(number)))?;
+    (left.cluster_id == now.cluster_id && left.current.number == number).then_some(left.current)
 }
 
 /// Opens the change that was chosen for this node's ring, if there is one.
 pub(super) fn follow(base: &Base, catalog: &Catalog) {
     let gossip = base.cluster.gossip();
     let facts = gossip.with(|gossip| gossip.facts().cloned());
-    if let Some(chosen) = facts.and_then(|facts| chosen(catalog, &facts)) {
+    let chosen =
+        |facts: ClusterFacts| chosen_in(&catalog.entry(&name(facts.current.number)), &facts);
+    if let Some(chosen) = facts.and_then(chosen) {
         gossip.with(|gossip| gossip.set_chosen(&chosen));
     }
 }
@@ -42,6 +70,7 @@ pub(super) async fn vote(
     base: &Base,
     catalog: &Catalog,
     proposed: &ClusterFacts,
+    terms: Option<Terms>,
 ) -> Result<bool, AdminError> {
     if planted::is(Bug::ChangeNotVotedOn) {
         base.cluster
@@ -50,13 +79,15 @@ pub(super) async fn vote(
         return Ok(true);
     }
 
+    let mut parts = vec![STANDARD.encode(encode_facts(proposed))];
+    parts.extend(terms.map(|terms| STANDARD.encode(terms.encode_to_vec())));
     let unless_chosen = |entry: &Entry| {
         Ok(chosen_in(entry, proposed).is_none().then(|| Next {
             rank: 0,
-            value: Some(STANDARD.encode(encode_facts(proposed))),
+            value: Some(parts.join(" ")),
         }))
     };
-    let name = name(proposed);
+    let name = name(proposed.current.number);
     let mut proposer = Proposer::new(base, catalog, COMMAND_WAIT);
     let before = proposer.decide(&name, unless_chosen).await?;
 
@@ -65,11 +96,23 @@ pub(super) async fn vote(
     Ok(chosen_in(&before, proposed).is_none())
 }
 
-fn name(facts: &ClusterFacts) -> String {
-    Name::Change((facts.current.number + 1) % SLOTS).to_string()
+/// Returns the name of the entry with the change that begins at a ring.
+fn name(ring: u64) -> String {
+    Name::Change((ring + 1) % SLOTS).to_string()
 }
 
+fn part_of(entry: &Entry, index: usize) -> Option<Vec<u8>> {
+    STANDARD
+        .decode(entry.value.as_ref()?.split(' ').nth(index)?)
+        .ok()
+}
+
+fn facts_in(entry: &Entry) -> Option<ClusterFacts> {
+    decode_facts(&part_of(entry, 0)?).ok()
+}
+
+/// Returns `facts` with the change of an entry, if that begins at their current ring.
 fn chosen_in(entry: &Entry, facts: &ClusterFacts) -> Option<ClusterFacts> {
-    let chosen = decode_facts(&STANDARD.decode(entry.value.as_ref()?).ok()?).ok()?;
+    let chosen = facts_in(entry)?;
     (chosen.cluster_id == facts.cluster_id && chosen.current == facts.current).then_some(chosen)
 }

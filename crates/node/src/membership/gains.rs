@@ -113,12 +113,7 @@ pub(super) fn missed(
     let mut ring = complete.current_ring()?;
 
     while facts.current.number < now.current.number {
-        let target = if facts.current.number + 1 == now.current.number {
-            Some(now.current.clone())
-        } else {
-            choice::chosen(catalog, &facts).and_then(|chosen| Some(chosen.open?.target))
-        };
-        let Some(target) = target else {
+        let Some(target) = choice::ring(catalog, now, facts.current.number + 1) else {
             missed.gained.extend(ring.partition_ids());
             missed.lacks_changes = true;
             break;

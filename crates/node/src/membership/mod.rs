@@ -4,7 +4,8 @@
 //! 2. Nodes gossip their requests to join or leave. The live member with the lowest id proposes a
 //!    *change* from the current ring to the next one, and the catalog makes the [`choice`].
 //! 3. On each node, the [`change_executor`] goes through the stages of that change, in step with
-//!    the nodes that are not [absent](absence). [`rebalance`] moves the data.
+//!    the nodes that are not [absent](absence). [`rebalance`] moves the data. Before reads move, a
+//!    [`verdict`] commits the change or aborts it, as an operator's [`cancel`] does.
 //! 4. From gossip and this node's stage, [`view`](crate::base::view) makes the
 //!    [`View`](dynamokv_coordinator::View) that routes all requests. [`gossip_events`] keeps it up
 //!    to date, and stops a node that the cluster has removed or refuses.
@@ -16,6 +17,7 @@ mod absence;
 pub(crate) mod advice;
 mod audit;
 pub(crate) mod bootstrap;
+pub(crate) mod cancel;
 pub(crate) mod change_executor;
 mod choice;
 mod gains;
@@ -23,3 +25,4 @@ pub(crate) mod gossip_events;
 pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
 pub(crate) mod rebalance;
+pub(crate) mod verdict;

@@ -137,7 +137,8 @@ pub(super) fn spawn(
             keyspace_creation::run(&n.core, &n.core.metadata, &n.core.registers, &w);
         "register catch-up", MEMBER: catch_up::run(&n.core.registers, &w);
         "register sweep", MEMBER: sweep::run(&n.core.registers, &w);
-        "activity", LOCAL: activity::run(&n.core, &n.activity, &n.gate.requests, &n.hints, &w);
+        "activity", LOCAL: activity::run(
+            &n.core, &n.core.metadata.catalog, &n.activity, &n.gate.requests, &n.hints, &w);
         "survey", LOCAL:
             activity::survey::run(&n.core, &n.activity.survey, &n.core.metadata.quotas, &w);
     }

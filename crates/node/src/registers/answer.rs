@@ -18,7 +18,7 @@ use prost::{DecodeError, Message};
 
 use super::electorate::epoch;
 use super::message::{Digests, Question, Subject};
-use super::{Registers, fast_path, forward, lost_votes};
+use super::{Registers, fast_path, forward, lost_votes, salvage};
 use crate::base::keyspaces::OTHER_INCARNATION;
 
 /// Answers the encoded request of another node.
@@ -69,6 +69,11 @@ async fn answer_question(
         Subject::Accepts(list) => {
             let votes = fast_path::serve_accepts(registers, fence, question.epoch, list.entries);
             votes.await?.encode_to_vec().into()
+        }
+        Subject::Kept(wanted) => {
+            registers.cluster.fence().admit(&fence, 0)?;
+            let page = async { salvage::serve(registers, &wanted) };
+            registers.blocking.run(page).await?
         }
         Subject::Lost(mut asked) => {
             for id in &asked.partitions {

@@ -22,7 +22,7 @@ use dynamokv_storage::{Claim, ObjectKey};
 
 use super::electorate::{epoch, sorted_owners};
 use super::survey::{Quorum, Survey, groups};
-use super::{Registers, founding, has_registers, lost_votes};
+use super::{Registers, founding, has_registers, lost_votes, salvage};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
@@ -131,7 +131,13 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
             next.owns(registers.me, *id) && sorted_owners(current, *id) != sorted_owners(next, *id)
         });
 
-        match catch_up(registers, &view, changed.collect(), Claim::Meta).await {
+        let changed: Vec<PartitionId> = changed.collect();
+        let caught_up = async {
+            salvage::run(registers, &view, &changed).await?;
+            catch_up(registers, &view, changed, Claim::Meta).await
+        };
+
+        match caught_up.await {
             Ok(()) => break,
             // The first keyspace may wait for absent members. Until it opens, voters may be too few
             // and nothing is to move. This node may have done its part of the creation under the

@@ -89,6 +89,15 @@ impl<'a> Electorate<'a> {
             owners.removed = registers.cluster.given_up().into_iter().collect();
         }
 
+        // Until reads move, only a node that has salvaged an orphaned partition finds a quorum.
+        let is_removed = |owner| owners.removed.contains(owner);
+        if !owners.filling.is_empty() && owners.deciding.iter().flatten().all(is_removed) {
+            match registers.salvaged.includes(&view, partition) {
+                true => owners.deciding.push(vec![registers.me]),
+                false => owners.removed.clear(),
+            }
+        }
+
         Self {
             registers,
             view,

@@ -3,6 +3,7 @@
 use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError, ReplicaState};
 use dynamokv_ring::{PartitionId, Placement, TokenRange};
 use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
+use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 
 use super::Registers;
@@ -58,36 +59,41 @@ pub(crate) fn keys(
 
 /// Deletes the registers of partitions that this node does not own in the current ring, and makes it
 /// a learner there. Must not run once the node has acknowledged an open change.
-pub(crate) fn release_unowned(registers: &Registers) -> Result<(), Error> {
+///
+/// A change finishes only after a majority of the successors has caught up, or all that are not being
+/// removed. In the second case the records stay, for a [salvage](super::salvage). Returns whether
+/// any do.
+pub(crate) fn release_unowned(registers: &Registers) -> Result<bool, Error> {
     let view = registers.cluster.view();
     let removals = registers.cluster.gossip().with(|gossip| gossip.removals());
     let has_any = registers.store.has_registers(TokenRange::ALL)?;
     if !has_any && !registers.acceptor.was_promoted()? {
-        return Ok(());
+        return Ok(false);
     }
 
-    for id in view
-        .current
+    let ring = &view.current;
+    let mut keeps_any = false;
+    for id in ring
         .partition_ids()
-        .filter(|id| !view.current.owns(registers.me, *id))
+        .filter(|id| !ring.owns(registers.me, *id))
     {
-        let range = view.current.range_of(id);
+        let range = ring.range_of(id);
+        let has_records = has_any && registers.store.has_registers(range)?;
+        let owners = ring.owners_of(id);
+        let remaining = owners.iter().filter(|owner| !removals.contains(owner));
+        let has_majority =
+            remaining.count() * 2 > owners.len() || planted::is(Bug::LastCopyReleased);
 
-        // If all present owners are being removed, the records stay: they may be the last copies
-        // when the partition returns to this node.
-        let has_heir = view
-            .current
-            .owners_of(id)
-            .iter()
-            .any(|owner| !removals.contains(owner));
-        if has_heir {
-            let span = (has_any && registers.store.has_registers(range)?).then(|| range.into());
-            registers.acceptor.release(id, span)?;
-        } else {
+        if has_records && !has_majority {
             registers.acceptor.demote(id, None)?;
+            keeps_any = true;
+        } else {
+            registers
+                .acceptor
+                .release(id, has_records.then(|| range.into()))?;
         }
     }
-    Ok(())
+    Ok(keeps_any)
 }
 
 /// Deletes the registers of some keyspaces, and returns their number.

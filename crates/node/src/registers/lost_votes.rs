@@ -226,7 +226,8 @@ fn earlier_removals(registers: &Registers) -> BTreeSet<NodeId> {
     }
 }
 
-async fn report(registers: &Registers, nodes: BTreeSet<NodeId>) -> Result<(), Error> {
+/// Reports that writes may have been lost with these nodes.
+pub(super) async fn report(registers: &Registers, nodes: BTreeSet<NodeId>) -> Result<(), Error> {
     if registers.metadata.catalog.is_on() {
         majority_loss::report(registers, &registers.metadata, nodes).await?;
     } else {

@@ -2,7 +2,7 @@
 //! use the same call as the acceptor's requests, and differ from these by their protobuf tags.
 
 use bytes::Bytes;
-use dynamokv_register::{Command, Outcome};
+use dynamokv_register::{Command, Outcome, Slot};
 use dynamokv_rpc::pb;
 use prost::{Message, Oneof};
 
@@ -11,7 +11,7 @@ use prost::{Message, Oneof};
 pub(super) struct Question {
     #[prost(uint64, tag = "1")]
     pub(super) epoch: u64,
-    #[prost(oneof = "Subject", tags = "7, 8, 12, 13, 14")]
+    #[prost(oneof = "Subject", tags = "7, 8, 12, 13, 14, 15")]
     pub(super) subject: Option<Subject>,
 }
 
@@ -32,6 +32,36 @@ pub(super) enum Subject {
     /// Encoded proposals. Answered likewise.
     #[prost(message, tag = "14")]
     Accepts(Entries),
+    /// Answered by a [`KeptPage`].
+    #[prost(message, tag = "15")]
+    Kept(Kept),
+}
+
+/// Requests the copies that a node has [kept](super::salvage) of ascending partitions.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Kept {
+    #[prost(uint32, repeated, tag = "1")]
+    pub(super) partitions: Vec<u32>,
+    /// The page begins after this key.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub(super) after: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct KeptPage {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) copies: Vec<KeptCopy>,
+    /// The last key that was read; `None` after the last page.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub(super) next: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct KeptCopy {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) key: Bytes,
+    #[prost(message, required, tag = "2")]
+    pub(super) slot: Slot,
 }
 
 #[derive(Clone, PartialEq, Message)]

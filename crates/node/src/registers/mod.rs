@@ -14,10 +14,11 @@
 //! - [`founding`]: the first voters, while a member is away.
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
 //! - [`lost_votes`]: the report and the wait if most owners have lost their disks.
+//! - [`salvage`]: the copies of former owners, if all owners are removed.
 //! - [`restore`]: values and versions from a backup.
 //!
-//! Invariant: only a round writes a register. Hints, anti-entropy and transfers never copy one,
-//! since a copy would count as a vote that its owner has never given.
+//! Invariant: only a round writes a voter's register. Hints, anti-entropy and transfers never copy
+//! one, since a copy would count as a vote that its owner has never given.
 
 pub(crate) mod answer;
 mod ballots;
@@ -38,6 +39,7 @@ mod proposer;
 mod queue;
 pub(crate) mod requests;
 pub(crate) mod restore;
+mod salvage;
 mod survey;
 pub(crate) mod sweep;
 
@@ -73,6 +75,7 @@ pub(crate) struct Registers {
     /// outbid each other as two nodes would.
     queues: Cache<u128, Arc<queue::Queue>>,
     lists: lists::Lists,
+    salvaged: salvage::Salvaged,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
 }
@@ -100,6 +103,7 @@ impl Registers {
             slots: Slots::new(process),
             queues: Cache::new(QUEUES_MAX),
             lists: lists::Lists::default(),
+            salvaged: salvage::Salvaged::default(),
             catching_up: Mutex::default(),
             base,
             metadata,

@@ -5,19 +5,23 @@
 #[cfg(test)]
 mod golden;
 mod nodes;
+mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU32;
 
 use dynamokv_gossip::{ChangeId, ClusterFacts, KnownNode, StageMark};
 use dynamokv_handoff::Positions;
 use dynamokv_register::Acceptor;
-use dynamokv_ring::{NodeId, PartitionId, Zone};
+use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_rpc::{decode_facts, encode_facts};
 use dynamokv_storage::{Batch, Engine, ObjectStore};
 
 use self::nodes::{has_changed, nodes_from_text, stage_nodes};
-use crate::{Error, NodeConfig};
+pub(crate) use self::request::{
+    WeightAndZone, load_weight_and_zone, load_withdrawn, save_leaving, save_weight_and_zone,
+    save_withdrawn,
+};
+use crate::Error;
 
 /// [`ClusterFacts`], encoded by `rpc`.
 const FACTS: &str = "cluster/facts";
@@ -32,8 +36,8 @@ const REMOVALS: &str = "cluster/remove";
 const MEMBER: &str = "cluster/member";
 /// Not empty once this node was asked to leave.
 const LEAVING: &str = "cluster/leaving";
-/// The weight and zone set by an operator, and on the next line those configured at that time.
-const WEIGHT_AND_ZONE: &str = "cluster/place";
+/// When a joiner last had no record, as a big-endian number.
+const LAST_EMPTY: &str = "cluster/last-empty";
 /// The partitions that need a refill, separated by commas, or [`ALL`].
 const REFILL: &str = "cluster/forgotten";
 /// Not empty if only the latest writes before a stop may be missing there.
@@ -178,23 +182,6 @@ pub(crate) fn save_stale_mark(store: &ObjectStore, why: &str) -> Result<(), Erro
 /// and `address` is one of its members.
 pub(crate) fn save_duplicate_cluster(store: &ObjectStore, address: &str) -> Result<(), Error> {
     Ok(store.meta_put(DUPLICATE_OF, address)?)
-}
-
-/// The weight and failure zone of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct WeightAndZone {
-    pub(crate) weight: NonZeroU32,
-    /// Contains no line break.
-    pub(crate) zone: Zone,
-}
-
-impl WeightAndZone {
-    pub(crate) fn configured(config: &NodeConfig) -> Self {
-        Self {
-            weight: config.weight,
-            zone: Zone::from(config.zone.as_str()),
-        }
-    }
 }
 
 pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
@@ -406,6 +393,7 @@ pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Resul
         REMOVALS,
         MEMBER,
         LEAVING,
+        LAST_EMPTY,
         REFILL,
         REFILL_LATEST_ONLY,
         STALE,
@@ -472,50 +460,27 @@ fn transfer_entry(partition: PartitionId) -> String {
     format!("transfer/{}", partition.0)
 }
 
-/// Returns the weight and zone set by an operator, or the configured ones if these have changed
-/// since.
-pub(crate) fn load_weight_and_zone(
+/// Saves when this node, which is no member, had no record. Not synced.
+pub(crate) fn save_last_empty(
     store: &ObjectStore,
-    configured: &WeightAndZone,
-) -> Result<WeightAndZone, Error> {
-    let unreadable = || Error::BadMemory {
-        entry: WEIGHT_AND_ZONE,
-    };
-    let bytes = store.meta_get(WEIGHT_AND_ZONE)?.unwrap_or_default();
-    if bytes.is_empty() {
-        return Ok(configured.clone());
-    }
-    let text = std::str::from_utf8(&bytes).map_err(|_| unreadable())?;
-    let (ordered, then_configured) = text.split_once('\n').ok_or_else(unreadable)?;
-    let place = |text: &str| {
-        let (weight, zone) = text.split_once(' ')?;
-        let weight = weight.parse().ok()?;
-        let zone = Zone::from(zone);
-        Some(WeightAndZone { weight, zone })
-    };
-    let ordered = place(ordered).ok_or_else(unreadable)?;
-    let news = place(then_configured).as_ref() != Some(configured);
-    Ok(if news { configured.clone() } else { ordered })
-}
-
-/// Saves the weight and zone set by an operator, with those configured at that time.
-pub(crate) async fn save_weight_and_zone(
-    store: &ObjectStore,
-    ordered: &WeightAndZone,
-    configured: &WeightAndZone,
+    at_ms: u64,
 ) -> Result<(), dynamokv_storage::Error> {
-    let text = |place: &WeightAndZone| format!("{} {}", place.weight, place.zone);
     let mut batch = Batch::new();
-    let both = [text(ordered), text(configured)].join("\n");
-    ObjectStore::stage_meta(&mut batch, WEIGHT_AND_ZONE, both);
-    store.wait_fsync(store.write(batch)?).await
+    ObjectStore::stage_meta(&mut batch, LAST_EMPTY, at_ms.to_be_bytes());
+    store.write(batch).map(drop)
 }
 
-/// Saves that this node was asked to leave.
-pub(crate) async fn save_leaving(store: &ObjectStore) -> Result<(), dynamokv_storage::Error> {
-    let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, LEAVING, "yes");
-    store.wait_fsync(store.write(batch)?).await
+/// Returns what [`save_last_empty`] has saved, unless this node has become a member since.
+pub(crate) fn load_last_empty(store: &ObjectStore) -> Result<Option<u64>, dynamokv_storage::Error> {
+    match store.meta_get(MEMBER)? {
+        Some(_) => Ok(None),
+        None => load_number(store, LAST_EMPTY),
+    }
+}
+
+fn load_number(store: &ObjectStore, entry: &str) -> Result<Option<u64>, dynamokv_storage::Error> {
+    let bytes = store.meta_get(entry)?.unwrap_or_default();
+    Ok(bytes.as_ref().try_into().ok().map(u64::from_be_bytes))
 }
 
 /// Saves which nodes this one was asked to remove.

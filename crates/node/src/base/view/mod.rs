@@ -116,6 +116,11 @@ impl ViewPublisher {
         self.changes.subscribe()
     }
 
+    /// Wakes the subscribers for news on membership that is no part of the view.
+    pub(crate) fn wake(&self) {
+        self.changes.notify();
+    }
+
     pub(crate) fn fence(&self) -> Fence {
         self.view.load().fence
     }

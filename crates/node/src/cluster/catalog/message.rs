@@ -14,7 +14,7 @@ use crate::base::subscribers::{Subscribe, WakeUp};
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     question: Option<Question>,
 }
 
@@ -51,6 +51,9 @@ pub(crate) enum Question {
     /// Tells a subscriber of changes. The answer is empty.
     #[prost(message, tag = "10")]
     WakeUp(WakeUp),
+    /// Asks a joiner whether it can take part. The answer is the text of its stage, or empty.
+    #[prost(message, tag = "11")]
+    Join(()),
 }
 
 /// Requests the buckets that differ.

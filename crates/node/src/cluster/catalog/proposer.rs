@@ -58,6 +58,8 @@ pub(crate) struct Proposer<'a> {
     id: u64,
     deadline: Instant,
     failures: u32,
+    /// Returns whether the current ring decides alone under a view.
+    ignores_next_ring: &'a (dyn Fn(&View) -> bool + Sync),
     /// The members that have not acknowledged an entry which this proposer has committed.
     pub(crate) lacking: BTreeSet<NodeId>,
 }
@@ -79,8 +81,16 @@ impl<'a> Proposer<'a> {
             id: catalog.random(),
             deadline: Instant::now() + within,
             failures: 0,
+            ignores_next_ring: &|_| false,
             lacking: BTreeSet::new(),
         }
+    }
+
+    /// Lets the current ring decide alone in each phase at which `when` holds. The caller must bring
+    /// the entry to a majority of the next ring before that decides.
+    pub(crate) fn without_next_ring(mut self, when: &'a (dyn Fn(&View) -> bool + Sync)) -> Self {
+        self.ignores_next_ring = when;
+        self
     }
 
     /// Lets a majority decide a change of the entry of `name`. `next` computes the change from the
@@ -241,8 +251,13 @@ impl<'a> Proposer<'a> {
     async fn broadcast(&self, record: &CatalogRecord, ballot: Option<Ballot>) -> Broadcast {
         let cluster = &self.base.cluster;
         let until = self.deadline.min(Instant::now() + ANSWER_MAX);
+        let view = cluster.view();
+        let mut members = Members::new(&view, cluster.given_up());
+        if (self.ignores_next_ring)(&view) {
+            members.drop_next_ring();
+        }
         let mut sent = Broadcast {
-            members: Members::new(&cluster.view(), cluster.given_up()),
+            members,
             reached: BTreeSet::new(),
             answers: Answers::new(),
         };

@@ -1,7 +1,7 @@
 //! Quorums of the catalog: which answers suffice for a Paxos phase, and which for a catch-up.
 //!
 //! - A phase needs the votes of a majority. During a membership change it needs one in each ring
-//!   (joint consensus).
+//!   (joint consensus), except for the verdict on that change.
 //! - A catch-up needs so many voters that the other members are no majority.
 //! - Learners, which may have lost votes, count for neither. But the answers of *all* members of a
 //!   ring always suffice, since no other node could know more. Members that are being removed need
@@ -47,9 +47,13 @@ impl Members {
     pub(super) fn of_catch_up(view: &View, given_up: BTreeSet<NodeId>) -> Self {
         let mut members = Self::new(view, given_up);
         if view.fence.lag() > 0 {
-            members.rings.truncate(1);
+            members.drop_next_ring();
         }
         members
+    }
+
+    pub(super) fn drop_next_ring(&mut self) {
+        self.rings.truncate(1);
     }
 
     /// Returns the members that have not answered, or whose answer does not count.

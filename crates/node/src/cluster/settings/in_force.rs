@@ -136,6 +136,7 @@ impl InForce {
                 (Name::Token(id), value) => tokens.push((id, value)),
                 (Name::Restore(name), value) => self.restores.apply(name, value.as_deref()),
                 (Name::Backup(_) | Name::Change(_) | Name::Database(_) | Name::Loss, _) => {}
+                (Name::Verdicts, _) => self.cluster.wake(),
                 (Name::Origin, value) => {
                     listed.origin = value.and_then(|text| text.parse().ok()).unwrap_or_default()
                 }
@@ -265,7 +266,9 @@ impl InForce {
         if has_format_9 && let Err(error) = self.store.begin_format_9() {
             tracing::warn!(%error, "data format not raised");
         }
-        self.format_9.store(has_format_9, Ordering::Release);
+        if self.format_9.swap(has_format_9, Ordering::AcqRel) != has_format_9 {
+            self.cluster.wake();
+        }
 
         if let Err(error) = self
             .cluster

@@ -60,6 +60,8 @@ pub(crate) struct Metadata {
     in_force: Arc<InForce>,
     pub(crate) catalog: Catalog,
     pub(crate) creations: Mutex<CreationProgress>,
+    /// Held while this node makes or takes back its own membership request.
+    pub(crate) own_request: tokio::sync::Mutex<()>,
     /// Whether this node has asked the other members for changes since its start.
     has_asked: Mutex<bool>,
     /// Whether this node has not fetched the catalog since it was last cut off.
@@ -103,6 +105,7 @@ impl Metadata {
             in_force,
             catalog: Catalog::open(Arc::clone(store), !base.config.require_catch_up, observer)?,
             creations: Mutex::default(),
+            own_request: tokio::sync::Mutex::default(),
             has_asked: Mutex::default(),
             was_cut_off: AtomicBool::default(),
             gossiped: gossiped::State::default(),

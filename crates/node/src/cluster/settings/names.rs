@@ -18,6 +18,10 @@ const RESTORE: &str = "backup/restoring/";
 pub(crate) const DENIED: &str = "denied";
 /// The value that revokes a token.
 pub(super) const REVOKED: &str = "revoked";
+/// The setting for the number of copies.
+pub(crate) const REPLICAS: &str = "replicas";
+/// Lies below [`CHANGE`], since it is no setting.
+const VERDICTS: &str = "change/verdicts";
 const LOSS: &str = "linearizable-loss";
 /// The value that accepts a loss.
 pub(super) const ACCEPTED: &str = "accepted";
@@ -36,6 +40,8 @@ pub(crate) enum Name<'a> {
     Loss,
     /// One of the last membership changes, by its slot.
     Change(u64),
+    /// The verdicts on the last membership changes, and the withdrawn requests.
+    Verdicts,
     /// A fact about [backups](super::backups).
     Backup(&'a str),
     /// The mark of a keyspace that was created as a database of Redis.
@@ -55,6 +61,7 @@ impl<'a> Name<'a> {
         (name == ORIGIN)
             .then_some(Self::Origin)
             .or_else(|| (name == LOSS).then_some(Self::Loss))
+            .or_else(|| (name == VERDICTS).then_some(Self::Verdicts))
             .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
             .or_else(|| name.strip_prefix(DATABASE).map(Self::Database))
@@ -70,6 +77,7 @@ impl std::fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Origin => f.write_str(ORIGIN),
+            Self::Verdicts => f.write_str(VERDICTS),
             Self::Loss => f.write_str(LOSS),
             Self::Setting(name) => f.write_str(name),
             Self::Keyspace(name) => f.write_str(&KeyspaceSettings::name_of(name)),

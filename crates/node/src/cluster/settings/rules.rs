@@ -65,6 +65,7 @@ pub(super) fn next(
             Name::Origin
             | Name::Backup(_)
             | Name::Change(_)
+            | Name::Verdicts
             | Name::Database(_)
             | Name::Restore(_)
             | Name::Setting(_),

@@ -13,7 +13,7 @@ use dynamokv_storage::planted::{self, Bug};
 use super::ChangeExecutor;
 use crate::Error;
 use crate::base::saved_state;
-use crate::membership::gains;
+use crate::membership::{choice, gains};
 use crate::registers;
 
 /// Number of attempts to fetch the missed changes. Requests through this node wait meanwhile.
@@ -26,32 +26,28 @@ impl ChangeExecutor {
         let Some(saved) = self.saved.facts.as_ref().filter(is_older) else {
             return Ok(());
         };
-        if !now.current.contains(self.base.me) {
-            return Ok(());
-        }
-
-        // Find the last ring whose data this node has.
-        let mut complete = saved.clone();
-        match saved.open_id().zip(self.progress.stage(saved)) {
-            Some((open, stage)) if stage >= Stage::Streamed => complete.finish(open)?,
-            Some(_) => {}
-            None => complete.open = None,
-        }
-        let changes = now.current.number - complete.current.number;
-        if changes == 0 {
-            return Ok(());
-        }
 
         // The catalog has the rings in between, but this node's copy of it may be as old as its ring.
-        let follow = || gains::missed(&self.base, &self.metadata.catalog, &complete, now);
-        let mut missed = follow()?;
+        let catalog = &self.metadata.catalog;
+        let numbers = saved.current.number + 1..now.current.number;
         for _ in 0..FETCHES_MAX {
-            if !missed.lacks_changes {
+            if !now.current.contains(self.base.me)
+                || numbers
+                    .clone()
+                    .all(|number| choice::ring(catalog, now, number).is_some())
+            {
                 break;
             }
             self.metadata.fetch_catalog(&self.base).await;
-            missed = follow()?;
         }
+
+        let complete = self.last_complete(saved, now)?;
+        let changes = now.current.number - complete.current.number;
+        if changes == 0 || !now.current.contains(self.base.me) {
+            return Ok(());
+        }
+
+        let missed = gains::missed(&self.base, catalog, &complete, now)?;
         tracing::warn!(
             changes,
             partitions = missed.gained.len(),
@@ -72,6 +68,44 @@ impl ChangeExecutor {
             self.give_up_votes(&missed.gained)?;
         }
         self.begin_refill(&missed.gained)
+    }
+
+    /// Returns the last ring whose data this node has, with the next change if it has announced that.
+    /// If that change was aborted, the votes that this node has gained by it lapse.
+    fn last_complete(
+        &self,
+        saved: &ClusterFacts,
+        now: &ClusterFacts,
+    ) -> Result<ClusterFacts, Error> {
+        let mut complete = saved.clone();
+        let number = saved.current.number + 1;
+        let next = choice::ring(&self.metadata.catalog, now, number);
+        let unchanged = RingMembers {
+            number,
+            ..saved.current.clone()
+        };
+
+        if next.as_ref() == Some(&unchanged) && !planted::is(Bug::AbortedGainsKept) {
+            tracing::info!(change = number, "membership change aborted");
+            registers::local::release_unowned(&self.registers)?;
+            self.drop_transfer_progress(gains::partitions(&self.base, saved)?);
+            complete.current = unchanged;
+            complete.open = None;
+            return Ok(complete);
+        }
+
+        // Only `ReadNew` proves by itself that the change was committed.
+        let enough = if next.is_some() {
+            Stage::Streamed
+        } else {
+            Stage::ReadNew
+        };
+        match saved.open_id().zip(self.progress.stage(saved)) {
+            Some((open, stage)) if stage >= enough => complete.finish(open)?,
+            Some(_) => {}
+            None => complete.open = None,
+        }
+        Ok(complete)
     }
 
     /// Skips to the stage of the open change that the others take for granted, if this node is behind

@@ -6,7 +6,7 @@
 //! 1. `Announced`: it has saved the change.
 //! 2. `Double`: it writes to both rings.
 //! 3. `Streamed`: it has copied the partitions that it gains, the catalog and the registers.
-//! 4. `ReadNew`: it reads from the next ring.
+//! 4. `ReadNew`: it reads from the next ring, once the [`verdict`] is a commit.
 //! 5. `SingleNew`: it writes to the next ring only.
 //! 6. `Finished`: the next ring is its current one.
 //!
@@ -22,6 +22,7 @@ mod late;
 mod proposal;
 mod streaming;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,17 +30,20 @@ use dynamokv_gossip::{
     Change, ChangeProgress, ClusterFacts, Gossip, KEY_REMOVE, KEY_REPLACES, Stage, StageMark,
     Status,
 };
+use dynamokv_ring::PartitionId;
 use tokio::sync::watch;
 
 use crate::Error;
-use crate::base::Base;
 use crate::base::saved_state::{self, SavedMembership};
 use crate::base::workers::{Ended, Worker};
+use crate::base::{Base, joiner_copies};
 use crate::cluster::settings::{self, Metadata};
 use crate::membership::absence::{self, Absences};
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::rebalance::stream_in::StreamInStatus;
-use crate::membership::{choice, gains};
+use crate::membership::verdict::judge::Judge;
+use crate::membership::verdict::ledger::Ledger;
+use crate::membership::{choice, gains, verdict};
 use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
 
@@ -55,6 +59,7 @@ pub(crate) struct ChangeExecutor {
     registers: Arc<Registers>,
     progress: ChangeProgress,
     absences: Absences,
+    judge: Arc<Judge>,
     streaming: watch::Sender<Option<StreamInStatus>>,
     /// What is durable already, so that only differences are written.
     saved: SavedMembership,
@@ -73,6 +78,7 @@ impl ChangeExecutor {
     ) -> Self {
         let progress = ChangeProgress::new(base.me, saved.mark);
         Self {
+            judge: Arc::new(Judge::new(Arc::clone(&base), Arc::clone(&metadata))),
             base,
             bootstrap,
             metadata,
@@ -86,7 +92,17 @@ impl ChangeExecutor {
     }
 
     /// Runs for as long as the node does. Returns the reason why the node must stop.
-    pub(crate) async fn run(mut self) -> Ended {
+    pub(crate) async fn run(self) -> Ended {
+        let judge = Arc::clone(&self.judge);
+        let worker = Arc::clone(&self.worker);
+        tokio::select! {
+            biased;
+            ended = self.follow_changes() => ended,
+            never = judge.run(&worker) => match never {},
+        }
+    }
+
+    async fn follow_changes(mut self) -> Ended {
         let mut changes = self.base.cluster.changes();
         let mut cleaned_up = self.base.cluster.last_cleanup();
         loop {
@@ -173,10 +189,13 @@ impl ChangeExecutor {
         Ok(is_outdated || self.resume().await? || self.propose().await? || self.step().await?)
     }
 
-    /// Tells gossip which change is chosen, and which nodes are absent.
+    /// Tells gossip which change is chosen or aborted, which requests wait, and which nodes are absent.
     fn review(&self) {
         if self.metadata.allows_absent_members() {
-            choice::follow(&self.base, &self.metadata.catalog);
+            let catalog = &self.metadata.catalog;
+            choice::follow(&self.base, catalog);
+            verdict::follow(&self.base, catalog);
+            self.judge.hold_requests(&Ledger::of(catalog));
             self.absences.review(&self.base);
         } else if self.with_gossip(|gossip| absence::is_allowed_elsewhere(gossip)) {
             // The others may leave this node behind before it has their catalog.
@@ -241,6 +260,9 @@ impl ChangeExecutor {
         if let Some(facts) = &now.facts {
             self.mark_missed_gains(facts).await?;
         }
+        if !now.member && now.facts != self.saved.facts {
+            joiner_copies::note_if_empty(&self.base)?;
+        }
         self.save(now).await
     }
 
@@ -282,6 +304,11 @@ impl ChangeExecutor {
             };
             let member = facts.current.contains(me);
             let in_a_ring = facts.in_a_ring(me);
+            let is_let_go = self.progress.stage(facts) >= Some(Stage::ReadNew)
+                && facts
+                    .open
+                    .as_ref()
+                    .is_some_and(|open| !open.target.contains(me));
             let has_handed_over = cleaned_up == Some(facts.current.number);
 
             match gossip.local().profile.status {
@@ -292,6 +319,10 @@ impl ChangeExecutor {
                 Status::Leaving if !in_a_ring && has_handed_over => {
                     gossip.set_status(Status::Left)?;
                     return Err(Error::Left);
+                }
+                // A change that only goes forward may grant a leave that was withdrawn meanwhile.
+                Status::Up if is_let_go => {
+                    gossip.set_status(Status::Leaving)?;
                 }
                 Status::Up if !in_a_ring => return Err(Error::Removed),
                 _ => {}
@@ -321,10 +352,29 @@ impl ChangeExecutor {
         let Some((facts, step, excused)) = allowed else {
             return Ok(false);
         };
+        if step.stage == Stage::ReadNew
+            && !verdict::allows_reads(&self.base, &self.metadata.catalog, step.change)
+        {
+            return Ok(false);
+        }
 
-        // Do the work of the stage. If that is interrupted, or the change is superseded meanwhile,
-        // requests are routed by the previous stage again.
-        let entered = self.prepare_stage(&facts, step).await?
+        // Do the work of the stage. An abort interrupts it, since the others then refuse this node's
+        // requests until it has their ring.
+        let has_ended = || {
+            verdict::follow(&self.base, &self.metadata.catalog);
+            self.with_gossip(|gossip| {
+                gossip.facts().and_then(ClusterFacts::open_id) != Some(step.change)
+            })
+        };
+        let is_prepared = tokio::select! {
+            biased;
+            prepared = self.prepare_stage(&facts, step) => prepared?,
+            () = self.until(has_ended), if step.stage < Stage::Streamed => false,
+        };
+
+        // If the work was interrupted, or the change is superseded meanwhile, requests are routed by
+        // the previous stage again.
+        let entered = is_prepared
             && self.base.cluster.gossip().with(|gossip| {
                 // A node that has returned meanwhile stays excused from this stage.
                 let mut view = gossip.change_view();
@@ -385,7 +435,7 @@ impl ChangeExecutor {
                 self.review();
                 let is_chosen = self.with_gossip(|gossip| gossip.is_chosen());
                 if self.metadata.allows_absent_members() && !is_chosen {
-                    self.vote(facts).await;
+                    self.vote(facts, None).await;
                     return Ok(false);
                 }
 
@@ -418,12 +468,15 @@ impl ChangeExecutor {
         })?;
         self.base.cluster.act_on(Some(step));
 
-        let positions = saved_state::drop_transfer_progress(&self.base.store, gained);
-        if let Err(error) = positions {
+        self.drop_transfer_progress(gained);
+        tracing::info!(change = %step.change, "membership change finished");
+        Ok(())
+    }
+
+    fn drop_transfer_progress(&self, gained: BTreeSet<PartitionId>) {
+        if let Err(error) = saved_state::drop_transfer_progress(&self.base.store, gained) {
             // The leftover positions do no harm: a later change overwrites them.
             tracing::debug!(%error, "progress of the transfer not deleted");
         }
-        tracing::info!(change = %step.change, "membership change finished");
-        Ok(())
     }
 }

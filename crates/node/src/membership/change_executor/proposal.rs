@@ -9,11 +9,15 @@ use dynamokv_gossip::{Change, ClusterFacts, Gossip};
 use super::ChangeExecutor;
 use crate::Error;
 use crate::base::saved_state::SavedMembership;
-use crate::membership::{audit, choice};
+use crate::membership::audit;
+use crate::membership::choice::{self, Terms};
+use crate::membership::verdict::ledger::Ledger;
 
 impl ChangeExecutor {
     /// Proposes the change that is due. Returns whether it tried to.
     pub(super) async fn propose(&mut self) -> Result<bool, Error> {
+        let ledger = Ledger::of(&self.metadata.catalog);
+        self.judge.hold_requests(&ledger);
         if self.request_replacements() {
             // The next call of `advance` saves the removal requests before a change relies on them.
             return Ok(true);
@@ -27,7 +31,11 @@ impl ChangeExecutor {
         facts.open(change.clone())?;
 
         let is_open = if self.metadata.allows_absent_members() {
-            self.vote(&facts).await
+            let terms = self
+                .metadata
+                .has_format_9()
+                .then(|| self.terms(&change, &ledger));
+            self.vote(&facts, terms).await
         } else if self.may_have_forgotten_a_change() {
             return Ok(false);
         } else {
@@ -44,9 +52,23 @@ impl ChangeExecutor {
         Ok(true)
     }
 
+    fn terms(&self, change: &Change, ledger: &Ledger) -> Terms {
+        let replaced = self.with_gossip(|gossip| {
+            let replaced = change
+                .target
+                .ids()
+                .filter_map(|id| gossip.member(id)?.replaces());
+            replaced.map(|id| id.0).collect()
+        });
+        Terms {
+            serial: ledger.serial,
+            replaced,
+        }
+    }
+
     /// Puts the open change of `proposed` to the vote, and opens the one that is chosen. Returns
     /// whether this vote has chosen it.
-    pub(super) async fn vote(&self, proposed: &ClusterFacts) -> bool {
+    pub(super) async fn vote(&self, proposed: &ClusterFacts, terms: Option<Terms>) -> bool {
         let catalog = &self.metadata.catalog;
         // No majority answers a node whose ring is outdated, and its requests wait for the new one.
         let is_outdated = || {
@@ -58,7 +80,7 @@ impl ChangeExecutor {
         };
         let voted = tokio::select! {
             biased;
-            voted = choice::vote(&self.base, catalog, proposed) => voted,
+            voted = choice::vote(&self.base, catalog, proposed, terms) => voted,
             () = self.until(is_outdated) => Ok(false),
         };
 

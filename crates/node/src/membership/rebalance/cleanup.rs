@@ -58,9 +58,11 @@ pub(crate) async fn run(
             view.next.is_none() && view.fence.cluster != 0 && done_for != Some(view.fence.number);
         if due {
             match clean_up(base, hints, registers, &view, &retries, worker).await {
-                Ok(()) => {
+                Ok(keeps_registers) => {
                     done_for = Some(view.fence.number);
-                    base.cluster.cleanup_done(view.fence.number);
+                    if !keeps_registers {
+                        base.cluster.cleanup_done(view.fence.number);
+                    }
                 }
                 // This is no failure: hinted handoff is about to deliver the hints.
                 Err(crate::Error::HintsLeft { .. }) => worker.rest(PAUSES.min).await,
@@ -82,6 +84,7 @@ pub(crate) async fn run(
 }
 
 /// Cleans up everything that this node does not own. A range that fails does not delay the others.
+/// Returns whether it keeps registers until the next change.
 async fn clean_up(
     base: &Base,
     hints: &Hints,
@@ -89,7 +92,7 @@ async fn clean_up(
     view: &View,
     retries: &Mutex<Retries>,
     worker: &Worker,
-) -> Result<(), crate::Error> {
+) -> Result<bool, crate::Error> {
     let ring = view.current.as_ref();
     let unowned = ring.partition_ids().filter(|id| !ring.owns(base.me, *id));
     // Neighbouring ranges are read together: there may be many partitions with few keys each.

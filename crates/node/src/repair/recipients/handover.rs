@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use super::{BATCH_TIMEOUT, send_to_recipients};
 use crate::Error;
-use crate::base::Base;
 use crate::base::hints::Hints;
+use crate::base::{Base, joiner_copies};
 use crate::local::problems::retries::Retries;
 
 /// The handover under one view of the cluster.
@@ -55,7 +55,7 @@ impl<'a> Handover<'a> {
         !self.view.has_member(self.base.me) && present.count() >= ring.replicas_wanted()
     }
 
-    /// Returns for each entry whether it is handed over.
+    /// Returns for each entry whether it is handed over, or [too old](joiner_copies) for that.
     ///
     /// # Errors
     /// The failure of the store, or that of the last recipient if none could be reached.
@@ -65,6 +65,10 @@ impl<'a> Handover<'a> {
         entries: &[Entry],
         recipients: impl Fn(Token) -> Vec<NodeId>,
     ) -> Result<Vec<bool>, Error> {
+        if joiner_copies::are_too_old(self.base, self.view)? {
+            return Ok(vec![true; entries.len()]);
+        }
+
         let that_are_away = |token, is_away: bool| {
             let mut nodes = recipients(token);
             nodes.retain(|node| self.away.contains(node) == is_away);
@@ -110,6 +114,7 @@ impl<'a> Handover<'a> {
         for stand_in in stand_ins {
             if let [target, others @ ..] = waiting
                 && !self.away.contains(&stand_in)
+                && self.view.outlasts_abort(stand_in)
                 && self.give(stand_in, entry, *target).await
             {
                 waiting = others;

@@ -6,6 +6,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_rpc::pb::ClusterEvent;
 
 use crate::local::problems::{Kind, Problem};
+use crate::membership::verdict::ledger::Verdict;
 
 /// The state of a node at one time. The texts of its events have ids, not names.
 #[derive(Debug, Clone)]
@@ -15,6 +16,9 @@ pub(super) struct Look {
     pub(super) members: BTreeSet<NodeId>,
     pub(super) live: BTreeSet<NodeId>,
     pub(super) problems: Vec<Problem>,
+    /// The number of the current ring.
+    pub(super) ring: u64,
+    pub(super) verdicts: Vec<Verdict>,
 }
 
 impl Look {
@@ -36,6 +40,18 @@ impl Look {
         for id in last.members.difference(&self.members).filter(is_news) {
             events.push(self.event("leave", *id, format!("{id} left the ring")));
         }
+        // A node that has just met the cluster also learns of verdicts from long ago.
+        let is_new_abort = |verdict: &&Verdict| {
+            let is_recent = last.members.contains(&self.me) && verdict.number >= last.ring;
+            is_recent && !verdict.is_commit && !last.verdicts.contains(verdict)
+        };
+        events.extend(
+            self.verdicts
+                .iter()
+                .filter(is_new_abort)
+                .map(|verdict| self.aborted(verdict)),
+        );
+
         events.extend(last.beyond(self).filter_map(|problem| self.ended(problem)));
         events.extend(self.beyond(last).map(|problem| self.began(problem)));
         events
@@ -47,6 +63,24 @@ impl Look {
             let is_same = |of: &Problem| of.kind == problem.kind && of.subject == problem.subject;
             !other.problems.iter().any(is_same)
         })
+    }
+
+    fn aborted(&self, Verdict { number, lost, .. }: &Verdict) -> ClusterEvent {
+        let Some(first) = lost.first() else {
+            let text = format!("membership change {number} was cancelled");
+            let node = String::new();
+            return ClusterEvent {
+                node,
+                ..self.event("abort", self.me, text)
+            };
+        };
+
+        let lost: Vec<String> = lost.iter().map(|id| NodeId(*id).to_string()).collect();
+        let text = format!(
+            "membership change {number} was aborted: {} failed to join",
+            lost.join(", ")
+        );
+        self.event("abort", NodeId(*first), text)
     }
 
     fn began(&self, problem: &Problem) -> ClusterEvent {
@@ -101,6 +135,8 @@ mod tests {
             known.set(*kind, subject, "");
         }
         Look {
+            ring: 0,
+            verdicts: Vec::new(),
             me: NodeId(1),
             now_ms: 9_000,
             members: members.iter().copied().map(NodeId).collect(),

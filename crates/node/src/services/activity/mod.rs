@@ -27,7 +27,9 @@ use self::survey::Survey;
 use crate::base::Base;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
+use crate::cluster::catalog::Catalog;
 use crate::local::metrics::Requests;
+use crate::membership::verdict::ledger::Ledger;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Work that grows with the data is followed by a pause of this many times its duration.
@@ -47,6 +49,7 @@ pub(crate) struct Activity {
 /// Runs for as long as the node does.
 pub(crate) async fn run(
     base: &Base,
+    catalog: &Catalog,
     activity: &Activity,
     requests: &Requests,
     hints: &Hints,
@@ -70,7 +73,7 @@ pub(crate) async fn run(
         activity.history.lock().tick(requests, kept, now, now_ms);
 
         // Record this node's events, then the commands that other nodes have taken.
-        for event in events(base, activity, now_ms) {
+        for event in events(base, catalog, activity, now_ms) {
             activity.journal.add(event);
         }
         if let Err(error) = activity.journal.save(&base.store).await {
@@ -91,7 +94,12 @@ pub(crate) async fn run(
     }
 }
 
-fn events(base: &Base, activity: &Activity, now_ms: u64) -> Vec<pb::ClusterEvent> {
+fn events(
+    base: &Base,
+    catalog: &Catalog,
+    activity: &Activity,
+    now_ms: u64,
+) -> Vec<pb::ClusterEvent> {
     let view = base.cluster.view();
     let look = Look {
         me: base.me,
@@ -99,6 +107,8 @@ fn events(base: &Base, activity: &Activity, now_ms: u64) -> Vec<pb::ClusterEvent
         members: view.current.members().iter().map(|of| of.id).collect(),
         live: view.live.iter().copied().collect(),
         problems: base.problems.all(),
+        ring: view.fence.number,
+        verdicts: Ledger::of(catalog).verdicts,
     };
     let mut last = activity.look.lock();
     let mut events = match &*last {

@@ -23,7 +23,8 @@ use super::{
 use crate::base::saved_state::{self, WeightAndZone};
 use crate::local::config::DurabilityMode;
 use crate::local::problems::Problem;
-use crate::membership::advice;
+use crate::membership::verdict::withdrawal;
+use crate::membership::{advice, cancel};
 use crate::registers;
 use crate::services::health;
 use crate::services::health::{certificate, losses};
@@ -169,6 +170,7 @@ impl AdminService for Services {
     async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
         let core = &self.core;
         let gossip = core.cluster.gossip();
+        let _alone = withdrawal::apply(core, &core.metadata).await?;
         let refused = |reason: &str| AdminError::Precondition(reason.to_owned());
         gossip.with(|gossip| {
             if gossip
@@ -215,6 +217,7 @@ impl AdminService for Services {
     ) -> Result<pb::SetPlaceResponse, AdminError> {
         let core = &self.core;
         let gossip = core.cluster.gossip();
+        let _alone = withdrawal::apply(core, &core.metadata).await?;
         let known = gossip.with(|gossip| {
             let profile = &gossip.local().profile;
             WeightAndZone {
@@ -335,6 +338,12 @@ impl AdminService for Services {
         });
         let saved = saved_state::save_removals(&self.core.store, &earlier).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;
+
+        // Gossip has nothing to remove of a former joiner that it has not met.
+        let was_joining = cancel::before_removal(&self.core, &self.core.metadata, node).await;
+        if was_joining && gossip.with(|gossip| gossip.member(node).is_none()) {
+            return Ok(pb::RemoveResponse {});
+        }
 
         let asked = gossip.with(|gossip| {
             match request.without_majority || planted::is(Bug::LossAcceptedUnasked) {

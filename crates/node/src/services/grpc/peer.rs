@@ -26,6 +26,7 @@ use crate::base::{keyspaces, relayed};
 use crate::cluster::catalog::Question;
 use crate::local::prefetch::{BATCH_WAIT_MAX, Prefetch};
 use crate::membership::rebalance::stream_out::{self, Wanted};
+use crate::membership::verdict::joiners;
 use crate::recovery::restart_ticket;
 use crate::registers;
 use crate::repair::{anti_entropy, expiry, tombstone_gc};
@@ -149,6 +150,7 @@ impl PeerService for Services {
                     let impairment = core.self_test.health(core).await.err();
                     impairment.unwrap_or_default().encode_to_vec()
                 }
+                Question::Join(()) => joiners::answer(core)?.encode_to_vec(),
                 Question::Floor(floor) => {
                     registers::restore::raise_floor(&core.registers, floor).await?;
                     Vec::new()

@@ -84,6 +84,8 @@ pub(super) fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
             WaitReason::StillLive(replaced) if !has_answered(gossip, replaced) => return None,
             wait @ (WaitReason::StillLive(_)
             | WaitReason::Unknown(_)
+            | WaitReason::Silent
+            | WaitReason::Replacement(_)
             | WaitReason::Others
             | WaitReason::Majority { .. }
             | WaitReason::Owners { .. }) => advice::on_wait(gossip, wait),

@@ -1,0 +1,112 @@
+//! Takes a membership change back, and keeps requests out of the next one.
+//!
+//! The program decides both by consensus. Decision 0015 has the rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynamokv_ring::{NodeId, Placement};
+
+use super::Gossip;
+use crate::{
+    Candidate, Change, ChangeId, ClusterFacts, Event, MembershipRequest, PendingRequest, Status,
+    WaitReason,
+};
+
+/// The requests that the planner leaves out.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeldRequests {
+    /// The nodes whose request is cancelled, although they still gossip it.
+    pub withdrawn: BTreeSet<NodeId>,
+    /// Whether the new number of copies is cancelled.
+    pub replicas: bool,
+    /// The nodes that may not join yet.
+    pub joiners: BTreeMap<NodeId, WaitReason>,
+    /// The removed members that wait for another replacement. No change is planned only for them.
+    pub vacant: BTreeSet<NodeId>,
+}
+
+impl Gossip {
+    /// Sets the requests that the planner leaves out. Returns whether they have changed.
+    #[doc(hidden)]
+    pub fn hold_requests(&mut self, held: HeldRequests) -> bool {
+        std::mem::replace(&mut self.held, held) != self.held
+    }
+
+    /// Ends the open change without effect, if it is this one. The current ring takes its number.
+    /// No node may have read from its ring, or ever do so. Returns whether it was open.
+    #[doc(hidden)]
+    pub fn abort(&mut self, change: ChangeId) -> bool {
+        let is_open = |facts: &&mut ClusterFacts| facts.open_id() == Some(change);
+        let Some(facts) = self.facts.as_mut().filter(is_open) else {
+            return false;
+        };
+
+        facts.open = None;
+        facts.current.number = change.number;
+        self.relay_removals();
+        self.push(Event::FactsChanged);
+        true
+    }
+
+    /// Returns whether removals cost the current ring its majority, or that of a partition. The
+    /// next ring may then have the only copy of a write. O(partitions) if a member is being removed.
+    #[doc(hidden)]
+    pub fn has_lost_majority(&self, ring: &dyn Placement) -> bool {
+        let asked = self.removals();
+        let mut removed = &asked - &self.held_removals(&asked);
+        removed.extend(self.open_change().iter().flat_map(|open| &open.removing));
+        let Some(facts) = self.facts.as_ref().filter(|_| !removed.is_empty()) else {
+            return false;
+        };
+
+        let loses_majority = |owners: &[NodeId]| {
+            owners.iter().filter(|id| removed.contains(id)).count() * 2 >= owners.len()
+        };
+        !facts.current.keeps_majority_without(&removed)
+            || ring
+                .partition_ids()
+                .any(|id| loses_majority(ring.owners_of(id)))
+    }
+
+    /// Returns a candidate as if it had not made its withdrawn request; `None` for a joiner.
+    pub(super) fn without_withdrawn(&self, candidate: Candidate) -> Option<Candidate> {
+        let id = candidate.member.id;
+        if !self.held.withdrawn.contains(&id) {
+            return Some(candidate);
+        }
+
+        let coming = self.open_change().and_then(|open| open.target.member(id));
+        let member = coming.or(self.facts.as_ref()?.current.member(id))?;
+        Some(Candidate {
+            member: member.clone(),
+            status: Status::Up,
+            ..candidate
+        })
+    }
+
+    /// Returns whether a change would only remove members that wait for a replacement.
+    pub(super) fn only_closes_vacancies(&self, change: &Change) -> bool {
+        self.facts.as_ref().is_some_and(|facts| {
+            let mut rest = facts.current.members.clone();
+            rest.retain(|member| !self.is_vacant(member.id));
+            change.target.replicas == facts.current.replicas && change.target.members == rest
+        })
+    }
+
+    /// Returns why a request is held, if it is.
+    pub(super) fn hold_of(&self, request: &PendingRequest) -> Option<WaitReason> {
+        let id = request.node;
+        match request.wish {
+            MembershipRequest::Remove => self.is_vacant(id).then_some(WaitReason::Replacement(id)),
+            _ if request.waits_for == Some(WaitReason::Down) => self.held.joiners.get(&id).copied(),
+            _ => None,
+        }
+    }
+
+    /// A removed member that runs again leaves no vacancy, since only the change stops it.
+    fn is_vacant(&self, id: NodeId) -> bool {
+        self.held.vacant.contains(&id) && self.removals().contains(&id) && !self.is_live(id)
+    }
+}

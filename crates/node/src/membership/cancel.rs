@@ -1,0 +1,302 @@
+//! Withdraws membership requests for an operator, and aborts the open change if it has one of them.
+//!
+//! Both happen in one update of the [ledger](super::verdict::ledger). So a request is either
+//! withdrawn or committed, and a withdrawn one is not planned again.
+
+use std::time::Duration;
+
+use dynamokv_gossip::{Gossip, MembershipRequest, Status};
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::AdminError;
+
+use crate::base::Base;
+use crate::cluster::catalog::{Entry, Next, Proposer};
+use crate::cluster::settings::added::FORMAT_9;
+use crate::cluster::settings::names::REPLICAS;
+use crate::cluster::settings::{COMMAND_WAIT, Metadata};
+use crate::membership::verdict::ledger::{Ledger, WithdrawnReplicas};
+use crate::membership::verdict::{self, Forward, Open};
+
+/// The requests to withdraw.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    Node(NodeId),
+    Replicas,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    Node(NodeId, MembershipRequest),
+    /// For this number of copies.
+    Replicas(usize),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cancellation {
+    pub(crate) withdrawn: Vec<Request>,
+    /// The number of the open change, if it is aborted.
+    pub(crate) aborted: Option<u64>,
+    /// Why the open change goes on, although it has a request of the scope.
+    pub(crate) going_on: Option<String>,
+}
+
+impl Scope {
+    fn includes(self, request: &Request) -> bool {
+        match (self, request) {
+            (_, Request::Node(_, MembershipRequest::Remove)) => false,
+            (Self::Node(node), Request::Node(of, _)) => node == *of,
+            (Self::All, _) | (Self::Replicas, Request::Replicas(_)) => true,
+            _ => false,
+        }
+    }
+}
+
+/// Returns what [`cancel`] would do, as far as this node knows.
+///
+/// # Errors
+/// [`AdminError::Precondition`] if nothing can be withdrawn.
+pub(crate) fn preview(
+    base: &Base,
+    metadata: &Metadata,
+    scope: Scope,
+) -> Result<Cancellation, AdminError> {
+    withdraw(base, metadata, scope, &mut Ledger::of(&metadata.catalog))
+}
+
+/// Withdraws the requests of the scope, open or queued.
+///
+/// # Errors
+/// As those of [`preview`], or [`AdminError::Unknown`] if no majority has answered.
+pub(crate) async fn cancel(
+    base: &Base,
+    metadata: &Metadata,
+    scope: Scope,
+    within: Duration,
+) -> Result<Cancellation, AdminError> {
+    // Gossip may bring a change sooner than the catalog brings its terms.
+    if preview(base, metadata, scope).is_err() {
+        metadata.fetch_catalog(base).await;
+    }
+
+    let mut outcome = Ok(preview(base, metadata, scope)?);
+    let edit = |ledger: &mut Ledger| outcome = withdraw(base, metadata, scope, ledger);
+    verdict::update(base, &metadata.catalog, within, edit).await?;
+
+    let cancellation = outcome?;
+    if cancellation
+        .withdrawn
+        .iter()
+        .any(|request| Scope::Replicas.includes(request))
+    {
+        reset_replicas(base, metadata, within).await?;
+    }
+    Ok(cancellation)
+}
+
+/// Takes a node that an operator removes out of the open change, if it only joins there. Ends the
+/// wait for its replacement. Returns whether it has withdrawn a join.
+///
+/// Without a majority it does neither, and the rules for removing a member apply.
+pub(crate) async fn before_removal(base: &Base, metadata: &Metadata, node: NodeId) -> bool {
+    let catalog = &metadata.catalog;
+    let mut was_joining = false;
+    let mut edit = |ledger: &mut Ledger| {
+        ledger.vacant.retain(|id| *id != node.0);
+
+        let joined = Open::now(base, catalog).filter(|open| {
+            open.joiners().any(|id| id == node) && open.forward(base, ledger).is_none()
+        });
+        was_joining = joined.is_some();
+        if let Some(open) = joined {
+            open.abort(ledger, &[node]);
+            ledger.withdraw(node, open.change.target.number);
+        }
+    };
+
+    node != base.me
+        && verdict::would_change(catalog, &mut edit)
+        && verdict::update(base, catalog, COMMAND_WAIT / 2, edit)
+            .await
+            .is_ok()
+        && was_joining
+}
+
+/// Enters the cancellation into a ledger, which stays as it is after an error.
+fn withdraw(
+    base: &Base,
+    metadata: &Metadata,
+    scope: Scope,
+    ledger: &mut Ledger,
+) -> Result<Cancellation, AdminError> {
+    if !metadata.has_format_9() {
+        return Err(AdminError::Precondition(format!(
+            "membership changes only go forward until the switch `{FORMAT_9}` is on; \
+             `dynamokv settings` shows it"
+        )));
+    }
+
+    // Take the requests of the open change, if that can still be aborted.
+    let gossip = base.cluster.gossip();
+    let open = Open::now(base, &metadata.catalog);
+    let mut cancellation = Cancellation::default();
+    if let Some(open) = &open {
+        let number = open.change.target.number;
+        let mut requests = gossip.with(|gossip| granted(gossip, open));
+        requests.retain(|request| scope.includes(request));
+
+        match open.forward(base, ledger) {
+            _ if requests.is_empty() => {}
+            Some(why) => cancellation.going_on = Some(too_late(number, why)),
+            None => {
+                open.abort(ledger, &[]);
+                cancellation.aborted = Some(number);
+                cancellation.withdrawn = requests;
+            }
+        }
+    }
+
+    // Add the queued ones.
+    let queued = gossip.with(|gossip| queued(gossip));
+    cancellation
+        .withdrawn
+        .extend(queued.into_iter().filter(|request| scope.includes(request)));
+    if cancellation.withdrawn.is_empty() {
+        let nothing = || gossip.with(|gossip| nothing_to_cancel(gossip, scope));
+        let reason = cancellation.going_on.unwrap_or_else(nothing);
+        return Err(AdminError::Precondition(base.cluster.with_names(&reason)));
+    }
+
+    let ring = gossip.with(|gossip| gossip.facts().map_or(0, |facts| facts.current.number));
+    for request in &cancellation.withdrawn {
+        let Request::Node(node, wish) = *request else {
+            ledger.replicas = Some(WithdrawnReplicas {
+                version: metadata.catalog.entry(REPLICAS).version,
+                serial: ledger.serial,
+            });
+            continue;
+        };
+
+        let moving = open.as_ref().filter(|open| open.grants(node));
+        ledger.withdraw(node, moving.map_or(ring, |open| open.change.target.number));
+        if let MembershipRequest::Replace(dead) = wish {
+            ledger.vacate(dead);
+        }
+    }
+    Ok(cancellation)
+}
+
+/// Returns the requests that the open change carries out.
+fn granted(gossip: &Gossip, open: &Open) -> Vec<Request> {
+    let target = &open.change.target;
+    let wish = |id| match (open.current.contains(id), target.contains(id)) {
+        (true, true) => MembershipRequest::Alter,
+        (true, false) => MembershipRequest::Leave,
+        (false, _) => {
+            let replaced = gossip.member(id).and_then(|state| state.replaces());
+            replaced.map_or(MembershipRequest::Join, MembershipRequest::Replace)
+        }
+    };
+
+    let nodes = open
+        .current
+        .ids()
+        .chain(open.joiners())
+        .filter(|id| open.grants(*id));
+    let replicas = open
+        .changes_replicas()
+        .then_some(Request::Replicas(target.replicas));
+    nodes
+        .map(|id| Request::Node(id, wish(id)))
+        .chain(replicas)
+        .collect()
+}
+
+fn queued(gossip: &Gossip) -> Vec<Request> {
+    let ordered = gossip.gossiped_settings().replicas();
+    let replicas = ordered.filter(|_| ordered != coming_replicas(gossip));
+
+    let pending = gossip.pending().into_iter();
+    let nodes = pending.map(|request| Request::Node(request.node, request.wish));
+    nodes.chain(replicas.map(Request::Replicas)).collect()
+}
+
+/// Returns N after the open change.
+fn coming_replicas(gossip: &Gossip) -> Option<usize> {
+    let facts = gossip.facts()?;
+    Some(
+        facts
+            .open
+            .as_ref()
+            .map_or(&facts.current, |open| &open.target)
+            .replicas,
+    )
+}
+
+/// Gives the setting `replicas` the value of the ring again, unless it was set since its withdrawal.
+async fn reset_replicas(
+    base: &Base,
+    metadata: &Metadata,
+    within: Duration,
+) -> Result<(), AdminError> {
+    let catalog = &metadata.catalog;
+    let reset = |entry: &Entry| {
+        let ledger = Ledger::of(catalog);
+        let replicas = match Open::now(base, catalog) {
+            Some(open) if open.forward(base, &ledger).is_none() => Some(open.current.replicas),
+            _ => base.cluster.gossip().with(|gossip| coming_replicas(gossip)),
+        };
+
+        let is_withdrawn = ledger
+            .replicas
+            .is_some_and(|it| entry.version <= it.version);
+        Ok(replicas.filter(|_| is_withdrawn).map(|replicas| Next {
+            rank: entry.rank,
+            value: Some(replicas.to_string()),
+        }))
+    };
+
+    let mut proposer = Proposer::new(base, catalog, within);
+    proposer.decide(REPLICAS, reset).await?;
+    proposer.confirm(REPLICAS, |_, _| true).await
+}
+
+fn too_late(number: u64, why: Forward) -> String {
+    let reason = match why {
+        Forward::Committed => format!("it is too late: change {number} is committed"),
+        Forward::BeforeSwitch => {
+            format!(
+                "change {number} only goes forward, since it began before the switch `{FORMAT_9}`"
+            )
+        }
+        Forward::LostMajority => format!(
+            "change {number} only goes forward, since removals have left some keys without a \
+             majority of their old replicas"
+        ),
+    };
+    format!("{reason}; let it finish, and then request the opposite change")
+}
+
+fn nothing_to_cancel(gossip: &Gossip, scope: Scope) -> String {
+    let concerns = |id: &NodeId| scope == Scope::All || scope == Scope::Node(*id);
+    let is_outside = |id: &NodeId| gossip.facts().is_some_and(|facts| !facts.in_a_ring(*id));
+    let leaving = gossip
+        .members()
+        .filter(|state| state.profile.status == Status::Leaving);
+
+    if let Some(id) = gossip.removals().into_iter().find(concerns) {
+        format!("nothing to cancel: the removal of {id} cannot be taken back")
+    } else if let Some(id) = leaving
+        .map(|state| state.id)
+        .filter(is_outside)
+        .find(concerns)
+    {
+        format!(
+            "it is too late: {id} is outside the ring, and stops once it has handed over its data"
+        )
+    } else {
+        "nothing to cancel: no such request is open or queued, and for a finished change it is too \
+         late; `dynamokv ring` shows the members"
+            .to_owned()
+    }
+}

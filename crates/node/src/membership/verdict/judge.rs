@@ -1,0 +1,149 @@
+//! Proposes the verdict on the open change, and keeps from the planner what earlier ones exclude.
+//!
+//! The member that proposes changes also proposes verdicts. Any other node proposes a commit that
+//! is overdue. Only the leader gives a joiner up, so one bad link elsewhere aborts nothing.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use dynamokv_gossip::{ChangeProgress, Gossip, HeldRequests, Stage};
+use dynamokv_ring::NodeId;
+use dynamokv_storage::planted::{self, Bug};
+use tokio::time::{Instant, timeout};
+
+use super::joiners::Joiners;
+use super::ledger::Ledger;
+use super::{Forward, Open, withdrawal};
+use crate::base::Base;
+use crate::base::workers::Worker;
+use crate::cluster::settings::names::REPLICAS;
+use crate::cluster::settings::{COMMAND_WAIT, Metadata};
+
+/// Gossip intervals for which the other nodes leave a commit to the leader.
+const PATIENCE_INTERVALS: u32 = 3;
+
+pub(crate) struct Judge {
+    base: Arc<Base>,
+    metadata: Arc<Metadata>,
+    joiners: Joiners,
+}
+
+impl Judge {
+    pub(crate) fn new(base: Arc<Base>, metadata: Arc<Metadata>) -> Self {
+        Self {
+            base,
+            metadata,
+            joiners: Joiners::default(),
+        }
+    }
+
+    /// Runs for as long as the node does.
+    pub(crate) async fn run(&self, worker: &Worker) -> Infallible {
+        let review = || self.hold_requests(&Ledger::of(&self.metadata.catalog));
+        tokio::select! {
+            biased;
+            never = self.joiners.watch(&self.base, &self.metadata, review) => never,
+            never = self.propose_verdicts(worker) => never,
+        }
+    }
+
+    /// Tells the planner which requests to leave out.
+    pub(crate) fn hold_requests(&self, ledger: &Ledger) {
+        let base = &self.base;
+        let gossip = base.cluster.gossip();
+        let mut held = HeldRequests::default();
+
+        if self.metadata.has_format_9() && !planted::is(Bug::LostJoinerAdmitted) {
+            held.joiners = self.joiners.held(base, ledger);
+        }
+        if !planted::is(Bug::VacancyIgnored) {
+            held.vacant = ledger.vacant.iter().copied().map(NodeId).collect();
+        }
+        held.withdrawn = gossip.with(|gossip| {
+            withdrawal::outstanding(gossip, ledger)
+                .map(|it| NodeId(it.node))
+                .collect()
+        });
+        held.replicas = ledger.replicas.is_some_and(|withdrawn| {
+            self.metadata.catalog.entry(REPLICAS).version <= withdrawn.version
+        });
+
+        if gossip.with(|gossip| gossip.hold_requests(held)) {
+            base.cluster.wake();
+        }
+    }
+
+    async fn propose_verdicts(&self, worker: &Worker) -> Infallible {
+        let base = &self.base;
+        let mut changes = base.cluster.changes();
+        let mut streamed_since = None;
+
+        loop {
+            if let Err(error) = withdrawal::apply(base, &self.metadata).await {
+                worker.note(error);
+            }
+
+            let is_streamed = base.cluster.gossip().with(|gossip| is_streamed(gossip));
+            streamed_since = is_streamed.then(|| streamed_since.unwrap_or_else(Instant::now));
+            if let Some(open) = Open::now(base, &self.metadata.catalog) {
+                self.propose_verdict(&open, streamed_since, worker).await;
+            }
+
+            let _ = timeout(base.config.gossip_interval(), changes.changed()).await;
+        }
+    }
+
+    async fn propose_verdict(&self, open: &Open, streamed_since: Option<Instant>, worker: &Worker) {
+        let base = &self.base;
+        let catalog = &self.metadata.catalog;
+        if !is_undecided(open, &Ledger::of(catalog)) {
+            return;
+        }
+
+        let leads = base.cluster.gossip().with(|gossip| gossip.leads());
+        let patience = base.config.gossip_interval() * PATIENCE_INTERVALS;
+        let is_due = streamed_since.is_some_and(|since| leads || since.elapsed() >= patience);
+        if !leads && !is_due {
+            return;
+        }
+
+        let ignores_joiners = planted::is(Bug::LostJoinerAdmitted);
+        let is_ready = is_due && (ignores_joiners || self.joiners.are_ready(base, open).await);
+        let decide = |ledger: &mut Ledger| {
+            if !is_undecided(open, ledger) {
+                return;
+            }
+
+            let mut lost = self.joiners.lost(base, open);
+            lost.retain(|_| !ignores_joiners);
+            match open.forward(base, ledger) {
+                Some(why) if is_due || why == Forward::Committed => open.commit(ledger),
+                None if open.is_withdrawn(ledger) => open.abort(ledger, &[]),
+                None if is_ready && lost.is_empty() => open.commit(ledger),
+                None if leads && !lost.is_empty() => open.abort(ledger, &lost),
+                _ => {}
+            }
+        };
+
+        if super::would_change(catalog, decide)
+            && let Err(error) = super::update(base, catalog, COMMAND_WAIT, decide).await
+        {
+            worker.note(format_args!("membership change not decided: {error}"));
+        }
+    }
+}
+
+fn is_undecided(open: &Open, ledger: &Ledger) -> bool {
+    open.terms.is_some() && open.verdict(ledger).is_none()
+}
+
+/// Returns whether only the commit keeps this node from reading from the next ring.
+fn is_streamed(gossip: &Gossip) -> bool {
+    let progress = ChangeProgress::new(gossip.local().id, gossip.local().stage_mark());
+    gossip.facts().is_some_and(|facts| {
+        progress.stage(facts) == Some(Stage::Streamed)
+            && progress
+                .next_step(facts, &gossip.next_stage_view())
+                .is_some()
+    })
+}

@@ -1,0 +1,228 @@
+//! The *verdict* on a membership change: commit or abort. Decision 0015 has the argument.
+//!
+//! 1. No node reads from the next ring before the change is committed.
+//! 2. The [`judge`] proposes the commit when all [`joiners`] have their data and answer, and the
+//!    abort when one is lost. An operator's [`cancel`](super::cancel) proposes the abort too.
+//! 3. The old ring alone decides, in the catalog's [`ledger`].
+//! 4. After an abort, the old members are the ring with the number of the change. The requests
+//!    that remain are planned anew, except for each [`withdrawal`].
+//!
+//! Invariant: a change gets one verdict, and until it is committed the old ring has every write.
+
+pub(crate) mod joiners;
+pub(super) mod judge;
+pub(crate) mod ledger;
+pub(crate) mod withdrawal;
+
+use std::time::Duration;
+
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_gossip::{Change, ChangeId, RingMembers, Stage};
+use dynamokv_ring::{NodeId, ReadRing};
+use dynamokv_rpc::AdminError;
+use dynamokv_storage::planted::{self, Bug};
+
+use self::ledger::{Ledger, Verdict};
+use crate::base::Base;
+use crate::cluster::catalog::{Catalog, Entry, Proposer};
+use crate::cluster::settings::names::Name;
+use crate::membership::choice::{self, Terms};
+
+/// The open change.
+pub(super) struct Open {
+    pub(super) current: RingMembers,
+    pub(super) change: Change,
+    /// `None` if it began before the switch, and needs no verdict.
+    terms: Option<Terms>,
+    fingerprint: u64,
+}
+
+/// Why a change cannot be aborted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Forward {
+    Committed,
+    BeforeSwitch,
+    LostMajority,
+}
+
+impl Open {
+    pub(super) fn now(base: &Base, catalog: &Catalog) -> Option<Self> {
+        let gossip = base.cluster.gossip();
+        let facts = gossip.with(|gossip| gossip.open_change().and(gossip.facts()).cloned())?;
+        let terms = choice::terms(catalog, &facts);
+        let change = facts.open?;
+
+        Some(Self {
+            fingerprint: change.fingerprint() ^ facts.cluster_id,
+            current: facts.current,
+            change,
+            terms,
+        })
+    }
+
+    fn verdict<'a>(&self, ledger: &'a Ledger) -> Option<&'a Verdict> {
+        let mut verdicts = ledger.verdicts.iter();
+        verdicts.rfind(|verdict| verdict.fingerprint == self.fingerprint)
+    }
+
+    fn awaits_commit(&self, ledger: &Ledger) -> bool {
+        self.terms.is_some()
+            && !self
+                .verdict(ledger)
+                .is_some_and(|verdict| verdict.is_commit)
+    }
+
+    fn is_aborted(&self, ledger: &Ledger) -> bool {
+        self.verdict(ledger)
+            .is_some_and(|verdict| !verdict.is_commit)
+    }
+
+    /// Returns why the change only goes forward, if it does.
+    pub(super) fn forward(&self, base: &Base, ledger: &Ledger) -> Option<Forward> {
+        if self.terms.is_none() {
+            return Some(Forward::BeforeSwitch);
+        }
+        if self.is_aborted(ledger) {
+            return None;
+        }
+
+        let view = base.cluster.view();
+        base.cluster.gossip().with(|gossip| {
+            // A stage proves the commit even if the catalog has lost it with most disks.
+            let mut marks = gossip.change_view().marks.into_values();
+            let have_reads_moved =
+                marks.any(|mark| mark.stage_of(self.change.id()) >= Some(Stage::ReadNew));
+            let is_committed = have_reads_moved || !self.awaits_commit(ledger);
+
+            if is_committed && !planted::is(Bug::CommitOverruled) {
+                Some(Forward::Committed)
+            } else {
+                let is_lost = gossip.has_lost_majority(view.current.as_ref());
+                is_lost.then_some(Forward::LostMajority)
+            }
+        })
+    }
+
+    pub(super) fn joiners(&self) -> impl Iterator<Item = NodeId> {
+        self.change
+            .target
+            .ids()
+            .filter(|id| !self.current.contains(*id))
+    }
+
+    /// Returns whether the change carries out a request of this node.
+    pub(super) fn grants(&self, node: NodeId) -> bool {
+        self.current.member(node) != self.change.target.member(node)
+            && !self.change.removing.contains(&node)
+    }
+
+    pub(super) fn changes_replicas(&self) -> bool {
+        self.current.replicas != self.change.target.replicas
+    }
+
+    /// Returns whether one of its requests was withdrawn that its proposer took for valid.
+    fn is_withdrawn(&self, ledger: &Ledger) -> bool {
+        let is_news = |serial| {
+            self.terms
+                .as_ref()
+                .is_some_and(|terms| serial > terms.serial)
+        };
+        let mut withdrawals = ledger.withdrawals.iter();
+
+        withdrawals.any(|it| is_news(it.serial) && self.grants(NodeId(it.node)))
+            || self.changes_replicas() && ledger.replicas.is_some_and(|it| is_news(it.serial))
+    }
+
+    fn commit(&self, ledger: &mut Ledger) {
+        ledger
+            .vacant
+            .retain(|id| self.change.target.contains(NodeId(*id)));
+        ledger.add(self.verdict_of(true, &[]));
+    }
+
+    /// Enters the abort, unless it is there. The change must not [go forward](Self::forward).
+    pub(super) fn abort(&self, ledger: &mut Ledger, lost: &[NodeId]) {
+        if self.is_aborted(ledger) {
+            return;
+        }
+
+        for replaced in self.terms.iter().flat_map(|terms| &terms.replaced) {
+            ledger.vacate(NodeId(*replaced));
+        }
+        ledger.add(self.verdict_of(false, lost));
+    }
+
+    fn verdict_of(&self, is_commit: bool, lost: &[NodeId]) -> Verdict {
+        Verdict {
+            number: self.change.target.number,
+            fingerprint: self.fingerprint,
+            is_commit,
+            lost: lost.iter().map(|id| id.0).collect(),
+        }
+    }
+}
+
+/// Returns whether this node may read from the ring of the open change.
+pub(super) fn allows_reads(base: &Base, catalog: &Catalog, change: ChangeId) -> bool {
+    let open = Open::now(base, catalog).filter(|open| open.change.id() == change);
+    open.is_some_and(|open| !open.awaits_commit(&Ledger::of(catalog)))
+        || planted::is(Bug::CommitNotAwaited)
+}
+
+/// Ends the open change if it was aborted.
+pub(super) fn follow(base: &Base, catalog: &Catalog) {
+    let gossip = base.cluster.gossip();
+    if let Some(open) = Open::now(base, catalog)
+        && open.is_aborted(&Ledger::of(catalog))
+        && gossip.with(|gossip| gossip.abort(open.change.id()))
+    {
+        gossip.gossip_now();
+    }
+}
+
+/// Returns whether an edit changes this node's copy of the ledger, and so is worth a vote.
+pub(super) fn would_change(catalog: &Catalog, edit: impl FnOnce(&mut Ledger)) -> bool {
+    let known = Ledger::of(catalog);
+    let mut edited = known.clone();
+    edit(&mut edited);
+    edited != known
+}
+
+/// Lets a majority decide an update of the ledger. `edit` gets the latest one, once in each attempt.
+///
+/// # Errors
+/// [`AdminError::Unknown`] if no majority has answered. The update may still be decided.
+pub(super) async fn update(
+    base: &Base,
+    catalog: &Catalog,
+    within: Duration,
+    mut edit: impl FnMut(&mut Ledger),
+) -> Result<(), AdminError> {
+    // The next ring need not vote before the commit. Its nodes wait for that version of the entry,
+    // which includes all earlier ones.
+    let is_before_commit = |view: &View| {
+        let awaits_commit = |open: Open| {
+            open.current.number == view.fence.number && open.awaits_commit(&Ledger::of(catalog))
+        };
+        view.reads == ReadRing::Current
+            && Open::now(base, catalog).is_some_and(awaits_commit)
+            && !planted::is(Bug::OutcomeNeedsJoiners)
+    };
+
+    let edited = |entry: &Entry| {
+        let mut ledger = Ledger::in_entry(entry);
+        ledger.serial = entry.rank + 1;
+        let before = ledger.clone();
+        edit(&mut ledger);
+        Ok((ledger != before).then(|| ledger.to_entry()))
+    };
+
+    let name = Name::Verdicts.to_string();
+    let mut proposer = Proposer::new(base, catalog, within).without_next_ring(&is_before_commit);
+    proposer.decide(&name, edited).await?;
+    follow(base, catalog);
+
+    // The decision stands even if this fails: the others then fetch it.
+    let _ = proposer.confirm(&name, |_, _| true).await;
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Takes back this node's own request, after an operator has cancelled it.
+//!
+//! A request is a part of the node's state: its status, weight and zone. The node may be down when
+//! the request is cancelled, so the planner ignores that state until the node gossips the serial of
+//! the withdrawal. A member returns to its place in the ring, and a joiner leaves.
+//!
+//! Invariant: the serial is saved with the reverted request, so no later request is taken back.
+
+use dynamokv_gossip::{Gossip, KEY_REPLACES, Status};
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::AdminError;
+use dynamokv_storage::planted::{self, Bug};
+use tokio::sync::MutexGuard;
+
+use super::Open;
+use super::ledger::{Ledger, Withdrawal};
+use crate::Error;
+use crate::base::Base;
+use crate::base::saved_state::{self, WeightAndZone};
+use crate::cluster::settings::Metadata;
+
+/// Gossip key of the serial of the last withdrawal that a node has carried out.
+const KEY_WITHDRAWN: &str = "withdrawn";
+
+/// Returns the withdrawals that their nodes have not carried out yet.
+pub(super) fn outstanding(gossip: &Gossip, ledger: &Ledger) -> impl Iterator<Item = Withdrawal> {
+    ledger.withdrawals.iter().copied().filter(|withdrawal| {
+        let done = gossip.kv(NodeId(withdrawal.node), KEY_WITHDRAWN);
+        done.and_then(|serial| serial.parse().ok()) != Some(withdrawal.serial)
+            && !planted::is(Bug::WithdrawalIgnored)
+    })
+}
+
+/// Carries out the withdrawal of this node's request, if there is one. The node may make a new
+/// request while it holds the result.
+///
+/// # Errors
+/// [`AdminError::Precondition`] while a change that concerns this node must end first, or the
+/// failure of the store.
+pub(crate) async fn apply<'a>(
+    base: &Base,
+    metadata: &'a Metadata,
+) -> Result<MutexGuard<'a, ()>, AdminError> {
+    let alone = metadata.own_request.lock().await;
+    let ledger = Ledger::of(&metadata.catalog);
+    let gossip = base.cluster.gossip();
+    let own = gossip.with(|gossip| outstanding(gossip, &ledger).find(|it| it.node == base.me.0));
+    let Some(Withdrawal { serial, ring, .. }) = own else {
+        return Ok(alone);
+    };
+
+    let failed = |error: Error| AdminError::Failed(error.to_string());
+    if saved_state::load_withdrawn(&base.store).map_err(failed)? != Some(serial) {
+        super::follow(base, &metadata.catalog);
+        let number = gossip.with(|gossip| Some(gossip.facts()?.current.number));
+        let is_moving = Open::now(base, &metadata.catalog).is_some_and(|open| open.grants(base.me));
+        if number < Some(ring) || is_moving {
+            return Err(AdminError::Precondition(
+                "the last request of this node is being cancelled; retry when `dynamokv ring` \
+                 shows that its change has ended"
+                    .to_owned(),
+            ));
+        }
+        revert(base, serial).await.map_err(failed)?;
+    }
+
+    let told = gossip.with(|gossip| gossip.set_kv(KEY_WITHDRAWN, serial.to_string()));
+    told.map_err(|error| failed(error.into()))?;
+    base.cluster.refresh();
+    gossip.gossip_now();
+    Ok(alone)
+}
+
+async fn revert(base: &Base, serial: u64) -> Result<(), Error> {
+    // Gossip comes first: the executor of changes would save an old status again.
+    let place = base.cluster.gossip().with(|gossip| {
+        let member = gossip
+            .facts()
+            .and_then(|facts| facts.current.member(base.me));
+        let place = member.map(|member| WeightAndZone {
+            weight: member.weight,
+            zone: member.zone.clone(),
+        });
+
+        // A joiner becomes `Leaving` by way of `Up` too.
+        gossip.set_status(Status::Up)?;
+        gossip.set_kv(KEY_REPLACES, "")?;
+        match &place {
+            Some(place) => drop(gossip.set_place(place.weight, place.zone.clone())?),
+            None => drop(gossip.set_status(Status::Leaving)?),
+        }
+        Ok::<_, Error>(place)
+    })?;
+
+    let configured = WeightAndZone::configured(&base.config);
+    saved_state::save_withdrawn(&base.store, serial, place.as_ref(), &configured).await?;
+    match place {
+        Some(_) => tracing::info!("membership request cancelled"),
+        None => tracing::warn!("join cancelled: this node hands over its data, and stops"),
+    }
+    Ok(())
+}

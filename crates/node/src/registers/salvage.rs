@@ -1,0 +1,189 @@
+//! Recovers the registers of *orphaned* partitions: all their owners are being removed.
+//!
+//! Former owners [keep](super::local::release_unowned) their copies in that case, as learners. Each
+//! successor asks every remaining node, takes the copy with the highest ballot, and reports that
+//! later writes may be lost. It then catches up as usual.
+//!
+//! Invariant: a round in an orphaned partition needs the answer of its own proposer, which must
+//! have salvaged it. Otherwise the empty successors would agree that the key does not exist.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_gossip::Status;
+use dynamokv_ring::{NodeId, PartitionId};
+use dynamokv_storage::ObjectKey;
+use dynamokv_storage::planted::{self, Bug};
+use futures_util::future::try_join_all;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::time::Instant;
+
+use super::electorate::Electorate;
+use super::message::{Kept, KeptCopy, KeptPage, Subject};
+use super::survey::{TIMEOUT, has_ended};
+use super::{Registers, answer, lost_votes};
+
+/// Greatest size of a page with more than one copy.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// The partitions that this node has salvaged, each with the number of the ring that lost it.
+#[derive(Default)]
+pub(super) struct Salvaged(Mutex<BTreeSet<(u64, PartitionId)>>);
+
+impl Salvaged {
+    /// Returns whether this node has all that is left of an orphaned partition.
+    pub(super) fn includes(&self, view: &View, id: PartitionId) -> bool {
+        view.next_complete
+            && view
+                .next
+                .as_ref()
+                .is_some_and(|next| next.owns(view.me, id))
+            || self.0.lock().contains(&(view.fence.number, id))
+    }
+}
+
+/// Salvages those of these gained partitions that are orphaned.
+pub(super) async fn run(
+    registers: &Registers,
+    view: &Arc<View>,
+    gained: &[PartitionId],
+) -> Result<(), ReplicaError> {
+    let removed = registers.cluster.given_up();
+    let salvaged = &registers.salvaged;
+    let is_due = |id: &PartitionId| {
+        let mut owners = view.current.owners_of(*id).iter();
+        owners.all(|owner| removed.contains(owner)) && !salvaged.includes(view, *id)
+    };
+    let orphaned: Vec<PartitionId> = gained.iter().copied().filter(is_due).collect();
+
+    if !orphaned.is_empty() && registers.keyspaces.serves_linearizable() {
+        // A node that has left the ring runs for as long as it keeps a copy.
+        let members = view.current.members().iter().map(|member| member.id);
+        let mut nodes: BTreeSet<NodeId> = members.collect();
+        registers.cluster.gossip().with(|gossip| {
+            let leaving = gossip
+                .members()
+                .filter(|state| state.profile.status == Status::Leaving);
+            nodes.extend(leaving.map(|state| state.id));
+        });
+        nodes.retain(|id| {
+            *id != registers.me && !removed.contains(id) && !planted::is(Bug::KeptCopiesIgnored)
+        });
+        try_join_all(
+            nodes
+                .iter()
+                .map(|node| fetch(registers, view, *node, &orphaned)),
+        )
+        .await?;
+
+        let owners = orphaned.iter().flat_map(|id| view.current.owners_of(*id));
+        let reported = lost_votes::report(registers, owners.copied().collect()).await;
+        reported.map_err(|error| ReplicaError::Failed(error.to_string()))?;
+    }
+
+    let mut salvaged = salvaged.0.lock();
+    salvaged.retain(|(ring, _)| *ring == view.fence.number);
+    salvaged.extend(orphaned.into_iter().map(|id| (view.fence.number, id)));
+    Ok(())
+}
+
+/// Takes the copies of one node that are later than this node's.
+async fn fetch(
+    registers: &Registers,
+    view: &Arc<View>,
+    from: NodeId,
+    partitions: &[PartitionId],
+) -> Result<(), ReplicaError> {
+    let electorate = Electorate::without_owners(registers, Arc::clone(view));
+    let mut wanted = Kept {
+        partitions: partitions.iter().map(|id| id.0).collect(),
+        after: None,
+    };
+
+    loop {
+        let asked = electorate.question(
+            from,
+            Subject::Kept(wanted.clone()),
+            Instant::now() + TIMEOUT,
+        );
+        let page: KeptPage = match asked.await {
+            Ok(page) => page,
+            Err(error) if error == answer::unknown() => return Ok(()),
+            Err(error) => {
+                return Err(ReplicaError::Failed(format!(
+                    "all replicas of some keys are removed, and {from} may have the last copies; \
+                     start or remove it: {error}"
+                )));
+            }
+        };
+
+        for copy in &page.copies {
+            take(registers, view, copy)?;
+        }
+        wanted.after = page.next;
+        if wanted.after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn take(registers: &Registers, view: &View, copy: &KeptCopy) -> Result<(), ReplicaError> {
+    let key = ObjectKey::decode(&copy.key)?;
+    let id = view.current.partition_of(key.token());
+
+    // A voter has caught up with the owners before their removal, and may have forgotten a delete.
+    if has_ended(registers, &key) || registers.acceptor.is_voter(id)? {
+        return Ok(());
+    }
+
+    registers.acceptor.update(id, &key, |slot| {
+        if copy.slot.accepted > slot.accepted {
+            slot.accepted = copy.slot.accepted;
+            slot.register.clone_from(&copy.slot.register);
+            slot.promised = slot.promised.max(copy.slot.promised);
+        }
+        Ok::<_, ReplicaError>(true)
+    })?;
+    Ok(())
+}
+
+/// Returns a page of this node's copies, whether it owns them or not.
+pub(super) fn serve(registers: &Registers, wanted: &Kept) -> Result<Bytes, ReplicaError> {
+    let ring = Arc::clone(&registers.cluster.view().current);
+    let after = wanted.after.as_ref().map(ObjectKey::decode).transpose()?;
+    let first = after
+        .as_ref()
+        .map_or(0, |key| ring.partition_of(key.token()).0);
+    let ids = wanted
+        .partitions
+        .iter()
+        .filter(|id| (first..ring.partitions()).contains(id));
+    let ids: Vec<PartitionId> = ids.copied().map(PartitionId).collect();
+    let found = registers
+        .acceptor
+        .list(ring.as_ref(), &ids, after.as_ref())?;
+
+    let mut page = KeptPage::default();
+    let mut bytes = 0;
+    for listed in found.listed {
+        let key = ObjectKey::decode(&listed.key)?;
+        if !has_ended(registers, &key) {
+            let slot = registers
+                .acceptor
+                .read(ring.partition_of(key.token()), &key)?;
+            bytes += slot.encoded_len();
+            if bytes > PAGE_BYTES && !page.copies.is_empty() {
+                break;
+            }
+            page.copies.push(KeptCopy {
+                key: listed.key.clone(),
+                slot,
+            });
+        }
+        page.next = Some(listed.key);
+    }
+    Ok(page.encode_to_vec().into())
+}
