@@ -17,8 +17,8 @@ use super::admin_format::{
     transfers, unmet,
 };
 use super::{
-    Services, admin_settings, admin_tokens, exchanges, keyspace_count, keyspace_size, preview,
-    snapshot,
+    Services, admin_settings, admin_tokens, control, exchanges, keyspace_count, keyspace_size,
+    preview, snapshot,
 };
 use crate::base::saved_state::{self, WeightAndZone};
 use crate::local::config::DurabilityMode;
@@ -302,6 +302,10 @@ impl AdminService for Services {
         let mut part = keyspace_count::count(&self.core, cursor).await?;
         part.next = self.cursors.lock().keep(part.next);
         Ok(part)
+    }
+
+    async fn control(&self, call: pb::ControlCall) -> Result<pb::ControlReply, AdminError> {
+        control::run(&self.core, call).await
     }
 
     async fn create_token(

@@ -9,6 +9,7 @@ mod admin;
 mod admin_format;
 mod admin_settings;
 mod admin_tokens;
+mod control;
 pub(crate) mod cursors;
 mod exchanges;
 #[cfg(test)]

@@ -13,6 +13,7 @@ use dynamokv_storage::ObjectStore;
 use super::admin::{node_id, weight, zone};
 use super::admin_format::{count, names};
 use crate::local::config::Quorums;
+use crate::membership::cancel::{self, Scope};
 use crate::requests::data_path::DataPath;
 
 /// Previews the requested change, or the next planned one if the request is empty, after the open
@@ -33,7 +34,10 @@ pub(super) fn preview(
         .ok_or_else(wait)?;
     let removals = core.cluster.gossip().with(|gossip| gossip.removals());
 
-    let (before, target) = if *request == pb::PreviewChangeRequest::default() {
+    let gives_up_join = gives_up_join(core, &facts, request)?;
+    let (before, target) = if gives_up_join {
+        (facts.current.clone(), facts.current.clone())
+    } else if *request == pb::PreviewChangeRequest::default() {
         let coming = core.cluster.gossip().with(|gossip| gossip.next_members());
         match (coming, &facts.open) {
             (Some(target), Some(open)) => (open.target.clone(), target),
@@ -70,14 +74,16 @@ pub(super) fn preview(
     let write_quorum = quorums.write_of(target.replicas).get();
     let mut warnings = warnings(&target, &forecast, write_quorum);
     let allows_absence = core.metadata.allows_absent_members();
-    warnings.extend(down(&before, &target, &live, allows_absence));
+    if !gives_up_join {
+        warnings.extend(down(&before, &target, &live, allows_absence));
+    }
     warnings.extend(postponed(&target, request));
     if target.replicas != before.replicas {
         warnings.extend(other_copies(&target, quorums));
     }
 
     let going = removed_by(request)?;
-    if !going.is_empty() {
+    if !going.is_empty() && !gives_up_join {
         let removed = &removals | &going;
         warnings.extend(minority(&facts.current, &removed));
         warnings.extend(data_loss(view.read_ring(), &removed, &density));
@@ -87,6 +93,28 @@ pub(super) fn preview(
         *warning = core.cluster.with_names(warning);
     }
     Ok(answer(&current, &next, &forecast, &density, warnings))
+}
+
+/// Returns whether a request only removes nodes whose join can still be taken back. The members
+/// then keep all data.
+fn gives_up_join(
+    core: &DataPath,
+    facts: &ClusterFacts,
+    request: &pb::PreviewChangeRequest,
+) -> Result<bool, AdminError> {
+    let only_removals = pb::PreviewChangeRequest {
+        removing: request.removing.clone(),
+        ..pb::PreviewChangeRequest::default()
+    };
+    if request.removing.is_empty() || *request != only_removals {
+        return Ok(false);
+    }
+
+    let can_be_given_up = |id| {
+        !facts.current.contains(id)
+            && cancel::preview(core, &core.metadata, Scope::Node(id)).is_ok()
+    };
+    Ok(removed_by(request)?.into_iter().all(can_be_given_up))
 }
 
 /// Returns the members after the open change.
