@@ -1,6 +1,7 @@
 //! Keyspaces and settings that a majority confirms, on nodes with real connections.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv::rpc::pb::{
     ChangeSettingsRequest, ClusterSetting, CreateTokenRequest, GetRequest, ItemKey,
@@ -593,4 +594,46 @@ async fn a_damaged_record_is_fetched_again_before_the_node_serves() {
     nodes[1].restart().await.unwrap();
     await_ready(&nodes[0]).await;
     assert_eq!(value(&nodes[0], "keyspace/carts").await.unwrap(), "strict");
+}
+
+/// Reads the entry of the store that has its data format, after a checksum of four bytes.
+fn data_format(node: &TestNode) -> u64 {
+    let entry = node
+        .disk()
+        .get(&Family::META, b"store/format")
+        .unwrap()
+        .unwrap();
+    u64::from_be_bytes(entry[4..].try_into().unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
+    let mut nodes = cluster_with(3, |number, _| match number {
+        1 => upgraded(memory()),
+        _ => memory(),
+    })
+    .await;
+    let first = &nodes[0];
+    set(first, "write-order", "off").await.unwrap();
+    set(first, "catalog", "on").await.unwrap();
+    set(first, "absent-members", "off").await.unwrap();
+    set(first, "feature-delay-s", "1").await.unwrap();
+
+    for earlier in ["write-order", "absent-members"] {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let refused = set(first, "format-9", "on").await.unwrap_err();
+        assert!(refused.message().contains(earlier), "{refused}");
+        assert_eq!(value(first, "format-9").await.unwrap(), "off");
+        assert!(nodes.iter().all(|node| data_format(node) < 9));
+
+        set(first, earlier, "on").await.unwrap();
+    }
+
+    eventually("all stores have format 9", async || {
+        nodes.iter().all(|node| data_format(node) == 9)
+    })
+    .await;
+    set(first, "format-9", "off").await.unwrap_err();
+    nodes[1].kill().await;
+    nodes[1].restart().await.unwrap();
 }

@@ -1,6 +1,8 @@
 //! The place of a new cluster setting or feature switch.
 
-use dynamokv_gossip::AddedSetting;
+use dynamokv_gossip::{AddedSetting, ClusterSettings, Feature};
+
+use super::names::ON;
 
 /// The switch that lets the cluster go on without members that are down or cut off.
 pub(crate) const ABSENT_MEMBERS: &str = "absent-members";
@@ -32,3 +34,15 @@ pub(crate) const ADDED: &[AddedSetting] = &[
          directories; cannot be switched off",
     ),
 ];
+
+/// Returns a switch that must be on before the switch `name`, and is not.
+pub(super) fn missing_before(name: &str, record: &ClusterSettings) -> Option<&'static str> {
+    if name != FORMAT_9 {
+        return None;
+    }
+
+    let needed = [Feature::WriteOrder.name(), ABSENT_MEMBERS];
+    needed
+        .into_iter()
+        .find(|switch| record.get(switch) != Some(ON))
+}

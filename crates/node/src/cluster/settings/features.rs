@@ -12,7 +12,7 @@ use dynamokv_gossip::{Feature, Gossip, KEY_FEATURES};
 use dynamokv_rpc::AdminError;
 use tokio::time::Instant;
 
-use super::added::ADDED;
+use super::added::{ADDED, missing_before};
 use super::names::ON;
 use super::{COMMAND_WAIT, Metadata};
 use crate::Error;
@@ -50,6 +50,8 @@ pub(super) struct Rollout {
 struct Switch {
     name: &'static str,
     waits_for_delay: bool,
+    /// Whether another switch must be on first. The delay runs meanwhile.
+    waits_for_switch: bool,
 }
 
 impl Rollout {
@@ -69,9 +71,10 @@ impl Rollout {
                 .supported_since
                 .entry(name)
                 .or_insert_with(Instant::now);
-            let is_due = delay_s.is_some_and(|delay_s| {
-                !switch.waits_for_delay || since.elapsed().as_secs() >= delay_s
-            });
+            let is_due = !switch.waits_for_switch
+                && delay_s.is_some_and(|delay_s| {
+                    !switch.waits_for_delay || since.elapsed().as_secs() >= delay_s
+                });
 
             if leads && is_due && base.keyspaces.is_known() && !base.cluster.is_quarantined() {
                 match switch_on(base, metadata, name).await {
@@ -87,12 +90,14 @@ fn switches_to_come(gossip: &Gossip) -> Vec<Switch> {
     let known = gossip.features_to_come().into_iter().map(|feature| Switch {
         name: feature.name(),
         waits_for_delay: feature.excludes_earlier_releases(),
+        waits_for_switch: false,
     });
     // Each added switch excludes the releases before it.
     let added = gossip.added_switches_to_come().into_iter();
     let added = added.map(|name| Switch {
         name,
         waits_for_delay: true,
+        waits_for_switch: missing_before(name, &gossip.gossiped_settings()).is_some(),
     });
     known.chain(added).collect()
 }

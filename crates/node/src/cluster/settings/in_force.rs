@@ -15,7 +15,7 @@ use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9};
+use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, missing_before};
 use super::late_keys;
 use super::names::{Name, ON};
 use super::restores::Restores;
@@ -262,7 +262,7 @@ impl InForce {
 
         // The entries of the switches may arrive in any order.
         let has_format_9 =
-            record.get(FORMAT_9) == Some(ON) && allows_absence && record.is_on(Feature::WriteOrder);
+            record.get(FORMAT_9) == Some(ON) && missing_before(FORMAT_9, &record).is_none();
         if has_format_9 && let Err(error) = self.store.begin_format_9() {
             tracing::warn!(%error, "data format not raised");
         }

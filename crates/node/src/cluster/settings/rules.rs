@@ -9,7 +9,7 @@ use dynamokv_gossip::{ClusterSettings, Feature, Gossip, KeyspaceSettings};
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
-use super::added::ABSENT_MEMBERS;
+use super::added::{ABSENT_MEMBERS, missing_before};
 use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
 use super::late_keys;
@@ -224,6 +224,15 @@ fn checked_value(
     let changed = gossip
         .order_settings_on(&known, changes.map(|change| (change.name, change.value)))
         .map_err(refusal)?;
+
+    if change.value == Some(ON)
+        && let Some(missing) = missing_before(change.name, &changed)
+    {
+        return Err(invalid(format!(
+            "{}: set `{missing}=on` first",
+            change.name
+        )));
+    }
     Ok(changed.get(change.name).map(str::to_owned))
 }
 
