@@ -16,8 +16,8 @@ use dynamokv_rpc::pb::monitor_client::MonitorClient;
 use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{
     CountKeyspacesRequest, IdentifyRequest, KeyLocator, ListWorkersRequest, Member, MembersRequest,
-    NodeStatus, RingRequest, RingResponse, SettingsRequest, SettingsResponse, StatusRequest,
-    StatusResponse, WorkerStatus,
+    NodeStatus, PreviewChangeRequest, PreviewChangeResponse, RingRequest, RingResponse,
+    SettingsRequest, SettingsResponse, StatusRequest, StatusResponse, WorkerStatus,
 };
 use dynamokv_settings::items;
 use futures_util::future::join_all;
@@ -351,6 +351,15 @@ impl Admin {
     pub(crate) async fn ring(&self, locate: Option<KeyLocator>) -> Result<RingResponse> {
         let call = async |mut client: Client, request| client.ring(request).await;
         self.query(RingRequest { locate }, call).await
+    }
+
+    /// Fetches the effects that a membership change would have.
+    pub(crate) async fn preview(
+        &self,
+        change: PreviewChangeRequest,
+    ) -> Result<PreviewChangeResponse> {
+        let call = async |mut client: Client, request| client.preview_change(request).await;
+        self.query(change, call).await
     }
 
     /// Fetches the cluster settings, and those of all keyspaces if they are wanted.

@@ -2,6 +2,7 @@
 
 /** @import { Change, Child, Cluster, Loaded, Member, Page, Preview } from "./types.js" */
 import { call, load } from "./api.js";
+import { Canceller } from "./cancel.js";
 import { h, redraw, submitted } from "./dom.js";
 import { count, counted, quoted, size } from "./format.js";
 import { Window, badge, bar, card, choice, commands, empty, field, memberField, names, note, stateBadge, table, when } from "./parts.js";
@@ -78,6 +79,7 @@ export function changes() {
   /** @type {{ open: Loaded<Preview>, planned?: Loaded<Preview> }} */
   const loaded = { open: {} };
   let [kind, command, previewed] = ["join", "", ""];
+  const canceller = new Canceller();
   const windows = { nodes: new Window(12), open: new Window(12), planned: new Window(12), pending: new Window(5) };
 
   /** @param {Cluster} cluster */
@@ -112,6 +114,7 @@ export function changes() {
     },
     view(cluster) {
       const { change, pending } = cluster;
+      const requests = [change?.number, ...pending.map(({ node, wish }) => `${node} ${wish}`)].join();
       const wish = (/** @type {Cluster["pending"][0]} */ { node, wish, waits_for }) =>
         h("p.stale", {}, h("b", {}, `${names(cluster, [node])} asks to ${wish}. `), commands(`It waits for ${waits_for}.`));
       return [
@@ -121,6 +124,7 @@ export function changes() {
           change && note(`change ${count(change.number)}`),
           change ? progress(cluster, change, windows.nodes) : pending.length === 0 && empty("The members are not changing."),
           windows.pending.show(pending, (some) => some.map(wish)),
+          canceller.view(requests),
           change && pending.length === 0 && h("div", { "data-key": "moves" }, when(loaded.open, (preview) => moves(cluster, { ...preview, warnings: [] }, windows.open))),
         ),
         planner(cluster),

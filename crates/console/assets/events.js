@@ -8,7 +8,7 @@ import { Window, badge, card, choice, commands, empty, table } from "./parts.js"
 /** @type {Record<string, string[] | undefined>} */
 const KINDS = {
   all: undefined,
-  nodes: ["start", "down", "back", "join", "leave"],
+  nodes: ["start", "down", "back", "join", "leave", "abort"],
   "admin commands": ["order"],
   problems: ["problem", "resolved"],
 };
@@ -16,7 +16,7 @@ const KINDS = {
 /** @param {ClusterEvent} event */
 export function tone({ kind }) {
   if (kind === "down") return "bad";
-  if (kind === "problem") return "warn";
+  if (kind === "problem" || kind === "abort") return "warn";
   return kind === "back" || kind === "resolved" ? "good" : "plain";
 }
 

@@ -143,6 +143,12 @@ export interface Preview {
   nodes: { node: string; partitions: number; gains: number; losses: number }[];
 }
 
+export interface Cancellation {
+  withdrawn: string[];
+  aborted: number | null;
+  going_on: string | null;
+}
+
 export interface Worker {
   name: string;
   state: string;

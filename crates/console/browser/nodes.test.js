@@ -142,6 +142,53 @@ test("each role sees and does what it may", async (t) => {
   await see("much");
 });
 
+test("a viewer with the role maintain cancels a leave", async (t) => {
+  const world = new World(t);
+  const dir = `${world.folder}/certs`;
+  await run("certs", "create", "--dir", dir);
+  const start = async (name, ...args) => {
+    await run("certs", "node", name, "--dir", dir);
+    return world.node(name, "--tls-cert", `${dir}/${name}.crt`, ...args);
+  };
+  const n1 = await start("n1", "--bootstrap");
+  const cli = async (...args) => JSON.parse(await run(...args, "--node", n1.address, "--tls-cert", `${dir}/admin.crt`, "-o", "json"));
+  const others = [];
+  for (const name of ["n2", "n3", "n4", "n5"]) others.push(await start(name, "--seed", n1.address));
+  await eventually("all are members", async () => (await cli("ring")).members.length === 5);
+  const reader = await cli("token", "create", "reader", "--role", "read");
+  const keeper = await cli("token", "create", "keeper", "--role", "maintain");
+
+  // Without two members, a change begins but cannot finish.
+  for (const node of others.slice(0, 2)) await node.kill();
+  await cli("leave", "n5", "--yes");
+
+  const { page, inspect } = await world.open(`${n1.url}/#/changes`, { ignoreHTTPSErrors: true });
+  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  const askAs = async ({ token }) => {
+    await page.getByLabel("Token").fill(token);
+    await page.keyboard.press("Enter");
+    await see("n5 leaves.");
+    await press("Cancel the change…");
+  };
+  await askAs(reader);
+  await see("reader does not have the role maintain");
+  await press("Sign out");
+
+  await askAs(keeper);
+  await see("This would cancel the request of n5 to leave");
+  await inspect("changes-cancel");
+  await press("Let it go on");
+  assert.ok((await cli("ring")).open);
+
+  await press("Cancel the change…");
+  await press("Yes, cancel it");
+  await see("The members are not changing.");
+  await see("Cancelled: the request of n5 to leave");
+  await page.getByRole("link", { name: "Events", exact: true }).click();
+  await see("cancel for keeper");
+});
+
 test("1,000 nodes and 65,536 partitions fit each page", async (t) => {
   const world = new World(t);
   const node = await world.node("n1", "--single", "--partitions", "65536");

@@ -142,6 +142,32 @@ impl Cluster {
         })?
     }
 
+    /// Sends an admin command to a member of the ring. It is not repeated at another, since it may
+    /// have been applied.
+    pub(crate) async fn order<A, F>(
+        &self,
+        command: pb::ControlCall,
+        call: impl FnOnce(Channel, Request<pb::ControlCall>) -> F,
+    ) -> Result<A, Error>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let members = self.members().await?;
+        let answered_last = self.addresses.lock().first().cloned();
+        let member = members
+            .iter()
+            .filter(|member| member.live && member.in_ring)
+            .max_by_key(|member| Some(&member.address) == answered_last.as_ref())
+            .ok_or_else(|| Error::Unreachable("no member is live".to_owned()))?;
+
+        match self.ask(&member.address, command, call).await {
+            Err(Error::Unreachable(cause)) => Err(Error::Unreachable(format!(
+                "the outcome is unknown: {cause}"
+            ))),
+            answer => answer,
+        }
+    }
+
     /// Asks each of these nodes. The answers are in their order.
     pub(crate) async fn ask_each<Q, A, F>(
         &self,

@@ -17,7 +17,7 @@ const WITNESSES_MAX: usize = 8;
 pub struct Event {
     /// When it was first seen, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// `start`, `down`, `back`, `join`, `leave`, `order`, `problem` or `resolved`.
+    /// `start`, `down`, `back`, `join`, `leave`, `abort`, `order`, `problem` or `resolved`.
     pub kind: String,
     /// The id of the node that it is about; `None` for an order.
     pub node: Option<String>,
@@ -82,6 +82,7 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
         let state = match event.kind.as_str() {
             "start" | "down" | "back" => ("live", event.node.clone()),
             "join" | "leave" => ("member", event.node.clone()),
+            "abort" => ("abort", Some(event.text.clone())),
             "problem" | "resolved" => ("problem", Some(event.text.clone())),
             _ => ("once", Some(format!("{} {}", event.time_ms, event.text))),
         };

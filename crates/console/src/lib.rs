@@ -8,6 +8,7 @@ mod events;
 mod health;
 mod overview;
 mod ring;
+mod room;
 mod routes;
 mod site;
 mod top;

@@ -7,14 +7,16 @@ use std::time::Duration;
 use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use dynamokv_api::{Caller, Get, Request};
 use dynamokv_http::{AllowedHosts, Server};
+use dynamokv_rpc::operator;
 use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::cancel_request::Scope;
 use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{self, RankedKey};
 use dynamokv_security::{Access, Guard, Identity, Role};
@@ -111,6 +113,7 @@ impl Console {
             .route("/api/top", get(top))
             .route("/api/copies", get(key))
             .route("/api/preview", get(preview))
+            .route("/api/cancel", post(cancel))
             .route("/api/workers", get(workers))
             .with_state(Arc::new(shared))
             .fallback_service(self.routes);
@@ -263,14 +266,56 @@ async fn preview(State(shared): With, Query(planned): Query<Planned>) -> Answer 
         removing: planned.remove.into_iter().collect(),
         ..pb::PreviewChangeRequest::default()
     };
-    let of = shared
-        .cluster
+    let is_in_progress = request == pb::PreviewChangeRequest::default();
+    let cluster = &shared.cluster;
+    let mut of = cluster
         .ask_any(request, method!(AdminClient::preview_change))
         .await?;
+
+    // A change in progress has used a part of the room that it needs.
+    if !is_in_progress {
+        let shortages = cluster
+            .shortages(&cluster.members().await?, &of.nodes)
+            .await;
+        of.warnings
+            .extend(shortages.iter().map(ToString::to_string));
+    }
+
     let share = |of: &pb::PlannedShare| json!({"node": of.node, "partitions": of.partitions, "gains": of.gains, "losses": of.losses});
     Ok(Json(json!({
         "moves": of.moves, "bytes": of.bytes, "keys": of.keys, "warnings": of.warnings,
         "nodes": Vec::from_iter(of.nodes.iter().map(share)),
+    })))
+}
+
+#[derive(Deserialize)]
+struct Cancel {
+    dry_run: bool,
+}
+
+async fn cancel(
+    State(shared): With,
+    Extension(access): Extension<Access>,
+    Json(Cancel { dry_run }): Json<Cancel>,
+) -> Answer {
+    let mut call = operator::cancel_call(Scope::All(true), dry_run);
+
+    // The nodes see the identity of the console, so the role of a viewer is checked here.
+    if let Some(viewer) = access.identity() {
+        let name = viewer.name();
+        if !viewer.has(Role::Maintain) {
+            return Err(Error::Denied(format!(
+                "{name} does not have the role `maintain`"
+            )));
+        }
+        name.clone_into(&mut call.on_behalf_of);
+    }
+
+    let cancelled = shared.cluster.order(call, operator::cancel).await?;
+    Ok(Json(json!({
+        "withdrawn": Vec::from_iter(cancelled.withdrawn.iter().map(|request| &request.what)),
+        "aborted": cancelled.aborted,
+        "going_on": cancelled.going_on,
     })))
 }
 

@@ -25,6 +25,14 @@ pub(crate) struct ConfirmArgs {
     pub(crate) wait: bool,
 }
 
+/// The check of free space before a change.
+#[derive(Debug, Args)]
+pub(crate) struct RoomArgs {
+    /// Make the change even if its data does not seem to fit on the disks
+    #[arg(long)]
+    pub(crate) ignore_space: bool,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct LeaveArgs {
     #[command(flatten)]
@@ -34,6 +42,8 @@ pub(crate) struct LeaveArgs {
     pub(crate) target: Option<String>,
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
+    #[command(flatten)]
+    pub(crate) room: RoomArgs,
 }
 
 #[derive(Debug, Args)]
@@ -66,6 +76,8 @@ pub(crate) struct SetPlaceArgs {
     pub(crate) zone: Option<String>,
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
+    #[command(flatten)]
+    pub(crate) room: RoomArgs,
 }
 
 #[derive(Debug, Args)]
@@ -76,6 +88,27 @@ pub(crate) struct SetReplicasArgs {
     /// enough have joined
     #[arg(value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) replicas: u32,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+    #[command(flatten)]
+    pub(crate) room: RoomArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("yes", |arg| arg.help("Cancel without asking")),
+    mut_arg("dry_run", |arg| arg.help("Only show what would be cancelled")),
+    mut_arg("wait", |arg| arg.help("Wait until the running nodes have taken the change back"))
+)]
+pub(crate) struct CancelArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    /// Name, id or id prefix of the node whose request to cancel [default: all requests]
+    #[arg(value_name = "NODE")]
+    pub(crate) target: Option<String>,
+    /// Cancel only the change of the number of replicas
+    #[arg(long, conflicts_with = "target")]
+    pub(crate) replicas: bool,
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
 }

@@ -54,6 +54,7 @@ const GROUPS: &[Group] = &[
             "remove",
             "set-place",
             "set-replicas",
+            "cancel",
             "transfers",
             "settings",
         ],

@@ -27,8 +27,8 @@ pub(crate) use backup::{
 pub(crate) use bench::{BenchArgs, Mode};
 pub(crate) use certs::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, SerialArgs};
 pub(crate) use change::{
-    ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, SetPlaceArgs,
-    SetReplicasArgs, SettingsArgs,
+    CancelArgs, ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, RoomArgs,
+    SetPlaceArgs, SetReplicasArgs, SettingsArgs,
 };
 pub(crate) use console::{ConsoleArgs, EventsArgs, PageArgs, TopArgs};
 pub(crate) use data::{
@@ -187,6 +187,11 @@ pub(crate) enum Command {
     SetPlace(SetPlaceArgs),
     /// Changes the number of replicas of each key
     SetReplicas(SetReplicasArgs),
+    /// Takes back a join, a leave, or a change of weight, zone or replicas
+    ///
+    /// Works while the change is queued or still copies data. Without NODE or --replicas, all
+    /// requests are cancelled. The removal of a dead node cannot be cancelled.
+    Cancel(CancelArgs),
     /// Shows or changes cluster-wide settings
     Settings(SettingsArgs),
     /// Creates, configures, lists and drops keyspaces

@@ -5,11 +5,12 @@ use std::io::Write;
 
 use dynamokv::StopSignal;
 use dynamokv_rpc::pb::{
-    LeaveRequest, Member, NodeStatus, PlannedNode, PreviewChangeRequest, RemoveRequest,
-    SetPlaceRequest,
+    LeaveRequest, Member, PlannedNode, PreviewChangeRequest, RemoveRequest, SetPlaceRequest,
 };
 use tokio::io::AsyncBufReadExt;
 
+use super::outcome::{self, Leave, Outcome};
+use super::room::RoomCheck;
 use super::{order, printed, transfers};
 use crate::args::{
     ConfirmArgs, LeaveArgs, RemoveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs,
@@ -30,6 +31,7 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
     };
     let plan = Plan {
         order: "leave",
+        room: RoomCheck::refusing(&args.connect, &args.room),
         admin: &admin,
         members: &members,
         subject: me,
@@ -44,8 +46,10 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
     };
     let call = async |mut client: Client, request| client.leave(request).await;
     admin.change(LeaveRequest {}, call, CHECK_RING).await?;
-    let gone = async |observer: &Admin| has_left(observer, &plan.subject).await;
-    finish(ordered, &args.connect, observer.as_ref(), screen, gone).await
+
+    let leave = Leave::new(&plan.subject.node, &admin);
+    let look = async |observer: &Admin| leave.outcome(observer).await;
+    finish(ordered, &args.connect, observer.as_ref(), screen, look).await
 }
 
 pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
@@ -54,12 +58,13 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
     let subject = find_dead(&members, &args.target)?.clone();
     if subject.live {
         let name = &subject.name;
+        let command = if subject.in_ring { "leave" } else { "cancel" };
         note(&format!(
-            "warning: {name} is live; use `dynamokv leave {name}`, so that it transfers its data first"
+            "warning: {name} is live; use `dynamokv {command} {name}`, so that it transfers its data first"
         ));
     }
 
-    if screen.format == Format::Table {
+    if subject.in_ring && screen.format == Format::Table {
         warn_of_others_down(&admin, &members, &subject).await;
     }
 
@@ -70,6 +75,7 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
     };
     let plan = Plan {
         order: "removal",
+        room: RoomCheck::warning(&args.connect),
         admin: &admin,
         members: &members,
         subject,
@@ -91,9 +97,9 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
     };
     admin.change(request, call, CHECK_RING).await?;
 
-    let gone = async |admin: &Admin| is_gone(admin, &plan.subject).await;
+    let look = async |admin: &Admin| outcome::of_removal(admin, &plan.subject.node).await;
     let observer = args.confirm.wait.then_some(&admin);
-    finish(ordered, &args.connect, observer, screen, gone).await
+    finish(ordered, &args.connect, observer, screen, look).await
 }
 
 /// Shows what removing all members that are down would cost. The preview of a single removal still
@@ -115,10 +121,9 @@ async fn warn_of_others_down(admin: &Admin, members: &[Member], subject: &Member
         removing,
         ..PreviewChangeRequest::default()
     };
-    let call = async |mut client: Client, request| client.preview_change(request).await;
 
     // This is only advice, so its failure must not prevent the removal.
-    if let Ok(preview) = admin.query(request, call).await {
+    if let Ok(preview) = admin.preview(request).await {
         for warning in preview.warnings {
             note(&format!("warning: if they are removed too, {warning}"));
         }
@@ -142,6 +147,7 @@ pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()
     };
     let plan = Plan {
         order: "new place",
+        room: RoomCheck::refusing(&args.connect, &args.room),
         admin: &admin,
         members: &members,
         subject,
@@ -155,19 +161,11 @@ pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()
         zone: args.zone.clone(),
     };
     let call = async |mut client: Client, request| client.set_place(request).await;
-    admin.change(request, call, CHECK_RING).await?;
+    admin.change(request.clone(), call, CHECK_RING).await?;
 
     let observer = args.confirm.wait.then_some(&admin);
-    // The request of another node may wait for ever, if that node is down.
-    let is_placed = async |admin: &Admin| {
-        let ring = admin.ring(None).await?;
-        let waits = ring
-            .pending
-            .iter()
-            .any(|wish| wish.node == plan.subject.node);
-        Ok(ring.open.is_none() && !waits)
-    };
-    finish(ordered, &args.connect, observer, screen, is_placed).await
+    let look = async |admin: &Admin| outcome::of_place(admin, &request).await;
+    finish(ordered, &args.connect, observer, screen, look).await
 }
 
 pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Result<()> {
@@ -180,6 +178,7 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     };
     let plan = Plan {
         order: "set-replicas",
+        room: RoomCheck::refusing(&args.connect, &args.room),
         admin: &admin,
         members: &members,
         subject,
@@ -191,13 +190,10 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     ordered.postponed = members < args.replicas as usize;
     let replicas = Some(args.replicas.to_string());
     order::change_setting(&admin, "replicas".to_owned(), replicas, CHECK_RING).await?;
-    let keeps = async |admin: &Admin| {
-        let ring = admin.ring(None).await?;
-        Ok(ring.open.is_none() && ring.replicas == args.replicas)
-    };
+    let look = async |admin: &Admin| outcome::of_replicas(admin, args.replicas).await;
     let waits = args.confirm.wait && !ordered.postponed;
     let observer = waits.then_some(&admin);
-    finish(ordered, &args.connect, observer, screen, keeps).await
+    finish(ordered, &args.connect, observer, screen, look).await
 }
 
 /// Follows the change through `observer`, if there is one, and shows the result.
@@ -206,23 +202,39 @@ async fn finish(
     connect: &Connect,
     observer: Option<&Admin>,
     screen: &Screen,
-    is_done: impl AsyncFn(&Admin) -> Result<bool>,
+    look: impl AsyncFn(&Admin) -> Result<Outcome>,
 ) -> Result<()> {
     if let Some(observer) = observer {
-        let mut stop = StopSignal::new().map_err(following_failed)?;
-        tokio::select! {
-            followed = transfers::follow(connect, observer, screen, is_done) => {
-                followed.map_err(following_failed)?;
-            }
-            Ok(()) = stop.received() => {
-                let subject = ordered.subject();
-                let message = format!("{subject}: the wait was interrupted, but the change continues");
-                return Err(Error::Unknown(message).with_hint(FOLLOW));
-            }
-        }
+        await_end(&ordered.subject(), connect, observer, screen, look).await?;
         ordered.finished = true;
     }
     printed(screen.show(&ordered))
+}
+
+/// Follows a request until it has finished. Fails if it is cancelled, or on a signal.
+pub(super) async fn await_end(
+    subject: &str,
+    connect: &Connect,
+    observer: &Admin,
+    screen: &Screen,
+    look: impl AsyncFn(&Admin) -> Result<Outcome>,
+) -> Result<()> {
+    let mut stop = StopSignal::new().map_err(following_failed)?;
+    let outcome = tokio::select! {
+        followed = transfers::follow(connect, observer, screen, look) => {
+            followed.map_err(following_failed)?
+        }
+        Ok(()) = stop.received() => {
+            let message = format!("{subject}: the wait was interrupted, but the change continues");
+            return Err(Error::Unknown(message).with_hint(FOLLOW));
+        }
+    };
+
+    if outcome == Outcome::Cancelled {
+        let message = format!("{subject}: cancelled by another admin command");
+        return Err(Error::Refused(message).with_hint("`dynamokv events` shows that command"));
+    }
+    Ok(())
 }
 
 /// Shows the cluster settings; applies changes first.
@@ -240,7 +252,7 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
 }
 
 /// How to find out whether a change without a response was applied.
-const CHECK_RING: &str = "check with `dynamokv ring` and `dynamokv members` whether it was \
+pub(super) const CHECK_RING: &str = "check with `dynamokv ring` and `dynamokv members` whether it was \
     applied; it is safe to retry";
 const FOLLOW: &str = "follow its progress with `dynamokv transfers --watch` and `dynamokv ring`";
 
@@ -258,6 +270,7 @@ pub(super) struct Plan<'a> {
     pub(super) admin: &'a Admin,
     pub(super) members: &'a [Member],
     pub(super) subject: Member,
+    pub(super) room: RoomCheck<'a>,
 }
 
 impl Plan<'_> {
@@ -269,8 +282,11 @@ impl Plan<'_> {
         screen: &Screen,
     ) -> Result<Option<Ordered>> {
         let replicas = request.replicas;
-        let call = async |mut client: Client, request| client.preview_change(request).await;
-        let preview = self.admin.query(request, call).await?;
+        let mut preview = self.admin.preview(request).await?;
+        let shortages = self.room.shortages(self.members, &preview.nodes).await?;
+        preview
+            .warnings
+            .extend(shortages.iter().map(ToString::to_string));
 
         let mut ordered = Ordered {
             order: self.order,
@@ -288,6 +304,7 @@ impl Plan<'_> {
             printed(screen.show(&ordered))?;
             return Ok(None);
         }
+        self.room.admit(&shortages)?;
         if !confirm.yes {
             let shown = ordered.preview.human(screen.error_ink);
             let question = format!("{shown}{}: continue?", ordered.subject());
@@ -321,7 +338,11 @@ pub(super) async fn ask(question: &str, screen: &Screen) -> Result<()> {
 }
 
 /// Returns a live member that remains when `going` has left.
-async fn observer(connect: &Connect, members: &[Member], going: &Member) -> Result<Admin> {
+pub(super) async fn observer(
+    connect: &Connect,
+    members: &[Member],
+    going: &Member,
+) -> Result<Admin> {
     let staying = members
         .iter()
         .filter(|member| member.node != going.node && member.live && member.in_ring);
@@ -330,18 +351,4 @@ async fn observer(connect: &Connect, members: &[Member], going: &Member) -> Resu
     connect.admin_among(addresses).await.map_err(|_| {
         Error::NotDone("no other member answers, so the change cannot be followed".to_owned())
     })
-}
-
-/// Returns whether a node has left the ring, and has handed over what only it may have had.
-async fn has_left(admin: &Admin, subject: &Member) -> Result<bool> {
-    let members = admin.members().await?;
-    let remains =
-        |member: &Member| member.node == subject.node && member.status() != NodeStatus::Left;
-    Ok(!members.iter().any(remains) && is_gone(admin, subject).await?)
-}
-
-async fn is_gone(admin: &Admin, subject: &Member) -> Result<bool> {
-    let ring = admin.ring(None).await?;
-    let owns = ring.shares.iter().any(|share| share.node == subject.node);
-    Ok(!owns && ring.open.is_none())
 }

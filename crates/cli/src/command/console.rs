@@ -61,7 +61,7 @@ pub(super) async fn console(args: &ConsoleArgs) -> Result<()> {
     stop.received().await.map_err(failed)
 }
 
-fn cluster(connect: &Connect) -> Result<Cluster> {
+pub(super) fn cluster(connect: &Connect) -> Result<Cluster> {
     Ok(Cluster::new(connect.nodes().cloned(), connect.security()?))
 }
 

@@ -3,6 +3,7 @@
 mod attempt;
 mod backup;
 mod bench;
+mod cancel;
 mod certs;
 mod change;
 mod console;
@@ -18,7 +19,9 @@ mod late_keys;
 mod linearizable;
 mod look;
 mod order;
+mod outcome;
 mod playground;
+mod room;
 mod serve;
 mod shell;
 mod snapshot;
@@ -74,6 +77,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Remove(args) => change::remove(&args, screen).await,
         Command::SetPlace(args) => change::set_place(&args, screen).await,
         Command::SetReplicas(args) => change::set_replicas(&args, screen).await,
+        Command::Cancel(args) => cancel::cancel(&args, screen).await,
         Command::Keyspace(command) => keyspace::keyspace(&command, screen).await,
         Command::Settings(args) => change::settings(&args, screen).await,
         Command::Completions { shell } => shell::completions(shell, screen),

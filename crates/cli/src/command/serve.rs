@@ -7,6 +7,7 @@ use dynamokv_gateway::{Gateway, GatewayConfig};
 use dynamokv_rpc::pb::{Member, PlannedNode, PreviewChangeRequest};
 
 use super::change::Plan;
+use super::room::RoomCheck;
 use crate::args::{ConfirmArgs, Flags, JoinArgs, ReplaceArgs};
 use crate::error::{Error, Result};
 use crate::escape;
@@ -97,7 +98,8 @@ async fn confirm_and_run(
     let loaded = config.security().load();
     let (_, security) =
         loaded.map_err(|(key, reason)| Error::Usage(format!("`{key}` {reason}")))?;
-    let admin = Connect::to(config.seeds.clone(), security).admin().await?;
+    let connect = Connect::to(config.seeds.clone(), security);
+    let admin = connect.admin().await?;
     let members = admin.members().await?;
 
     let subject = dead
@@ -133,10 +135,18 @@ async fn confirm_and_run(
         admin: &admin,
         members: &members,
         subject: subject.unwrap_or(new_node),
+        room: RoomCheck::warning(&connect).with_new_node(config.disk_free_bytes()),
     };
     match plan.confirm(request, confirm, screen).await? {
         None => Ok(()),
-        Some(_) => run(config).await,
+        Some(ordered) => {
+            if !ordered.shown {
+                for warning in &ordered.preview.warnings {
+                    note(&format!("warning: {warning}"));
+                }
+            }
+            run(config).await
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use dynamokv_rpc::pb::{Member, NodeStatus, RingResponse, TransfersRequest};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::outcome::Outcome;
 use super::printed;
 use crate::args::TransfersArgs;
 use crate::bulk::QUIET;
@@ -25,19 +26,22 @@ pub(super) async fn transfers(args: &TransfersArgs, screen: &Screen) -> Result<(
     printed(screen.show(&query_transfers(&args.connect, &members).await))
 }
 
-async fn no_change_open(admin: &Admin) -> Result<bool> {
+async fn no_change_open(admin: &Admin) -> Result<Outcome> {
     let ring = admin.ring(None).await?;
-    Ok(ring.open.is_none() && ring.pending.is_empty())
+    Ok(Outcome::finished_if(
+        ring.open.is_none() && ring.pending.is_empty(),
+    ))
 }
 
-/// Shows progress until `is_done` returns `true`. Nodes that do not answer are skipped, because
-/// they may be leaving.
+/// Shows progress until `look` finds that the request has ended. Nodes that do not answer are
+/// skipped, because they may be leaving.
 pub(super) async fn follow(
     connect: &Connect,
     admin: &Admin,
     screen: &Screen,
-    is_done: impl AsyncFn(&Admin) -> Result<bool>,
-) -> Result<()> {
+    look: impl AsyncFn(&Admin) -> Result<Outcome>,
+) -> Result<Outcome> {
+    let mut previous = Outcome::Pending;
     let mut bars = Bars::new(screen);
     loop {
         let members = admin.members().await?;
@@ -45,9 +49,16 @@ pub(super) async fn follow(
         live.retain(|member| member.live);
         let transfers = query_transfers(connect, &live).await;
         bars.show(&transfers);
-        if !transfers.running() && is_done(admin).await? {
-            return Ok(());
+
+        // A look takes several calls, and a change can end between them. So two must agree.
+        let outcome = match look(admin).await? {
+            Outcome::Finished if transfers.running() => Outcome::Pending,
+            outcome => outcome,
+        };
+        if outcome != Outcome::Pending && outcome == previous {
+            return Ok(outcome);
         }
+        previous = outcome;
 
         bars.tell(&cause(&admin.ring(None).await?, &members));
         tokio::time::sleep(POLL).await;

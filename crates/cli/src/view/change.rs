@@ -21,7 +21,7 @@ pub(crate) struct Preview {
     partitions_short: u32,
     nodes: Vec<Share>,
     crowded_zones: Vec<Crowded>,
-    warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]

@@ -2,6 +2,7 @@
 
 mod activity;
 mod backup;
+mod cancel;
 mod change;
 pub(crate) mod crdt;
 mod dropped;
@@ -31,6 +32,7 @@ pub(crate) use backup::{
     BackupList, Created, Exported, Imported, ImportedDatabase, ImportedRedis, Intact, Pruned,
     ShownBackup, Tally,
 };
+pub(crate) use cancel::Cancelled;
 pub(crate) use change::{Ordered, Preview};
 pub(crate) use dropped::{Deletion, DroppedKeyspace};
 pub(crate) use exchanges::Exchanges;

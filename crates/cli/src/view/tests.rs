@@ -13,8 +13,8 @@ use dynamokv_loadgen::{
 use dynamokv_rpc::pb::*;
 
 use super::{
-    ClusterSettings, Copies, DroppedKeyspace, Exchanges, Hints, Items, Keys, Keyspaces, Load,
-    Located, Members, Ordered, Preview, Read, Ring, Statuses, Transfers, Workers, Wrote,
+    Cancelled, ClusterSettings, Copies, DroppedKeyspace, Exchanges, Hints, Items, Keys, Keyspaces,
+    Load, Located, Members, Ordered, Preview, Read, Ring, Statuses, Transfers, Workers, Wrote,
 };
 use crate::args::groups::command_list;
 use crate::content::Content;
@@ -312,6 +312,20 @@ fn ordered() -> Ordered {
     }
 }
 
+fn cancelled() -> Cancelled {
+    let mut request = WithdrawnRequest::default();
+    request.node = Some(B.to_owned());
+    request.what = "the request of n2 to leave".to_owned();
+
+    let mut response = CancelResponse::default();
+    response.withdrawn = vec![request];
+    response.aborted = Some(4);
+
+    let mut cancelled = Cancelled::new(response);
+    cancelled.ordered = true;
+    cancelled
+}
+
 fn load() -> Load {
     let (mix, pattern) = Plan::workload("get").unwrap();
     let latency = |p50_us| Distribution {
@@ -520,6 +534,7 @@ fn examples() -> Vec<(String, String)> {
     examples.extend(both("exchanges", &exchanges()));
     examples.extend(both("workers", &workers()));
     examples.extend(both("leave", &ordered()));
+    examples.extend(both("cancel", &cancelled()));
     examples.extend(both("keyspace list", &keyspaces()));
     examples.extend(both("keyspace drop", &dropped()));
     examples.extend(both("settings", &settings()));

@@ -3,6 +3,7 @@
 
 mod activity;
 mod backups;
+mod cancels;
 mod certs;
 mod crdts;
 mod degraded;

@@ -1,8 +1,9 @@
-//! Changes whose response is lost: they may have been applied, and the exit code says so.
+//! Admin commands against an imitated node, which loses responses, lacks calls or lacks disk space.
 
 use std::future::pending;
 
 use dynamokv_rpc::pb::admin_server::{Admin, AdminServer};
+use dynamokv_rpc::pb::resources_server::{Resources, ResourcesServer};
 use dynamokv_rpc::pb::{self, NodeStatus};
 use tokio::net::TcpListener;
 use tonic::transport::Server;
@@ -13,6 +14,7 @@ use crate::program::{Dynamokv, exit};
 
 /// A node that answers all queries, but no change.
 struct Node {
+    address: String,
     /// The status returned for changes; `None` never answers.
     instead: Option<Code>,
 }
@@ -26,12 +28,14 @@ impl Node {
     }
 }
 
-fn members() -> pb::MembersResponse {
+fn members(address: &str) -> pb::MembersResponse {
     let member = |node: &str| pb::Member {
         node: node.to_owned(),
         name: node.to_owned(),
         status: NodeStatus::Up.into(),
         in_ring: true,
+        live: true,
+        address: address.to_owned(),
         ..pb::Member::default()
     };
     pb::MembersResponse {
@@ -43,6 +47,34 @@ fn status() -> pb::StatusResponse {
     pb::StatusResponse {
         node: "n1".to_owned(),
         ..pb::StatusResponse::default()
+    }
+}
+
+fn preview() -> pb::PreviewChangeResponse {
+    let share = pb::PlannedShare {
+        node: "n2".to_owned(),
+        bytes_in: 100 << 20,
+        ..pb::PlannedShare::default()
+    };
+    pb::PreviewChangeResponse {
+        nodes: vec![share],
+        ..pb::PreviewChangeResponse::default()
+    }
+}
+
+struct Disk {
+    free_mib: u64,
+}
+
+#[tonic::async_trait]
+impl Resources for Disk {
+    async fn read_resources(
+        &self,
+        _: Request<pb::ReadResourcesRequest>,
+    ) -> Result<Response<pb::ReadResourcesResponse>, Status> {
+        let mut resources = pb::ReadResourcesResponse::default();
+        resources.disk_free_bytes = Some(self.free_mib << 20);
+        Ok(Response::new(resources))
     }
 }
 
@@ -59,6 +91,9 @@ macro_rules! node {
             $(async fn $order(&self, _: Request<pb::$ordered>) -> Result<Response<pb::$done>, Status> {
                 self.lose().await
             })*
+            async fn members(&self, _: Request<pb::MembersRequest>) -> Result<Response<pb::MembersResponse>, Status> {
+                Ok(Response::new(members(&self.address)))
+            }
             /// Succeeds if the request has no timeout.
             async fn snapshot(
                 &self,
@@ -77,12 +112,11 @@ macro_rules! node {
 node! {
     questions {
         status(StatusRequest) -> StatusResponse = status();
-        members(MembersRequest) -> MembersResponse = members();
         ring(RingRequest) -> RingResponse = Default::default();
         hints(HintsRequest) -> HintsResponse = Default::default();
         exchanges(ExchangesRequest) -> ExchangesResponse = Default::default();
         read_local(ReadLocalRequest) -> ReadLocalResponse = Default::default();
-        preview_change(PreviewChangeRequest) -> PreviewChangeResponse = Default::default();
+        preview_change(PreviewChangeRequest) -> PreviewChangeResponse = preview();
         transfers(TransfersRequest) -> TransfersResponse = Default::default();
         settings(SettingsRequest) -> SettingsResponse = Default::default();
         keyspace_size(KeyspaceSizeRequest) -> KeyspaceSizeResponse = Default::default();
@@ -100,9 +134,19 @@ node! {
 
 /// Returns a command line for such a node, which runs as long as the test.
 async fn shell(instead: Option<Code>) -> Dynamokv {
+    shell_with(instead, None).await
+}
+
+async fn shell_with(instead: Option<Code>, disk: Option<Disk>) -> Dynamokv {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let server = Server::builder().add_service(AdminServer::new(Node { instead }));
+    let node = Node {
+        address: address.clone(),
+        instead,
+    };
+    let server = Server::builder()
+        .add_service(AdminServer::new(node))
+        .add_optional_service(disk.map(ResourcesServer::new));
     tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
     Dynamokv::through([address.as_str()])
 }
@@ -156,4 +200,40 @@ async fn workers_says_that_an_older_release_has_no_such_call() {
     assert_eq!(exit(&ended), 1, "{ended:?}");
     let message = String::from_utf8(ended.stderr).unwrap();
     assert!(message.contains("cannot list workers"), "{message}");
+}
+
+#[tokio::test]
+async fn cancel_says_that_an_older_release_has_no_such_call() {
+    let ended = shell(None).await.run(&["cancel", "--yes"]).await;
+    assert_eq!(exit(&ended), 6, "{ended:?}");
+    let message = String::from_utf8(ended.stderr).unwrap();
+    assert!(
+        message.contains("older release that cannot cancel"),
+        "{message}"
+    );
+}
+
+#[tokio::test]
+async fn a_change_that_clearly_does_not_fit_is_not_sent() {
+    const SENT: i32 = 4;
+    const REFUSED: i32 = 6;
+
+    for (free_mib, line, code) in [
+        (74, "leave --dry-run", 0),
+        (74, "leave --yes", REFUSED),
+        (74, "set-place --weight 50 --yes", REFUSED),
+        (74, "set-replicas 4 --yes", REFUSED),
+        (74, "leave --yes --ignore-space", SENT),
+        (74, "remove n1 --dry-run", 0),
+        (74, "remove n1 --yes", SENT),
+        (154, "leave --yes", SENT),
+    ] {
+        let shell = shell_with(Some(Code::ResourceExhausted), Some(Disk { free_mib })).await;
+        let ended = shell.run(&Vec::from_iter(line.split(' '))).await;
+        assert_eq!(exit(&ended), code, "{line}: {ended:?}");
+
+        let told = format!("{ended:?}");
+        let shortage = "n2 would receive about 100.0 MiB, but has room for 10.0 MiB";
+        assert!(code == SENT || told.contains(shortage), "{line}: {told}");
+    }
 }

@@ -9,7 +9,7 @@ use crate::support::{
 };
 
 /// Starts nodes with configured ids. The shell uses the first one.
-async fn start(size: usize) -> (Vec<TestNode>, Dynamokv) {
+pub(crate) async fn start(size: usize) -> (Vec<TestNode>, Dynamokv) {
     let nodes = cluster_with(size, |number, config| {
         config.id = Some(format!("{number:016x}"));
         config.exchange_interval_ms = 50;
@@ -21,19 +21,19 @@ async fn start(size: usize) -> (Vec<TestNode>, Dynamokv) {
 }
 
 /// Starts five nodes, and kills n2 and n3. A change can begin then, but not finish.
-async fn start_without_two() -> (Vec<TestNode>, Dynamokv) {
+pub(crate) async fn start_without_two() -> (Vec<TestNode>, Dynamokv) {
     let (mut nodes, shell) = start(5).await;
     nodes[1].kill().await;
     nodes[2].kill().await;
     (nodes, shell)
 }
 
-async fn restart_the_two(nodes: &mut [TestNode]) {
+pub(crate) async fn restart_the_two(nodes: &mut [TestNode]) {
     nodes[1].restart().await.unwrap();
     nodes[2].restart().await.unwrap();
 }
 
-async fn add(nodes: &mut Vec<TestNode>, replace: Option<String>) {
+pub(crate) async fn add(nodes: &mut Vec<TestNode>, replace: Option<String>) {
     let mut config = config(&format!("n{}", nodes.len() + 1));
     config.seeds = vec![nodes[0].address().to_owned()];
     config.replace = replace;
@@ -57,7 +57,11 @@ async fn await_problem(node: &TestNode, kind: &str, text: &str) {
 }
 
 /// Starts a command, and reads its error output until it has told this wait.
-async fn run_until(shell: &Dynamokv, args: &[&str], wait: &str) -> (Child, BufReader<ChildStderr>) {
+pub(crate) async fn run_until(
+    shell: &Dynamokv,
+    args: &[&str],
+    wait: &str,
+) -> (Child, BufReader<ChildStderr>) {
     let mut child = shell.command(args).spawn().unwrap();
     let mut errors = BufReader::new(child.stderr.take().unwrap());
     let mut told = String::new();

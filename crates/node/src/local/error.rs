@@ -164,7 +164,10 @@ pub enum Error {
         reason: String,
     },
     /// The node has left the cluster as requested, and its data is with the other members.
-    #[error("this node has left the cluster, as requested")]
+    #[error(
+        "this node has left the cluster, as requested by `leave` or `cancel`; to join again, it \
+         needs an empty data directory"
+    )]
     Left,
     /// The node is stopping.
     #[error("the node is stopping")]

@@ -8,6 +8,7 @@ pub(crate) mod problems; // what does not work, and items that are retried
 pub(crate) mod seed; // the seed of all randomness
 
 pub(crate) mod clock; // the time of day, corrected by the other members
+mod disk; // the free space for the data directory
 pub(crate) mod error; // why a node does not start, or stops
 pub(crate) mod memory; // keeps the process below its memory limit
 pub(crate) mod open_files; // divides the file descriptors of the process

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv::rpc::AdminService;
+use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::PutRequest;
+use dynamokv::rpc::pb::cancel_request::Scope;
 use dynamokv::storage::testing::SimDisk;
 use dynamokv::storage::{Family, LogEngine, LogOptions};
 use dynamokv_client::Client;
@@ -26,11 +29,11 @@ struct World {
 }
 
 impl World {
-    /// Starts a cluster, writes values, and then takes the room for further ones away.
-    async fn full(size: usize, settings: &str, (values, bytes): (usize, usize)) -> Self {
+    /// Starts a cluster, and writes values.
+    async fn filled(size: usize, settings: &str, (values, bytes): (usize, usize)) -> Self {
         let disks: Vec<SimDisk> = (0..size).map(|seed| SimDisk::new(seed as u64)).collect();
         let nodes = cluster_with(size, |number, config| {
-            config.replicas = size;
+            config.replicas = size.min(3);
             if (values, bytes) == SMALL {
                 config.hint_age_max_s = 1;
                 config.tombstone_grace_s = 2;
@@ -51,6 +54,12 @@ impl World {
         let client = world.client().await;
         let put = async |key: &String| client.put(key.clone(), vec![7; bytes]).await.is_ok();
         world.for_all_keys("a value is written", put).await;
+        world
+    }
+
+    /// Starts a cluster, writes values, and then takes the room for further ones away.
+    async fn full(size: usize, settings: &str, values: (usize, usize)) -> Self {
+        let world = Self::filled(size, settings, values).await;
         for (node, disk) in world.nodes.iter().zip(&world.disks) {
             disk.set_room(disk.used() + RESERVE_BYTES * 9 / 16);
             let status = node.client().status().await;
@@ -183,4 +192,30 @@ async fn a_linearizable_write_is_refused_like_any_other() {
     };
     let refused = world.nodes[0].client().put_request(request).await;
     assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
+    for settings in ["strict", "linearizable"] {
+        let world = World::filled(4, settings, (600, 8 << 10)).await;
+        for disk in &world.disks {
+            disk.set_room(disk.used() + RESERVE_BYTES * 2);
+        }
+
+        world.nodes[3].client().leave().await;
+        eventually("three full disks name the way out", async || {
+            let mut problems = world.nodes[3].client().status().await.problems;
+            problems.retain(|of| of.kind == "change-room" && of.help.contains("dynamokv cancel"));
+            problems.len() == 3
+        })
+        .await;
+        assert!(world.write().await.is_err());
+
+        let service = world.nodes[0].running().parts().service();
+        service
+            .control(cancel_call(Scope::All(true), false))
+            .await
+            .unwrap();
+        world.recovers().await;
+    }
 }

@@ -139,8 +139,8 @@ kinds! {
         => "write or delete each key (`dynamokv put`, `dynamokv delete`), or restore a \
          backup or snapshot; the log names all keys"
     LinearizableLoss "linearizable-loss" Observed after 0:
-        "most replicas of some linearizable keys have lost their disks: acknowledged writes may \
-         be undone"
+        "most replicas of some linearizable keys have lost their disks or were removed: \
+         acknowledged writes may be undone"
         => "check the locks and counters of your applications, then run \
          `dynamokv settings linearizable-loss=accepted`; with `require-catch-up`, these keys are \
          unavailable until you do"
@@ -206,6 +206,10 @@ kinds! {
         "two nodes have the id of NODE"
         => "stop the node that runs on a copy of the other's data directory, and start it with an \
          empty data directory and without `id`; `dynamokv members` shows the addresses"
+    ChangeRoom "change-room" Observed after 0:
+        "the membership change moves data to NODE, whose disk is full"
+        => "enlarge that disk, or run `dynamokv cancel`, which takes the change back and deletes \
+         the copies that it has made. The removal of a dead node cannot be cancelled"
     Change "change" Observed after 3:
         "the membership change waits for NODE"
         => "start it again if it is down, or run `dynamokv remove NODE` if it is permanently \

@@ -1,7 +1,6 @@
 //! Tells what this node has seen lately.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use dynamokv_rpc::{AdminError, MonitorService, pb, values};
 use dynamokv_serve::system::System;
@@ -15,17 +14,6 @@ use crate::services::health;
 
 /// Bytes that are shown of a value: enough to tell values apart at a glance.
 const VALUE_START_BYTES: usize = 256;
-
-#[cfg(unix)]
-fn free_bytes(folder: &Path) -> Option<u64> {
-    let disk = rustix::fs::statvfs(folder).ok()?;
-    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
-
-#[cfg(not(unix))]
-fn free_bytes(_: &Path) -> Option<u64> {
-    None
-}
 
 impl MonitorService for Services {
     fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
@@ -103,7 +91,7 @@ impl MonitorService for Services {
 
         if let Ok(Some(engine)) = self.core.store.engine().statistics() {
             resources.disk_bytes = Some(engine.table_bytes);
-            resources.disk_free_bytes = free_bytes(&self.core.config.data_dir);
+            resources.disk_free_bytes = self.core.config.disk_free_bytes();
         }
         resources
     }

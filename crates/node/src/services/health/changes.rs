@@ -51,7 +51,7 @@ fn lacking_sources(gossip: &Gossip, view: &View, needed: &BTreeSet<NodeId>) -> B
     sources
 }
 
-fn reports(gossip: &Gossip, id: NodeId, kind: Kind) -> bool {
+pub(super) fn reports(gossip: &Gossip, id: NodeId, kind: Kind) -> bool {
     let problems = gossip.kv(id, KEY_PROBLEMS).unwrap_or_default();
     problems.split(',').any(|name| name == kind.name())
 }

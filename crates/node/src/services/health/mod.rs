@@ -6,6 +6,7 @@
 //! there. Items that fail again and again are in [`retries`](crate::local::problems::retries).
 
 pub(crate) mod certificate;
+mod change_room;
 pub(crate) mod changes;
 pub(crate) mod file_descriptors;
 mod keyspaces;
@@ -124,6 +125,7 @@ pub(crate) fn check(health: &HealthChecks) {
     counts(health, &view);
     room(health);
     keyspaces::check(health, &view);
+    change_room::check(health, &view);
     redis::check(health);
     let problems = &health.problems;
     if let Some(memory) = health.memory.get() {

@@ -1,0 +1,74 @@
+//! Takes membership requests back.
+
+use dynamokv_rpc::operator::{self, cancel_call};
+use dynamokv_rpc::pb::CancelResponse;
+use dynamokv_rpc::pb::cancel_request::Scope;
+use tonic::Code;
+
+use super::change::{CHECK_RING, ask, await_end, observer};
+use super::{outcome, printed};
+use crate::args::CancelArgs;
+use crate::error::{Error, Result};
+use crate::node::{Admin, find};
+use crate::output::Screen;
+use crate::view::Cancelled;
+
+pub(super) async fn cancel(args: &CancelArgs, screen: &Screen) -> Result<()> {
+    let admin = args.connect.admin().await?;
+    let members = admin.members().await?;
+    let scope = match &args.target {
+        Some(target) => Scope::Node(find(&members, target)?.node.clone()),
+        None if args.replicas => Scope::Replicas(true),
+        None => Scope::All(true),
+    };
+
+    // A node that is joining may stop as a result, so a member takes the command.
+    let connected = admin.own_member(&members).await?;
+    let admin = match connected.in_ring {
+        true => admin,
+        false => observer(&args.connect, &members, &connected).await?,
+    };
+
+    let preview = Cancelled::new(preview(&admin, scope.clone()).await?);
+    if args.confirm.dry_run {
+        return printed(screen.show(&preview));
+    }
+    if !args.confirm.yes {
+        let effects = preview.effects(screen.error_ink);
+        ask(&format!("{effects}take this back?"), screen).await?;
+    }
+
+    let response = withdraw(&admin, scope).await?;
+    if args.confirm.wait {
+        let look = async |admin: &Admin| outcome::of_cancel(&args.connect, admin, &response).await;
+        await_end("cancel", &args.connect, &admin, screen, look).await?;
+    }
+
+    let mut cancelled = Cancelled::new(response);
+    cancelled.ordered = true;
+    cancelled.finished = args.confirm.wait;
+    printed(screen.show(&cancelled))
+}
+
+async fn preview(admin: &Admin, scope: Scope) -> Result<CancelResponse> {
+    let method = |_, request| operator::cancel(admin.link.channel(), request);
+    let answer = admin.call(cancel_call(scope, true), method).await;
+
+    let address = &admin.address;
+    answer.map_err(|status| match status.code() {
+        Code::Unimplemented => Error::Refused(format!(
+            "{address} runs an older release that cannot cancel a change"
+        ))
+        .with_hint("upgrade all nodes, then run `dynamokv settings format-9=on`"),
+        _ => Error::of_status(address, &status),
+    })
+}
+
+async fn withdraw(admin: &Admin, scope: Scope) -> Result<CancelResponse> {
+    let (wait_ms, patient) = admin.for_order();
+    let mut call = cancel_call(scope, false);
+    call.wait_ms = wait_ms;
+
+    let method = |_, request| operator::cancel(admin.link.channel(), request);
+    patient.change(call, method, CHECK_RING).await
+}

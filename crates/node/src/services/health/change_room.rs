@@ -1,0 +1,30 @@
+//! Checks whether the open membership change moves data to a full disk.
+
+use dynamokv_coordinator::View;
+use dynamokv_ring::NodeId;
+
+use super::HealthChecks;
+use super::changes::reports;
+use crate::local::problems::Kind;
+
+pub(super) fn check(health: &HealthChecks, view: &View) {
+    let full = full_receivers(health, view).into_iter();
+    health
+        .problems
+        .replace(Kind::ChangeRoom, full.map(|id| (id, "")));
+}
+
+/// O(members), and O(partitions) for each full disk.
+fn full_receivers(health: &HealthChecks, view: &View) -> Vec<NodeId> {
+    let Some(next) = &view.next else {
+        return Vec::new();
+    };
+
+    let mut full: Vec<NodeId> = next.members().iter().map(|member| member.id).collect();
+    let gossip = health.cluster.gossip();
+    gossip.with(|gossip| full.retain(|id| reports(gossip, *id, Kind::DiskFull)));
+
+    let gains = |id, partition| next.owns(id, partition) && !view.current.owns(id, partition);
+    full.retain(|id| next.partition_ids().any(|partition| gains(*id, partition)));
+    full
+}
