@@ -15,7 +15,7 @@ use crate::support::{
     Client, TestNode, bodies, cluster, config, eventually, on_all_replicas, read_as, settle,
 };
 
-async fn fill(client: &Client, keys: usize, value: &str) {
+pub(crate) async fn fill(client: &Client, keys: usize, value: &str) {
     for n in 0..keys {
         client.put(&format!("key-{n}"), value, b"").await.unwrap();
     }
@@ -26,12 +26,12 @@ async fn preview(client: &Client, request: PreviewChangeRequest) -> PreviewChang
     answer.unwrap().into_inner()
 }
 
-async fn transfers(client: &Client) -> TransfersResponse {
+pub(crate) async fn transfers(client: &Client) -> TransfersResponse {
     let answer = client.admin().transfers(TransfersRequest {}).await;
     answer.unwrap().into_inner()
 }
 
-async fn order(client: &Client, weight: Option<u32>, zone: Option<&str>) {
+pub(crate) async fn order(client: &Client, weight: Option<u32>, zone: Option<&str>) {
     let zone = zone.map(str::to_owned);
     let request = SetPlaceRequest { weight, zone };
     client.admin().set_place(request).await.unwrap();
@@ -42,13 +42,13 @@ fn held(ring: &RingResponse) -> BTreeMap<String, u32> {
     ring.shares.iter().map(share).collect()
 }
 
-fn joiner(name: &str, nodes: &[TestNode]) -> dynamokv::NodeConfig {
+pub(crate) fn joiner(name: &str, nodes: &[TestNode]) -> dynamokv::NodeConfig {
     let mut joiner = config(name);
     joiner.seeds = vec![nodes[0].address().to_owned()];
     joiner
 }
 
-async fn order_replicas(client: &Client, replicas: usize) -> Result<(), tonic::Status> {
+pub(crate) async fn order_replicas(client: &Client, replicas: usize) -> Result<(), tonic::Status> {
     let change = SettingChange {
         name: "replicas".to_owned(),
         value: Some(replicas.to_string()),
