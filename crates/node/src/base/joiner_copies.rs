@@ -4,38 +4,44 @@
 //! then it can hand its copies over. Later, these could bring deleted keys back. The node then
 //! deletes them unsent, which loses nothing: the old ring had every acknowledged write.
 //!
-//! A node that [rejoins](crate::rejoin) with data of its own deletes nothing unsent.
+//! A node that has [rejoined](crate::rejoin) may have the only copy of a write. It stops instead.
 
 use dynamokv_coordinator::View;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::Error;
 use dynamokv_storage::planted::{self, Bug};
 
-use crate::base::{Base, saved_state};
+use crate::base::Base;
+use crate::base::saved_state::{self, JoinStart};
 
-/// Returns whether this node has any record.
-pub(crate) fn exist(base: &Base) -> Result<bool, Error> {
-    let page = base.store.scan(TokenRange::ALL, None, 1, 1)?;
-    Ok(!page.entries.is_empty() || page.next.is_some())
-}
-
-/// Notes that all later copies are younger than now, if there is none yet. Not synced.
-pub(crate) fn note_if_empty(base: &Base) -> Result<(), Error> {
-    if !exist(base)? {
-        saved_state::save_last_empty(&base.store, base.clock.machine_ms())?;
+/// Notes the time after which this node, which is no member, takes its copies. Not synced.
+pub(crate) fn note_start(base: &Base, is_in_change: bool) -> Result<(), Error> {
+    let start = JoinStart {
+        at_ms: base.clock.machine_ms(),
+        had_records: has_records(base)?,
+    };
+    if !start.had_records || is_in_change && saved_state::load_join_start(&base.store)?.is_none() {
+        saved_state::save_join_start(&base.store, start)?;
     }
     Ok(())
 }
 
-/// Returns whether this node is a former joiner that must not send its copies. Half of the grace
-/// time is left for wrong clocks and slow messages.
-pub(crate) fn are_too_old(base: &Base, view: &View) -> Result<bool, Error> {
+/// Returns the start of the join, if this node is a former joiner with copies that it must not
+/// send. Half of the grace time is left for wrong clocks and slow messages.
+pub(crate) fn too_old(base: &Base, view: &View) -> Result<Option<JoinStart>, Error> {
     if view.has_member(base.me) || planted::is(Bug::OldCopiesHandedOver) {
-        return Ok(false);
+        return Ok(None);
     }
+    let Some(start) = saved_state::load_join_start(&base.store)? else {
+        return Ok(None);
+    };
 
-    let age_max_ms = base.config.tombstone_grace().as_millis() / 2;
-    let is_old =
-        |since_ms| u128::from(base.clock.machine_ms().saturating_sub(since_ms)) > age_max_ms;
-    Ok(saved_state::load_last_empty(&base.store)?.is_some_and(is_old))
+    let age_ms = base.clock.machine_ms().saturating_sub(start.at_ms);
+    let is_old = u128::from(age_ms) > base.config.tombstone_grace().as_millis() / 2;
+    Ok((is_old && has_records(base)?).then_some(start))
+}
+
+fn has_records(base: &Base) -> Result<bool, Error> {
+    let page = base.store.scan(TokenRange::ALL, None, 1, 1)?;
+    Ok(!page.entries.is_empty() || page.next.is_some())
 }

@@ -97,8 +97,13 @@ pub(crate) async fn cancel(
 /// Takes a node that an operator removes out of the open change, if it only joins there. Ends the
 /// wait for its replacement. Returns whether it has withdrawn a join.
 ///
-/// Without a majority it does neither, and the rules for removing a member apply.
-pub(crate) async fn before_removal(base: &Base, metadata: &Metadata, node: NodeId) -> bool {
+/// # Errors
+/// [`AdminError::Unknown`] if no majority has answered.
+pub(crate) async fn before_removal(
+    base: &Base,
+    metadata: &Metadata,
+    node: NodeId,
+) -> Result<bool, AdminError> {
     let catalog = &metadata.catalog;
     let mut was_joining = false;
     let mut edit = |ledger: &mut Ledger| {
@@ -114,12 +119,11 @@ pub(crate) async fn before_removal(base: &Base, metadata: &Metadata, node: NodeI
         }
     };
 
-    node != base.me
-        && verdict::would_change(catalog, &mut edit)
-        && verdict::update(base, catalog, COMMAND_WAIT / 2, edit)
-            .await
-            .is_ok()
-        && was_joining
+    if node == base.me || !verdict::would_change(catalog, &mut edit) {
+        return Ok(false);
+    }
+    verdict::update(base, catalog, COMMAND_WAIT / 2, edit).await?;
+    Ok(was_joining)
 }
 
 /// Enters the cancellation into a ledger, which stays as it is after an error.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
-use dynamokv_gossip::Status;
+use dynamokv_gossip::{ClusterFacts, Gossip, Status};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
@@ -60,15 +60,7 @@ pub(super) async fn run(
     let orphaned: Vec<PartitionId> = gained.iter().copied().filter(is_due).collect();
 
     if !orphaned.is_empty() && registers.keyspaces.serves_linearizable() {
-        // A node that has left the ring runs for as long as it keeps a copy.
-        let members = view.current.members().iter().map(|member| member.id);
-        let mut nodes: BTreeSet<NodeId> = members.collect();
-        registers.cluster.gossip().with(|gossip| {
-            let leaving = gossip
-                .members()
-                .filter(|state| state.profile.status == Status::Leaving);
-            nodes.extend(leaving.map(|state| state.id));
-        });
+        let mut nodes = registers.cluster.gossip().with(|gossip| holders(gossip));
         nodes.retain(|id| {
             *id != registers.me && !removed.contains(id) && !planted::is(Bug::KeptCopiesIgnored)
         });
@@ -88,6 +80,17 @@ pub(super) async fn run(
     salvaged.retain(|(ring, _)| *ring == view.fence.number);
     salvaged.extend(orphaned.into_iter().map(|id| (view.fence.number, id)));
     Ok(())
+}
+
+/// Returns the nodes that may have a copy: those of both rings, live former joiners, and those that
+/// have left the ring, which run for as long as they keep one.
+fn holders(gossip: &Gossip) -> BTreeSet<NodeId> {
+    let others = gossip.members().filter(|state| {
+        state.profile.status == Status::Leaving
+            || state.stage_mark().is_some() && gossip.is_live(state.id)
+    });
+    let in_rings = gossip.facts().into_iter().flat_map(ClusterFacts::needed);
+    in_rings.chain(others.map(|state| state.id)).collect()
 }
 
 /// Takes the copies of one node that are later than this node's.

@@ -18,8 +18,8 @@ use dynamokv_storage::{Batch, Engine, ObjectStore};
 
 use self::nodes::{has_changed, nodes_from_text, stage_nodes};
 pub(crate) use self::request::{
-    WeightAndZone, load_weight_and_zone, load_withdrawn, save_leaving, save_weight_and_zone,
-    save_withdrawn,
+    JoinStart, WeightAndZone, load_join_start, load_weight_and_zone, load_withdrawn,
+    save_join_start, save_leaving, save_weight_and_zone, save_withdrawn,
 };
 use crate::Error;
 
@@ -36,8 +36,6 @@ const REMOVALS: &str = "cluster/remove";
 const MEMBER: &str = "cluster/member";
 /// Not empty once this node was asked to leave.
 const LEAVING: &str = "cluster/leaving";
-/// When a joiner last had no record, as a big-endian number.
-const LAST_EMPTY: &str = "cluster/last-empty";
 /// The partitions that need a refill, separated by commas, or [`ALL`].
 const REFILL: &str = "cluster/forgotten";
 /// Not empty if only the latest writes before a stop may be missing there.
@@ -393,7 +391,7 @@ pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Resul
         REMOVALS,
         MEMBER,
         LEAVING,
-        LAST_EMPTY,
+        request::JOIN_START,
         REFILL,
         REFILL_LATEST_ONLY,
         STALE,
@@ -458,29 +456,6 @@ pub(crate) fn drop_transfer_progress(
 
 fn transfer_entry(partition: PartitionId) -> String {
     format!("transfer/{}", partition.0)
-}
-
-/// Saves when this node, which is no member, had no record. Not synced.
-pub(crate) fn save_last_empty(
-    store: &ObjectStore,
-    at_ms: u64,
-) -> Result<(), dynamokv_storage::Error> {
-    let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, LAST_EMPTY, at_ms.to_be_bytes());
-    store.write(batch).map(drop)
-}
-
-/// Returns what [`save_last_empty`] has saved, unless this node has become a member since.
-pub(crate) fn load_last_empty(store: &ObjectStore) -> Result<Option<u64>, dynamokv_storage::Error> {
-    match store.meta_get(MEMBER)? {
-        Some(_) => Ok(None),
-        None => load_number(store, LAST_EMPTY),
-    }
-}
-
-fn load_number(store: &ObjectStore, entry: &str) -> Result<Option<u64>, dynamokv_storage::Error> {
-    let bytes = store.meta_get(entry)?.unwrap_or_default();
-    Ok(bytes.as_ref().try_into().ok().map(u64::from_be_bytes))
 }
 
 /// Saves which nodes this one was asked to remove.

@@ -1,17 +1,27 @@
-//! What this node requests of the next membership change: to leave, or another weight or zone.
+//! What this node requests of the next membership change: to join, to leave, or another place.
 
 use std::num::NonZeroU32;
 
 use dynamokv_ring::Zone;
 use dynamokv_storage::{Batch, ObjectStore};
 
-use super::{LEAVING, load_number};
+use super::{LEAVING, MEMBER};
 use crate::{Error, NodeConfig};
 
 /// The weight and zone set by an operator, and on the next line those configured at that time.
 const WEIGHT_AND_ZONE: &str = "cluster/place";
 /// The serial of the last withdrawal that this node has carried out, as a big-endian number.
 const WITHDRAWN: &str = "cluster/withdrawn";
+/// A [`JoinStart`]: a big-endian number and a byte.
+pub(super) const JOIN_START: &str = "cluster/join-start";
+
+/// The state of a node before it took any copy as a joiner.
+#[derive(Clone, Copy)]
+pub(crate) struct JoinStart {
+    /// In milliseconds since the Unix epoch.
+    pub(crate) at_ms: u64,
+    pub(crate) had_records: bool,
+}
 
 /// The weight and failure zone of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +102,36 @@ pub(crate) async fn save_withdrawn(
 
 /// Returns the serial that [`save_withdrawn`] has saved.
 pub(crate) fn load_withdrawn(store: &ObjectStore) -> Result<Option<u64>, Error> {
-    Ok(load_number(store, WITHDRAWN)?)
+    let bytes = store.meta_get(WITHDRAWN)?.unwrap_or_default();
+    Ok(bytes.as_ref().try_into().ok().map(u64::from_be_bytes))
+}
+
+/// Saves the start of a join. Not synced.
+pub(crate) fn save_join_start(
+    store: &ObjectStore,
+    start: JoinStart,
+) -> Result<(), dynamokv_storage::Error> {
+    let mut value = start.at_ms.to_be_bytes().to_vec();
+    value.push(start.had_records.into());
+
+    let mut batch = Batch::new();
+    ObjectStore::stage_meta(&mut batch, JOIN_START, value);
+    store.write(batch).map(drop)
+}
+
+/// Returns what [`save_join_start`] has saved, unless this node has become a member since.
+pub(crate) fn load_join_start(
+    store: &ObjectStore,
+) -> Result<Option<JoinStart>, dynamokv_storage::Error> {
+    if store.meta_get(MEMBER)?.is_some() {
+        return Ok(None);
+    }
+
+    let value = store.meta_get(JOIN_START)?.unwrap_or_default();
+    Ok(value.split_first_chunk().map(|(at_ms, flag)| JoinStart {
+        at_ms: u64::from_be_bytes(*at_ms),
+        had_records: flag != [0],
+    }))
 }
 
 fn stage_weight_and_zone(batch: &mut Batch, ordered: &WeightAndZone, configured: &WeightAndZone) {

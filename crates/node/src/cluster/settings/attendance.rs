@@ -21,7 +21,8 @@ pub(crate) struct Attendance {
     members: BTreeSet<NodeId>,
     /// The nodes that are not away: neither down, nor failing their probes.
     pub(crate) present: BTreeSet<NodeId>,
-    /// Whether a node that leaves or is removed may return with keys. It is never awaited.
+    /// Whether a node that leaves, is removed or has failed to join may return with keys. It is
+    /// never awaited.
     has_lost_holder: bool,
     allows_absence: bool,
     write_quorum: usize,
@@ -58,8 +59,15 @@ impl Attendance {
             let removes_any = gossip
                 .open_change()
                 .is_some_and(|open| !open.removing.is_empty());
+            let has_former_joiner = gossip.members().any(|state| {
+                state.profile.status.wants_in()
+                    && state.stage_mark().is_some()
+                    && !members.contains(&state.id)
+            });
+
             Self {
-                has_lost_holder: allows_absence && (removes_any || !leaving.is_subset(&members)),
+                has_lost_holder: allows_absence
+                    && (removes_any || has_former_joiner || !leaving.is_subset(&members)),
                 members,
                 present,
                 allows_absence,

@@ -26,6 +26,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{
     Change, ChangeProgress, ClusterFacts, Gossip, KEY_REMOVE, KEY_REPLACES, Stage, StageMark,
     Status,
@@ -183,6 +184,12 @@ impl ChangeExecutor {
             other => other,
         })?;
 
+        // Only an operator can weigh the node's own writes against deleted keys, by `rejoin`.
+        let too_old = joiner_copies::too_old(&self.base, &self.base.cluster.view())?;
+        if let Some(start) = too_old.filter(|start| start.had_records) {
+            return Err(rejoin::removed(&self.base, start.at_ms));
+        }
+
         // Gossip may have brought other facts during the save.
         let is_outdated = self.with_gossip(|gossip| gossip.facts() != self.saved.facts.as_ref());
         self.seal()?;
@@ -261,7 +268,8 @@ impl ChangeExecutor {
             self.mark_missed_gains(facts).await?;
         }
         if !now.member && now.facts != self.saved.facts {
-            joiner_copies::note_if_empty(&self.base)?;
+            let is_in_change = now.facts.as_ref().is_some_and(|facts| facts.in_a_ring(me));
+            joiner_copies::note_start(&self.base, is_in_change)?;
         }
         self.save(now).await
     }

@@ -54,13 +54,15 @@ pub(crate) async fn run(
 
     loop {
         let view = base.cluster.view();
-        let due =
-            view.next.is_none() && view.fence.cluster != 0 && done_for != Some(view.fence.number);
+
+        // A pass does not wait for an open change: after an abort, the disk may be full of copies.
+        // The ring number grows when that change ends, so a whole pass follows.
+        let due = view.fence.cluster != 0 && done_for != Some(view.fence.number);
         if due {
             match clean_up(base, hints, registers, &view, &retries, worker).await {
-                Ok(keeps_registers) => {
+                Ok(is_partial) => {
                     done_for = Some(view.fence.number);
-                    if !keeps_registers {
+                    if !is_partial {
                         base.cluster.cleanup_done(view.fence.number);
                     }
                 }
@@ -84,7 +86,7 @@ pub(crate) async fn run(
 }
 
 /// Cleans up everything that this node does not own. A range that fails does not delay the others.
-/// Returns whether it keeps registers until the next change.
+/// Returns whether anything must stay until a change has ended.
 async fn clean_up(
     base: &Base,
     hints: &Hints,
@@ -94,11 +96,16 @@ async fn clean_up(
     worker: &Worker,
 ) -> Result<bool, crate::Error> {
     let ring = view.current.as_ref();
-    let unowned = ring.partition_ids().filter(|id| !ring.owns(base.me, *id));
+    let unowned = ring
+        .partition_ids()
+        .filter(|id| !view.stores(base.me, ring.range_of(*id).first));
     // Neighbouring ranges are read together: there may be many partitions with few keys each.
     let unowned = Ranges::union(unowned.map(|id| ring.range_of(id)).collect());
 
-    let mut cleaned_up = local::release_unowned(registers).map_err(Into::into);
+    let mut cleaned_up = match view.next {
+        Some(_) => Ok(true),
+        None => local::release_unowned(registers).map_err(Into::into),
+    };
     let ranges: Vec<TokenRange> = unowned.iter().collect();
     for (done, &range) in ranges.iter().enumerate() {
         cleaned_up = clean_up_range(base, hints, ring, range, retries)
@@ -108,7 +115,7 @@ async fn clean_up(
     }
 
     // A node that leaves for good delivers its hints first.
-    if !ring.contains(base.me) {
+    if !view.has_member(base.me) {
         for target in hints.targets() {
             if !hints.held(target)?.is_empty() {
                 return Err(crate::Error::HintsLeft { target });

@@ -27,7 +27,8 @@ const RESTARTS_MAX: u32 = 5;
 /// Gossip intervals for which a joiner must answer after its first abort. Each further one more
 /// than doubles them.
 const PROBATION_INTERVALS: u32 = 10;
-const DOUBLINGS_MAX: usize = 6;
+/// Number of aborts after which a join is withdrawn. Each one makes tombstones wait anew.
+pub(super) const ABORTS_MAX: usize = 6;
 
 /// What this member has seen of each joiner.
 #[derive(Default)]
@@ -116,7 +117,7 @@ impl Joiners {
             let Some(record) = records.get(&id).filter(|record| record.answers) else {
                 return Some(WaitReason::Silent);
             };
-            let factor = (1 << ledger.aborts_by(id).min(DOUBLINGS_MAX)) - 1;
+            let factor = (1 << ledger.aborts_by(id).min(ABORTS_MAX)) - 1;
             let probation = base.config.gossip_interval() * PROBATION_INTERVALS * factor;
             (record.since.elapsed() < probation).then_some(WaitReason::Probation)
         };
@@ -173,8 +174,7 @@ impl Joiners {
 
 /// Answers the call of a member with the text of this node's stage.
 pub(crate) fn answer(base: &Base) -> Result<String, ReplicaError> {
-    let has_old_copies =
-        joiner_copies::are_too_old(base, &base.cluster.view())? && joiner_copies::exist(base)?;
+    let has_old_copies = joiner_copies::too_old(base, &base.cluster.view())?.is_some();
     if has_old_copies || base.cluster.is_quarantined() {
         return Err(ReplicaError::Failed("this node cannot join yet".to_owned()));
     }

@@ -150,6 +150,12 @@ impl Open {
             ledger.vacate(NodeId(*replaced));
         }
         ledger.add(self.verdict_of(false, lost));
+
+        for joiner in lost {
+            if ledger.aborts_by(*joiner) >= joiners::ABORTS_MAX {
+                ledger.withdraw(*joiner, self.change.target.number);
+            }
+        }
     }
 
     fn verdict_of(&self, is_commit: bool, lost: &[NodeId]) -> Verdict {

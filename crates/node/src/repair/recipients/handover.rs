@@ -65,8 +65,8 @@ impl<'a> Handover<'a> {
         entries: &[Entry],
         recipients: impl Fn(Token) -> Vec<NodeId>,
     ) -> Result<Vec<bool>, Error> {
-        if joiner_copies::are_too_old(self.base, self.view)? {
-            return Ok(vec![true; entries.len()]);
+        if let Some(start) = joiner_copies::too_old(self.base, self.view)? {
+            return Ok(vec![!start.had_records; entries.len()]);
         }
 
         let that_are_away = |token, is_away: bool| {

@@ -343,8 +343,18 @@ impl AdminService for Services {
         let saved = saved_state::save_removals(&self.core.store, &earlier).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;
 
+        // An operator that overrides the majority needs no vote.
+        let was_joining = match cancel::before_removal(&self.core, &self.core.metadata, node).await
+        {
+            Err(error) if !request.without_majority => {
+                return Err(AdminError::Unknown(format!(
+                    "{error}; start these members, or remove them first"
+                )));
+            }
+            voted => voted.unwrap_or(false),
+        };
+
         // Gossip has nothing to remove of a former joiner that it has not met.
-        let was_joining = cancel::before_removal(&self.core, &self.core.metadata, node).await;
         if was_joining && gossip.with(|gossip| gossip.member(node).is_none()) {
             return Ok(pb::RemoveResponse {});
         }
