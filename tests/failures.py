@@ -8,9 +8,9 @@ It must succeed where its cell says so, and fail everywhere else.
 import argparse
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import count, product
 from pathlib import Path
@@ -28,14 +28,29 @@ HEADING = "## Which calls keep working"
 ZONES = ["a", "a", "b", "b", "c"]
 # A key has one replica in each zone.
 PLACEMENTS = [frozenset(replicas) for replicas in product((0, 1), (2, 3), (4,))]
+CHANGE = "During a change"
+# In that change, a node on the smaller side leaves, and the other node of its zone takes its keys.
+LEAVER = 0
+SUCCESSOR = 1
+# These keep the change at its transfers until the network is cut.
+SLOW_TRANSFERS = "--transfer-mib-per-second 1"
+BALLAST_MIB = 60
 # The groups of nodes that reach each other. All other nodes are killed.
 FAULTS = {
     "One node down": [Side({1, 2, 3, 4})],
     "Two nodes down": [Side({1, 3, 4})],
     "Network partition": [Side({0, 2}), Side({1, 3, 4})],
     "One zone down": [Side({2, 3, 4})],
+    CHANGE: [Side({0, 2}), Side({1, 3, 4})],
 }
-REPLICAS_NEEDED = {"yes": 0, "needs 1 replica": 1, "needs 2 replicas": 2, "no": 4}
+BOTH_RINGS = "needs 2 old and 2 new"
+REPLICAS_NEEDED = {
+    "yes": 0,
+    "needs 1 replica": 1,
+    "needs 2 replicas": 2,
+    BOTH_RINGS: 2,
+    "no": 4,
+}
 READ_QUORUM = 2
 # A client tries until its timeout, so this is the duration of a call that is to fail.
 FAILURE_TIMEOUT_S = 1.0
@@ -204,34 +219,39 @@ def read_table() -> dict[str, dict[str, str]]:
 
 
 class Keys:
-    """Finds unused keys by the number of their replicas on a side."""
+    """Finds unused keys by their replicas."""
 
     def __init__(self, nodes: Site) -> None:
         self._nodes = nodes
         self._numbers = count()
         self._unused: defaultdict[tuple[str, Side], list[str]] = defaultdict(list)
 
-    def take(self, keyspace: str, side: Side, replicas: int) -> str:
-        while True:
-            for placement in PLACEMENTS:
-                unused = self._unused[keyspace, placement]
-                if unused and len(placement & side) == replicas:
-                    return unused.pop()
-
+    def take(self, keyspace: str, replicas: Side) -> str:
+        unused = self._unused[keyspace, replicas]
+        while not unused:
             key = f"k{next(self._numbers)}"
             placement = self._nodes.owners(keyspace, key)
             assert placement in PLACEMENTS, f"{key} has the replicas {placement}"
             self._unused[keyspace, placement].append(key)
+        return unused.pop()
+
+
+def after(fault: str, placement: Side) -> Side:
+    """Returns the replicas of a key in the next ring."""
+    return placement - {LEAVER} | {SUCCESSOR} if fault == CHANGE else placement
 
 
 def checks_of_cell(name: str, fault: str, cell: str, keys: Keys) -> list[Check]:
     checks = []
     for side in FAULTS[fault]:
-        for replicas in {len(placement & side) for placement in PLACEMENTS}:
-            key = keys.take(CALLS[name].keyspace, side, replicas)
-            checks.append(
-                Check(name, side, replicas, key, replicas >= REPLICAS_NEEDED[cell])
-            )
+        cases = {
+            (len(placement & side), len(after(fault, placement) & side)): placement
+            for placement in PLACEMENTS
+        }
+        for (old, new), placement in cases.items():
+            key = keys.take(CALLS[name].keyspace, placement)
+            counted = min(old, new) if cell == BOTH_RINGS else old
+            checks.append(Check(name, side, old, key, counted >= REPLICAS_NEEDED[cell]))
 
     if cell != "yes" and all(check.is_to_work for check in checks):
         raise SystemExit(f"FAILED: {name}, {fault}: works for every key; write yes")
@@ -295,6 +315,24 @@ def broken(nodes: Site, sides: list[Side]) -> AbstractContextManager[None]:
     return nodes.killed([node for node in range(len(ZONES)) if node not in sides[0]])
 
 
+@contextmanager
+def leaving(nodes: Site) -> Iterator[None]:
+    """Begins a leave. Cancels it afterwards, which fails unless it has been open all the time."""
+    client = kv.Client(machine.http for machine in nodes.machines)
+    client = client.with_options(keyspace="ballast", timeout=PATIENCE_S)
+    for number in range(BALLAST_MIB * 8):
+        client.put(f"b{number}", bytes(128 << 10))
+
+    def is_copying(address: str) -> bool:
+        change = nodes.cluster.json(f"ring --node {address}")["open"]
+        return bool(change) and change["stage"] in ("double", "streamed")
+
+    nodes.cluster.run(f"leave n{LEAVER + 1} --yes")
+    await_that("data moves", lambda: all(map(is_copying, nodes.cluster.addresses)))
+    yield
+    nodes.cluster.run(f"cancel --yes --node {nodes.machines[SUCCESSOR].grpc}")
+
+
 def run_column(nodes: Site, fault: str, checks: list[Check]) -> list[str]:
     """Returns what differs from the table."""
     sides = FAULTS[fault]
@@ -314,7 +352,8 @@ def run_column(nodes: Site, fault: str, checks: list[Check]) -> list[str]:
     for check in checks:
         store(clients[check.side], check)
 
-    with broken(nodes, sides), ThreadPoolExecutor(8) as threads:
+    change = leaving(nodes) if fault == CHANGE else nullcontext()
+    with change, broken(nodes, sides), ThreadPoolExecutor(8) as threads:
         await_that(f"all nodes have noticed {fault}", is_noticed)
         findings = list(threads.map(run, checks))
 
@@ -333,7 +372,7 @@ def main() -> None:
     isolate()
 
     findings = []
-    with site(options.program, ZONES) as nodes:
+    with site(options.program, ZONES, SLOW_TRANSFERS) as nodes:
         for keyspace, settings in KEYSPACES.items():
             nodes.cluster.run(f"keyspace create {keyspace} {settings}")
 

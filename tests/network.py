@@ -133,12 +133,12 @@ def _index(name: str) -> int:
 
 
 @contextmanager
-def site(program: str, zones: Sequence[str]) -> Iterator[Site]:
-    """Starts a node with the default settings for each entry of `zones`."""
+def site(program: str, zones: Sequence[str], options: str = "") -> Iterator[Site]:
+    """Starts a node for each entry of `zones`, with the default settings except for `options`."""
     machines = [Machine() for _ in zones]
     http = [machine.http for machine in machines]
     places = [
-        Place(machine.grpc, machine.prefix, f"--insecure --zone {zone}")
+        Place(machine.grpc, machine.prefix, f"--insecure --zone {zone} {options}")
         for machine, zone in zip(machines, zones)
     ]
     with ExitStack() as stack:
