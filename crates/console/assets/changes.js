@@ -113,8 +113,8 @@ export function changes() {
       previewed = open;
     },
     view(cluster) {
-      const { change, pending } = cluster;
-      const requests = [change?.number, ...pending.map(({ node, wish }) => `${node} ${wish}`)].join();
+      const { change, pending, replicas_asked } = cluster;
+      const requests = [change?.number, replicas_asked, ...pending.map(({ node, wish }) => `${node} ${wish}`)].filter(Boolean).join();
       const wish = (/** @type {Cluster["pending"][0]} */ { node, wish, waits_for }) =>
         h("p.stale", {}, h("b", {}, `${names(cluster, [node])} asks to ${wish}. `), commands(`It waits for ${waits_for}.`));
       return [
@@ -122,8 +122,9 @@ export function changes() {
         card(
           "In progress",
           change && note(`change ${count(change.number)}`),
-          change ? progress(cluster, change, windows.nodes) : pending.length === 0 && empty("The members are not changing."),
+          change ? progress(cluster, change, windows.nodes) : !requests && empty("The members are not changing."),
           windows.pending.show(pending, (some) => some.map(wish)),
+          replicas_asked && h("p", {}, `${count(replicas_asked)} replicas of each key are requested.`),
           canceller.view(requests),
           change && pending.length === 0 && h("div", { "data-key": "moves" }, when(loaded.open, (preview) => moves(cluster, { ...preview, warnings: [] }, windows.open))),
         ),

@@ -64,6 +64,7 @@ export interface Cluster {
   /** The owners of evenly spread partitions, by their places in `members`. */
   arcs: number[][];
   change: Change | null;
+  replicas_asked: number | null;
   pending: { node: string; wish: string; waits_for: string }[];
   backup: { name: string; began_ms: number } | null;
   points: Point[];

@@ -185,6 +185,13 @@ test("a viewer with the role maintain cancels a leave", async (t) => {
   await press("Yes, cancel it");
   await see("The members are not changing.");
   await see("Cancelled: the request of n5 to leave");
+
+  await cli("set-replicas", "7", "--yes");
+  await see("7 replicas of each key are requested.");
+  await press("Cancel the change…");
+  await press("Yes, cancel it");
+  await see("The members are not changing.");
+
   await page.getByRole("link", { name: "Events", exact: true }).click();
   await see("cancel for keeper");
 });

@@ -56,12 +56,26 @@ pub(crate) struct Shown<'a> {
     members: Vec<Value>,
     partitions: u32,
     replicas: u32,
+    /// Another number of replicas that is requested.
+    replicas_asked: Option<u32>,
     arcs: Vec<Vec<usize>>,
     change: Option<Value>,
     pending: Vec<Value>,
     backup: Option<Value>,
     points: Vec<Point>,
     events: &'a [Event],
+}
+
+/// Returns the cluster setting `replicas`, if an operator has set it.
+async fn replicas_set(cluster: &Cluster) -> Option<u32> {
+    let request = pb::SettingsRequest {
+        without_keyspaces: true,
+    };
+    let answer = cluster.ask_any(request, method!(AdminClient::settings));
+    let mut settings = answer.await.ok()?.settings.into_iter();
+
+    let replicas = settings.find(|setting| setting.name == "replicas" && setting.set)?;
+    replicas.value.parse().ok()
 }
 
 impl Overview {
@@ -81,7 +95,7 @@ impl Overview {
                 .unwrap_or_default()
         };
         let known = self.ring.as_ref().map(|(version, _)| *version);
-        let (answers, resources, shares, topology) = tokio::join!(
+        let (answers, resources, shares, topology, replicas_set) = tokio::join!(
             cluster.ask_each(&asked, next, method!(MonitorClient::read_activity)),
             cluster.ask_each(
                 &asked,
@@ -90,6 +104,7 @@ impl Overview {
             ),
             cluster.ask_any(pb::RingRequest::default(), method!(AdminClient::ring)),
             cluster.ask_any(pb::TopologyRequest { known }, method!(KvClient::topology)),
+            replicas_set(cluster),
         );
 
         // A node outside of a cluster has none.
@@ -112,7 +127,7 @@ impl Overview {
             .drain(..self.events.len().saturating_sub(EVENTS_MAX));
         let present: BTreeSet<&String> = members.iter().map(|member| &member.node).collect();
         self.nodes.retain(|id, _| present.contains(id));
-        Ok(self.show(&members, shares?))
+        Ok(self.show(&members, shares?, replicas_set))
     }
 
     fn take(
@@ -160,7 +175,12 @@ impl Overview {
             .err()
     }
 
-    fn show(&self, members: &[Member], shares: pb::RingResponse) -> Shown<'_> {
+    fn show(
+        &self,
+        members: &[Member],
+        shares: pb::RingResponse,
+        replicas_set: Option<u32>,
+    ) -> Shown<'_> {
         let answers = members
             .iter()
             .filter_map(|member| Some((member, self.answer(member)?)));
@@ -225,6 +245,7 @@ impl Overview {
             problems,
             partitions: shares.partitions,
             replicas: shares.replicas,
+            replicas_asked: replicas_set.filter(|set| *set != shares.replicas),
             arcs: ring
                 .map(|ring| ring::arcs(ring, members))
                 .unwrap_or_default(),

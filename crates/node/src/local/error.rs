@@ -165,8 +165,8 @@ pub enum Error {
     },
     /// The node has left the cluster as requested, and its data is with the other members.
     #[error(
-        "this node has left the cluster, as requested by `leave` or `cancel`; to join again, it \
-         needs an empty data directory"
+        "this node has left the cluster, as requested or because its join was cancelled; \
+         to join again, it needs an empty data directory"
     )]
     Left,
     /// The node is stopping.
