@@ -16,9 +16,11 @@ use tokio::time::sleep;
 use crate::admin::Admin;
 use crate::dice::Dice;
 use crate::invariants::Violation;
+use crate::limits::Limit;
 use crate::plan::Fault;
 use crate::world::World;
 
+const NAME: &str = "backups_have_what_live_nodes_hold";
 const THINK_MAX: Duration = Duration::from_secs(3);
 /// A backup is given up after so many failed pages.
 const FAILURES_MAX: usize = 3;
@@ -157,6 +159,8 @@ impl Backup {
             .map(|(had, node)| (had, values(node), node.parts.id()))
             .collect();
         let are_all = witnesses.len() == self.members.len();
+        world.judges(NAME, Limit::BackupWithoutMember.when(!are_all));
+
         for (had, has, node) in &witnesses {
             let is_held = |value: &&(ObjectKey, Dot)| {
                 has.contains(value)
@@ -181,7 +185,7 @@ impl Backup {
 
 fn broken(world: &World, story: String) {
     world.break_promise(Violation {
-        invariant: "backups_have_what_live_nodes_hold",
+        invariant: NAME,
         key: None,
         story,
     });

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dynamokv::coordinator::Fence;
-use dynamokv::ring::{NodeId, Placement};
+use dynamokv::coordinator::View;
+use dynamokv::ring::NodeId;
 
+use crate::admin::Admin;
 use crate::history::Moment;
 use crate::host::Host;
+use crate::invariants::changes_go_on::members;
 use crate::network::Place;
 use crate::plan::Fault;
 use crate::world::World;
@@ -19,10 +21,6 @@ pub(crate) struct Conditions {
     nodes: BTreeMap<usize, Observed>,
     /// When each link between two places last had a fault, in either direction.
     faulty_links: BTreeMap<(usize, usize), Moment>,
-    /// The ring that was seen last.
-    ring: Option<(Fence, Arc<dyn Placement>)>,
-    /// When the members were last seen changing.
-    changing: Option<Moment>,
 }
 
 /// What was observed of the node at one place.
@@ -35,28 +33,30 @@ struct Observed {
     sick: Option<Moment>,
     /// When it last ran, but may have refused reads.
     refusing: Option<Moment>,
-    /// When it last ran.
-    running: Option<Moment>,
+
+    /// Its views, each with when it was last seen.
+    views: Vec<(Arc<View>, Moment)>,
 }
 
 /// What has held without interruption from some moment until now.
 pub(crate) struct Period {
-    pub(crate) ring: Arc<dyn Placement>,
-    /// For each healthy member, the healthy ones with which it could talk both ways, and itself.
+    /// The views that the healthy nodes have had.
+    pub(crate) views: Vec<Arc<View>>,
+    /// For each healthy node, the healthy ones with which it could talk both ways, and itself.
     pub(crate) reached: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// The members that, at any time, ran without being able to tell what they have.
+    /// The nodes that, at any time, ran without being able to tell what they have.
     pub(crate) refusing: BTreeSet<NodeId>,
-    /// The members that were down.
-    pub(crate) down: BTreeSet<NodeId>,
+    /// The nodes that have run at any time.
+    pub(crate) running: BTreeSet<NodeId>,
 }
 
 impl Conditions {
     /// Notes all present faults. Must be called before a fault ends.
     pub(crate) fn observe(&mut self, world: &World) {
         let now = world.now();
+        let trusted = trusted(world);
         for place in 0..world.places() {
-            self.observe_node(world, place);
-            self.observe_ring(world, place);
+            self.observe_node(world, place, trusted.contains(&place));
 
             for other in 0..world.places() {
                 let is_clear = world.network(|network| {
@@ -69,17 +69,24 @@ impl Conditions {
         }
     }
 
-    fn observe_node(&mut self, world: &World, place: usize) {
+    fn observe_node(&mut self, world: &World, place: usize, is_trusted: bool) {
         let now = world.now();
         let node = self.nodes.entry(place).or_default();
         let start = world.host(place, |host| host.start_number());
         let parts = world.host(place, |host| host.parts().cloned());
         if let Some(parts) = &parts {
             node.id = Some(parts.id());
-            node.running = Some(now);
+
+            let view = parts.view();
+            let is_same = |known: &View| {
+                (known.me, known.fence, known.phase) == (view.me, view.fence, view.phase)
+            };
+            node.views.pop_if(|(known, _)| is_same(known));
+            node.views.push((view, now));
         }
 
-        let is_ready = world.host(place, |host| is_sound(host))
+        let is_ready = is_trusted
+            && world.host(place, |host| is_sound(host))
             && match node.ready {
                 Some(ready) => ready == start,
                 None => parts.as_ref().is_some_and(|parts| parts.is_ready()),
@@ -96,32 +103,23 @@ impl Conditions {
         }
     }
 
-    fn observe_ring(&mut self, world: &World, place: usize) {
-        let view = world.host(place, |host| host.parts().map(|parts| parts.view()));
-        let Some(view) = view.filter(|view| view.has_member(view.me)) else {
-            return;
-        };
-
-        let before = self.ring.replace((view.fence, Arc::clone(&view.current)));
-        if view.next.is_some() || before.is_some_and(|(fence, _)| fence != view.fence) {
-            self.changing = Some(world.now());
-        }
-    }
-
-    /// Returns what has held since `from`; `None` if the members have changed.
-    pub(crate) fn since(&self, from: Moment) -> Option<Period> {
+    /// Returns what has held since `from`.
+    pub(crate) fn since(&self, from: Moment) -> Period {
         let is_over = |last: Option<Moment>| last.is_none_or(|last| last < from);
-        let (_, ring) = self.ring.as_ref().filter(|_| is_over(self.changing))?;
 
         let mut healthy = Vec::new();
-        let mut down = BTreeSet::new();
+        let mut views = Vec::new();
+        let mut running = BTreeSet::new();
         let mut refusing = BTreeSet::new();
         for (place, node) in &self.nodes {
-            match node.id.filter(|id| ring.contains(*id)) {
-                Some(id) if is_over(node.sick) => healthy.push((*place, id)),
-                Some(id) if is_over(node.running) => down.extend([id]),
-                Some(id) if !is_over(node.refusing) => refusing.extend([id]),
-                _ => {}
+            let recent = node.views.iter().filter(|(_, seen)| *seen >= from);
+            let ids = recent.clone().map(|(view, _)| view.me);
+            running.extend(ids.clone());
+            if is_over(node.sick) {
+                healthy.extend(node.id.map(|id| (*place, id)));
+                views.extend(recent.map(|(view, _)| Arc::clone(view)));
+            } else if !is_over(node.refusing) {
+                refusing.extend(ids);
             }
         }
 
@@ -133,21 +131,53 @@ impl Conditions {
         let reached = healthy
             .iter()
             .map(|(place, id)| (*id, reached_from(*place)));
-        Some(Period {
-            ring: Arc::clone(ring),
+        Period {
+            views,
             reached: reached.collect(),
             refusing,
-            down,
-        })
+            running,
+        }
     }
 }
 
 impl Period {
     /// Returns whether any member or link has had a fault.
     pub(crate) fn has_faults(&self) -> bool {
-        let links: usize = self.reached.values().map(BTreeSet::len).sum();
-        links < self.ring.members().len().pow(2)
+        let members = self.members();
+        let reaches_all = |id| {
+            self.reached
+                .get(id)
+                .is_some_and(|reached| reached.is_superset(&members))
+        };
+        !members.iter().all(reaches_all)
     }
+
+    /// Returns whether a membership change has been open.
+    pub(crate) fn has_change(&self) -> bool {
+        self.views.iter().any(|view| view.next.is_some())
+    }
+
+    /// Returns the members of all rings that have been current.
+    pub(crate) fn members(&self) -> BTreeSet<NodeId> {
+        self.views
+            .iter()
+            .flat_map(|view| members(&*view.current))
+            .collect()
+    }
+}
+
+/// Returns the places of the nodes that run on their own disks, and are not being removed.
+fn trusted(world: &World) -> Vec<usize> {
+    let removals = |node: &Admin| node.parts.gossip().with(|gossip| gossip.removals());
+    let removed: BTreeSet<NodeId> = Admin::all(world).iter().flat_map(removals).collect();
+
+    let mut places = world.knowing();
+    places.retain(|place| {
+        world.host(*place, |host| {
+            host.id.is_some_and(|id| !removed.contains(&id))
+        })
+    });
+    places
 }
 
 /// Returns whether a process runs, on a disk that works, however slowly, and has all its data.

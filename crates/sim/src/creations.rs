@@ -17,11 +17,13 @@ use crate::admin::{Admin, CREATION_MAX};
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::kv::Kv;
+use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::Fault;
 use crate::run::FURTHER_KEYS;
 use crate::world::World;
 
+const NAME: &str = "creations_lose_nothing";
 const CLIENT: u32 = 987;
 const KEYSPACES: usize = 4;
 const THINK_MAX: Duration = Duration::from_secs(8);
@@ -105,7 +107,7 @@ impl Creations {
         for (keyspace, told) in &self.told {
             if let Err(story) = self.check(&admin, keyspace, told).await {
                 self.world.break_promise(Violation {
-                    invariant: "creations_lose_nothing",
+                    invariant: NAME,
                     key: None,
                     story: format!("{keyspace}: {story}"),
                 });
@@ -129,7 +131,8 @@ impl Creations {
         }
 
         // A write with W = 1 may be lost with one disk, or return with an old one.
-        if self.world.plan().loses_disks() || told.written.is_empty() {
+        let excuse = Limit::LostDisks.when(!self.world.has_all_disks_since(Duration::ZERO));
+        if !self.world.judges(NAME, excuse) || told.written.is_empty() {
             return Ok(());
         }
 

@@ -274,6 +274,22 @@ impl Disk {
         }
     }
 
+    /// Leaves the files half of their reserve, until [`leave_room`](Self::leave_room) ends that. The
+    /// memory engine has no reserve, and is [full](Self::set_full).
+    pub fn fill_into_reserve(&mut self) {
+        let Some(files) = &self.files else {
+            return self.set_full(true);
+        };
+        let size_bytes = files.used() + self.reserve_bytes / 2;
+        self.size_bytes = Some(size_bytes);
+        files.set_room(size_bytes);
+
+        // The engine would look only after more writes than a small transfer has.
+        if let Some(plug) = self.plug.upgrade() {
+            let _ = plug.check_room();
+        }
+    }
+
     /// Lets the next sync fail that the background work of the running log engine makes.
     pub fn fail_upkeep(&self) {
         if let Some(plug) = self.plug.upgrade() {

@@ -205,6 +205,7 @@ impl Dropping {
         let place = self.world.occupied().first().copied().unwrap_or_default();
         for (keys, must_exist) in [(&self.gone, false), (&self.lasting, true)] {
             for key in keys {
+                self.world.judges(NAME, None);
                 match self.exists(key, place).await {
                     Ok(exists) if exists == must_exist => {}
                     Ok(true) => self.broken(key, "is back after its keyspace was dropped"),
@@ -217,13 +218,14 @@ impl Dropping {
 
     fn broken(&self, key: &Bytes, story: &str) {
         self.world.break_promise(Violation {
-            invariant: "dropped_keyspaces_stay_dropped",
+            invariant: NAME,
             key: None,
             story: format!("{} {story}", String::from_utf8_lossy(key)),
         });
     }
 }
 
+const NAME: &str = "dropped_keyspaces_stay_dropped";
 const CLIENT: u32 = 996;
 const KEYSPACE: &str = "dropped";
 const THINK_MAX: Duration = Duration::from_millis(800);

@@ -14,6 +14,7 @@ use crate::dice::Dice;
 use crate::disk::EngineKind;
 use crate::invariants::Violation;
 use crate::kv::Kv;
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::phone::Phone;
 use crate::plan::Fault;
@@ -32,7 +33,7 @@ impl Filling {
     pub(crate) fn new(world: &Arc<World>) -> Option<Self> {
         let plan = world.plan();
         let fills = plan.has(Fault::SmallDisks) && plan.engine == EngineKind::Log;
-        (fills && plan.has_right_clocks()).then(|| Self {
+        (fills && !world.excuses(Limit::WrongClocks, !plan.has_right_clocks())).then(|| Self {
             world: Arc::clone(world),
             dice: Dice::new(plan.seed, "filling"),
             kv: Phone::new(Arc::clone(world), CLIENT),

@@ -1,5 +1,6 @@
 //! What clients asked and what they were told: all that the oracle knows of a run.
 
+use crate::limits::Limit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -340,16 +341,22 @@ impl History {
     }
 
     /// Returns the number of disks that must have a write that nothing has replaced. It is W, with
-    /// three exceptions. A stand-in deletes an expired hint once the N - 1 other owners have the
-    /// write. A node that was away for the grace time returns without its hints. A node that has
-    /// lost its disk lacks its copy until it is refilled.
+    /// two exceptions. A stand-in deletes an expired hint once the N - 1 other owners have the
+    /// write. The copy on a lost disk is missing until the cluster is at rest again.
     pub fn copies_owed(&self, write: &Write, now: Moment) -> usize {
         let owed = match self.grace {
-            Some(grace) if write.invoked + grace <= now => 1,
             Some(_) => write.quorum.size.min(OTHER_OWNERS),
             None => write.quorum.size,
         };
-        owed - usize::from(!self.stable(write.invoked, now)).min(owed)
+        owed - usize::from(!self.stable(now, now)).min(owed)
+    }
+
+    /// Returns why fewer than W [copies are owed](Self::copies_owed), if that is so.
+    pub(crate) fn excuse_for_copies(&self, write: &Write, now: Moment) -> Option<Limit> {
+        let are_fewer = self.copies_owed(write, now) < write.quorum.size;
+        Limit::LostDisks
+            .when(!self.stable(now, now))
+            .or(Limit::OldHint.when(are_fewer))
     }
 
     /// Whether the cluster may have forgotten a write by then, because its key was deleted: by this

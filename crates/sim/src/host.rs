@@ -405,6 +405,7 @@ impl Host {
         self.clone = false;
         self.renew_address();
         self.config.id = None;
+        self.config.weight = NodeConfig::default().weight;
         self.config.replace = replace.map(|dead| dead.to_string());
         self.config.bootstrap = false;
         self.config.seeds = seeds;
@@ -546,7 +547,7 @@ async fn watch_power(world: Arc<World>, place: usize, start: (u64, u64), plug: A
 /// The first disk of a place.
 pub(crate) fn empty_disk(plan: &Plan, place: usize) -> Disk {
     let disk = Disk::new(plan.engine, Dice::new(plan.seed, &format!("files {place}")));
-    if plan.has(Fault::SmallDisks) {
+    if plan.has(Fault::SmallDisks) || plan.has(Fault::OverfullChange) {
         disk.with_reserve(RESERVE_BYTES)
     } else {
         disk

@@ -207,6 +207,7 @@ impl Incarnations {
 
         let all = Some(self.world.plan().replicas as u32);
         for (key, incarnation) in &self.written {
+            self.world.judges(NAME, None);
             let exists = self
                 .get(first.place, ORDINARY, key, all)
                 .await
@@ -235,9 +236,8 @@ impl Incarnations {
     }
 
     fn broken(&self, story: String) {
-        let invariant = "ended_incarnations_stay_ended";
         self.world.break_promise(Violation {
-            invariant,
+            invariant: NAME,
             key: None,
             story,
         });
@@ -257,6 +257,7 @@ fn has_record(admin: &Admin, is_wanted: impl Fn(&Keyspace) -> bool) -> bool {
     is_found || walked.is_err()
 }
 
+const NAME: &str = "ended_incarnations_stay_ended";
 const CLIENT: u32 = 986;
 const ORDINARY: &str = "cleared";
 const LINEARIZABLE: &str = "cleared-locks";

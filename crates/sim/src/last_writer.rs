@@ -17,6 +17,7 @@ use crate::admin::create;
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
+use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::Fault;
 use crate::run::FURTHER_KEYS;
@@ -54,7 +55,7 @@ impl LastWriter {
             keys: Vec::new(),
         };
         // Before an upgrade, replicas keep the earlier values.
-        if plan.has(Fault::LastWriter) && !plan.has(Fault::Upgrade) {
+        if plan.has(Fault::LastWriter) && !world.lacks_features() {
             client.keys.resize_with(KEYS, Known::default);
             world.count(FURTHER_KEYS, KEYS as u64);
             if !create(world, KEYSPACE, "last-writer").await {
@@ -69,15 +70,13 @@ impl LastWriter {
         if self.keys.is_empty() {
             return std::future::pending().await;
         }
-        let plan = self.world.plan();
-        let is_exact = plan.keeps_copies_in_place();
-        let has_right_clocks = plan.has_right_clocks();
+        let has_right_clocks = self.world.plan().has_right_clocks();
         loop {
             sleep(self.dice.duration(THINK_MIN, THINK_MAX)).await;
             let at = self.dice.index(KEYS);
             let place = self.dice.index(self.world.places());
             match self.dice.below(100) {
-                0..30 if is_exact => drop(self.read(at, place).await),
+                0..30 => drop(self.read(at, place).await),
                 30..60 if at == TOUCHED && has_right_clocks => {
                     // The touch may read the value before the write, and arrive after it.
                     let kv = Phone::new(Arc::clone(&self.world), CLIENT);
@@ -155,12 +154,13 @@ impl LastWriter {
                 let is_owner = |answer: &Answer| {
                     answer.node == coordinator && answer.kind() == AnswerKind::Replica
                 };
-                if node.is_some_and(|node| node.to_string() == coordinator)
+                let is_direct = node.is_some_and(|node| node.to_string() == coordinator)
                     && answers.iter().any(is_owner)
-                    && forwards() == forwards_before
-                {
+                    && forwards() == forwards_before;
+                let has_wrong_clocks = !self.world.plan().has_right_clocks();
+                if !self.world.excuses(Limit::HiddenValues, !is_direct) {
                     known.unforwarded.extend(known.acknowledged.clone());
-                } else if !self.world.plan().has_right_clocks() {
+                } else if self.world.excuses(Limit::OrderByClocks, has_wrong_clocks) {
                     // Another attempt, which the context lacks, may have any time.
                     known.unknown.push(known.acknowledged.clone());
                 }
@@ -178,7 +178,13 @@ impl LastWriter {
             mode: QuorumMode::Strict.into(),
             ..GetRequest::default()
         };
+        let began = self.world.now();
         let values = self.kv.get(place, request).await?.values;
+        let excuse = Limit::ChangedMembers.when(!self.world.has_all_disks_since(began));
+        if !self.world.judges(NAME, excuse) {
+            return Ok(());
+        }
+
         let shown = values.first().map(|value| value.value.clone());
         let known = &self.keys[at];
         if values.len() > 1 || shown != known.acknowledged && !known.unknown.contains(&shown) {
@@ -214,7 +220,7 @@ impl LastWriter {
 
     fn broken(&self, at: usize, story: &str) {
         self.world.break_promise(Violation {
-            invariant: "the_last_writer_wins",
+            invariant: NAME,
             key: None,
             story: format!("{:?}: {story}", name(at)),
         });
@@ -245,6 +251,7 @@ fn name(key: usize) -> Bytes {
 }
 
 pub(crate) const KEYSPACE: &str = "last";
+const NAME: &str = "the_last_writer_wins";
 const FORWARDS: &str = "forwards of the last writer";
 const CLIENT: u32 = 960;
 const KEYS: usize = 3;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use dynamokv_sim::{EngineKind, Fault, Plan, Report, run, shrink, wire};
+use dynamokv_sim::{EngineKind, Fault, Plan, Report, describe_counts, run, shrink, wire};
 use parking_lot::Mutex;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -137,8 +137,8 @@ fn one(options: &Options) -> ExitCode {
     }
     println!("{}", report.plan);
     println!("{} events, digest {:016x}", report.events, report.digest);
-    for (what, count) in &report.counts {
-        println!("{count:>10} {what}");
+    for line in describe_counts(&report.counts) {
+        println!("{line}");
     }
     match report.violation {
         None => {

@@ -1,9 +1,13 @@
 //! Injects the faults of a plan one after the other, and ends them all before the liveness phase.
 
 mod absence;
+mod cancel;
 mod half_dead;
 mod identity;
+mod joiners;
 mod operator;
+mod progress;
+mod setbacks;
 #[cfg(test)]
 mod tests;
 
@@ -14,10 +18,12 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use self::joiners::LostJoiner;
 use self::operator::{Loss, Operator};
 use crate::dice::Dice;
 use crate::disk::{FAULT_POINTS, Harm};
 use crate::host::Away;
+use crate::limits::Limit;
 use crate::network::{Place, Weather};
 use crate::plan::Fault;
 use crate::world::{SLOW_DISK_SYNC, World};
@@ -36,6 +42,7 @@ pub struct Nemesis {
     suspended_until: Duration,
     /// From when on all nodes may go down at once again.
     restarts_after: Duration,
+    lost_joiners: Vec<LostJoiner>,
     operator: Operator,
 }
 
@@ -50,6 +57,7 @@ impl Nemesis {
             leapt: None,
             suspended_until: Duration::ZERO,
             restarts_after: Duration::ZERO,
+            lost_joiners: Vec::new(),
             operator: Operator::new(world),
         }
     }
@@ -102,6 +110,8 @@ impl Nemesis {
         self.ending.clear();
         self.down_until.clear();
         self.operator.hurry();
+        self.lost_joiners.iter_mut().for_each(LostJoiner::hurry);
+        self.empty_disks();
         self.world.network(|network| network.clear_up());
         for place in 0..self.world.places() {
             self.world.host(place, |host| host.go_on());
@@ -138,13 +148,30 @@ impl Nemesis {
         }
     }
 
+    /// Waits for a short-lived state of the nodes. Returns whether it holds now.
+    async fn await_moment(&mut self, patience: Duration, holds: impl Fn(&World) -> bool) -> bool {
+        let deadline = self.world.now() + patience;
+        while self.world.now() < deadline {
+            for _ in 0..LOOKS {
+                if holds(&self.world) {
+                    return true;
+                }
+                sleep(TENDING / LOOKS).await;
+            }
+            self.wait(Duration::ZERO).await;
+        }
+        false
+    }
+
     /// Starts the nodes that are down, and advances a replacement. Returns whether work is left.
     async fn tend(&mut self) -> bool {
         let now = self.world.now();
         self.down_until.retain(|_, until| *until > now);
+        self.world.look_at_outcomes();
         let on_older = self.operator.on_older();
-        self.operator.see_off();
+        self.operator.see_off(&mut self.dice);
         self.operator.renew_outsiders().await;
+        let has_lost_joiners = self.tend_joiners().await;
 
         for place in self.world.occupied() {
             let stays_dead = self.world.host(place, |host| host.away == Some(Away::Dead));
@@ -173,7 +200,7 @@ impl Nemesis {
                 host.parts().is_none() || host.is_stopping() || host.is_leaving()
             })
         };
-        self.operator.is_busy() || self.world.occupied().iter().any(unsettled)
+        has_lost_joiners || self.operator.is_busy() || self.world.occupied().iter().any(unsettled)
     }
 
     async fn make(&mut self, fault: Fault) {
@@ -263,6 +290,11 @@ impl Nemesis {
             Fault::SlowReads => self.slow_down_reads(place),
             Fault::OneWayLinks => self.block_calls(place),
             Fault::HeldConnections => self.hold_connections(place, other),
+            Fault::LostJoiners => Box::pin(self.lose_joiners()).await,
+            Fault::FailedReplacement => Box::pin(self.fail_replacement(place)).await,
+            Fault::SplitChange => Box::pin(self.split_change()).await,
+            Fault::OverfullChange => Box::pin(self.overfill_change()).await,
+            Fault::Cancel => Box::pin(self.cancel_change()).await,
             // Each sync looks at the faults of its disk.
             Fault::SlowDisk => {}
             // It happens once, at the beginning of the run.
@@ -309,6 +341,10 @@ impl Nemesis {
             }
         }
 
+        if fault == Fault::OverfullChange {
+            // It has ended already.
+            return;
+        }
         let over = self.world.now() + self.dice.duration(SHORT, LONG * 3);
         self.ending.push((over, fault, place));
     }
@@ -346,14 +382,18 @@ impl Nemesis {
         self.world.host(place, |host| host.disk().on_read(wait));
     }
 
-    /// Returns whether the node at `place` may be down or suspended for long. Only one node at a
-    /// time may, or soon none would run. A node whose clone has run may not: its disk could be too
-    /// old when it returns.
+    /// Returns whether the node at `place` may be down or suspended for long. In most runs only one
+    /// node at a time may, or soon none would run. A node whose clone has run may not: its disk could
+    /// be too old when it returns.
     fn may_be_away(&self, place: usize) -> bool {
         let soon = self.world.now() + LONG;
         let suspended = self.suspended_until > soon;
         let is_anybody_away = suspended || self.down_until.values().any(|until| *until > soon);
-        !is_anybody_away && !self.world.has_absence() && !self.operator.is_copied(place)
+        let is_alone = !is_anybody_away && !self.world.has_absence();
+        (is_alone || self.world.plan().is_unsparing())
+            && !self
+                .world
+                .excuses(Limit::OutdatedDisk, self.operator.is_copied(place))
     }
 
     fn end_what_is_over(&mut self) {
@@ -375,9 +415,11 @@ impl Nemesis {
             Fault::Duplication => network.weather().duplication = calm.duplication,
             Fault::Delay => network.weather().delay = calm.delay,
             Fault::Reordering => network.weather().jitter = calm.jitter,
-            Fault::Partition | Fault::OneWayPartition | Fault::OneWayLoss | Fault::RivalOrders => {
-                network.mend()
-            }
+            Fault::Partition
+            | Fault::OneWayPartition
+            | Fault::OneWayLoss
+            | Fault::SplitChange
+            | Fault::RivalOrders => network.mend(),
             Fault::SlowNode => network.hurry(),
             Fault::OneWayLinks => network.unblock_calls(),
             _ => {}
@@ -449,5 +491,7 @@ const LONG: Duration = Duration::from_secs(3);
 const LONG_ABSENCE: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(90));
 /// How often the operator looks after the nodes.
 const TENDING: Duration = Duration::from_millis(250);
+/// How often the stages are looked at between two tendings. Some last only milliseconds.
+const LOOKS: u32 = 250;
 const CLOCK_JUMP_MAX_MS: u64 = 600_000;
 const CLOCK_LEAP_MAX_MS: u64 = 10 * 365 * 86_400_000;

@@ -67,6 +67,8 @@ pub struct Network {
     paused: BTreeMap<Place, Duration>,
     /// Links on which calls are lost, and answers are not.
     blocked: BTreeSet<(Place, Place)>,
+    /// The nodes that get no calls of other nodes.
+    firewalled: BTreeSet<usize>,
     /// Links that hold their data, and until when. Either end may be [`Place::Everybody`].
     held: BTreeMap<(Place, Place), Duration>,
     /// When the last message arrives that was held.
@@ -85,6 +87,7 @@ impl Network {
             slow: BTreeSet::new(),
             paused: BTreeMap::new(),
             blocked: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
             held: BTreeMap::new(),
             held_arrive: Duration::ZERO,
         }
@@ -169,7 +172,17 @@ impl Network {
 
     /// Returns whether the calls from one place to another are lost.
     pub fn blocks_calls(&self, from: Place, to: Place) -> bool {
-        self.blocked.contains(&(from, to))
+        matches!((from, to), (Place::Node(_), Place::Node(to)) if self.firewalled.contains(&to))
+            || self.blocked.contains(&(from, to))
+    }
+
+    /// Sets whether the node at a place loses all calls of other nodes. No other fault ends that.
+    pub fn set_firewall(&mut self, place: usize, is_closed: bool) {
+        if is_closed {
+            self.firewalled.insert(place);
+        } else {
+            self.firewalled.remove(&place);
+        }
     }
 
     /// Lets all calls pass again.
@@ -247,7 +260,7 @@ impl Network {
         &mut self.weather
     }
 
-    /// Ends all faults but an [isolation](Self::isolate).
+    /// Ends all faults but an [isolation](Self::isolate) and [firewalls](Self::set_firewall).
     pub fn clear_up(&mut self) {
         self.weather = Weather::default();
         self.mend();

@@ -18,6 +18,7 @@ use crate::admin::{Admin, keyspace_in, may_hold};
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::kv::Kv;
+use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::Fault;
 use crate::run::FURTHER_KEYS;
@@ -83,6 +84,7 @@ impl Orders {
     async fn create(&self, admin: &Admin, keyspace: &str, number: usize) {
         let settings = format!("value-bytes-max={}", number + 1);
         let others = Admin::all(&self.world);
+        let began = self.world.now();
         let answer = admin
             .order(&self.world, keyspace, &format!("create {settings}"))
             .await;
@@ -107,7 +109,9 @@ impl Orders {
             let id = other.parts.id();
             let has_it = ring.contains(id) && !answer.lacking.contains(&id.to_string());
             // Copies of a node share its id, and a removed one is not waited for.
-            let is_itself = undisputed.contains(&other.place) && !self.world.plan().loses_disks();
+            let is_in_doubt = !self.world.has_all_disks_since(began);
+            let is_itself = undisputed.contains(&other.place)
+                && !self.world.excuses(Limit::OldDisk, is_in_doubt);
             if has_it && is_itself && other.lasts(&self.world) && other.parts.is_ready() {
                 self.expect(&other, keyspace, &settings).await;
             }
@@ -215,14 +219,15 @@ impl Orders {
             Err(_) => ("orders refused", true),
         };
         self.world.count(outcome, 1);
-        if !is_whole
-            && self
-                .world
-                .plan()
-                .faults
-                .keys()
-                .all(|fault| HARMLESS.contains(fault))
-        {
+
+        let is_calm = self
+            .world
+            .plan()
+            .faults
+            .keys()
+            .all(|fault| HARMLESS.contains(fault));
+        let excuse = Limit::UnconfirmedOrder.when(!is_whole && !is_calm);
+        if self.world.judges(NAME, excuse) && !is_whole {
             let answer = answer.as_ref().map(|answer| &answer.lacking);
             self.broken(format!("an order has not reached all members: {answer:?}"));
         }
@@ -315,9 +320,8 @@ impl Orders {
     }
 
     fn broken(&self, story: String) {
-        let invariant = "confirmed_orders_hold";
         self.world.break_promise(Violation {
-            invariant,
+            invariant: NAME,
             key: None,
             story,
         });
@@ -353,6 +357,7 @@ fn field(text: &str, number: usize) -> Option<u64> {
     quotas[number].map(Into::into)
 }
 
+const NAME: &str = "confirmed_orders_hold";
 const RIVALS: usize = 3;
 /// A keyspace of which each operator changes one setting.
 const SHARED: &str = "shared";

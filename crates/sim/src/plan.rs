@@ -10,6 +10,7 @@ use dynamokv::NodeConfig;
 use crate::dice::Dice;
 use crate::disk::EngineKind;
 use crate::history::Key;
+use crate::limits::Limit;
 
 /// Something that goes wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
@@ -141,6 +142,16 @@ pub enum Fault {
     Crdts,
     /// Further clients watch keys while others write them.
     Watches,
+    /// Up to three nodes join at once, and die or cannot be called. Some return, also very late.
+    LostJoiners,
+    /// A node loses its disk, and the node that replaces it dies or cannot be called.
+    FailedReplacement,
+    /// The network falls into two halves at some stage of a membership change.
+    SplitChange,
+    /// The disks fill during a membership change, and the operator cancels it.
+    OverfullChange,
+    /// The operator cancels membership changes, open or queued.
+    Cancel,
 }
 
 impl Fault {
@@ -198,6 +209,15 @@ impl Fault {
         Self::MoreReplicas,
     ];
 
+    /// Those that begin a membership change in order to disturb it.
+    pub const SETBACKS: [Self; 5] = [
+        Self::LostJoiners,
+        Self::FailedReplacement,
+        Self::SplitChange,
+        Self::OverfullChange,
+        Self::Cancel,
+    ];
+
     /// Its name on the command line.
     pub fn name(self) -> String {
         let value = self.to_possible_value();
@@ -212,6 +232,7 @@ impl Fault {
                 | Self::EmptyDisk
                 | Self::Removal
                 | Self::Replacement
+                | Self::FailedReplacement
                 | Self::ClusterRestartWithLoss
                 | Self::RolledBackDisk
                 | Self::EmptiedDisk
@@ -233,14 +254,19 @@ impl Fault {
         )
     }
 
+    /// The factor of its weight. A setback has many variants, and must meet other faults.
+    fn emphasis(self) -> u64 {
+        if Self::SETBACKS.contains(&self) { 3 } else { 1 }
+    }
+
     /// In so many of a thousand runs it is among the faults.
     fn frequency(self) -> u32 {
         if self == Self::ManyPartitions {
             // Takes some twenty times as long as another run.
             5
         } else if self == Self::AbsentMember {
-            // A third remains beside the runs that are calm or keep their members.
-            400
+            // A third remains beside the runs that are calm.
+            350
         } else if Self::EXTREMES.contains(&self) {
             50
         } else if Self::IDENTITY.contains(&self)
@@ -249,6 +275,7 @@ impl Fault {
         {
             150
         } else if self.loses_a_disk()
+            || Self::SETBACKS.contains(&self)
             || [
                 Self::MoreReplicas,
                 Self::Expiry,
@@ -331,16 +358,11 @@ pub struct Plan {
 impl Plan {
     /// Returns the plan of a seed: mostly five nodes, with a random workload and random faults.
     pub fn new(seed: u64, operations: usize) -> Self {
-        let mut plan = Self::draw(seed, operations);
+        let plan = Self::draw(seed, operations);
         if !plan.has(Fault::Applications) {
             return plan.without(&Fault::APPLICATIONS);
         }
 
-        // Calls are judged only while members and disks stay, which is rare among all faults.
-        if Dice::new(seed, "fixed members").chance(500) {
-            plan.faults.retain(|fault, _| !fault.loses_a_disk());
-            return plan.without(&Fault::MEMBERSHIP);
-        }
         plan
     }
 
@@ -364,8 +386,6 @@ impl Plan {
             _ => Durability::Sync,
         };
 
-        // A replacement needs a further node to be a cluster of at least N meanwhile.
-        let spare = nodes > 3;
         let calm = dice.chance(50);
         let mut forgetting = Dice::new(seed, "grace");
         let grace = forgetting
@@ -374,13 +394,12 @@ impl Plan {
         let faults: BTreeMap<Fault, u64> = Fault::value_variants()
             .iter()
             .copied()
-            .filter(|fault| spare || !fault.loses_a_disk())
             .filter(|fault| grace.is_none() || *fault != Fault::ClockJump)
             .filter_map(|fault| {
                 // Each fault has its own dice, so that a new one changes only the runs that have
                 // it.
                 let mut dice = Dice::new(seed, &fault.name());
-                let weight = dice.within(1, 10);
+                let weight = dice.within(1, 10) * fault.emphasis();
                 (dice.chance(fault.frequency()) && !calm).then_some((fault, weight))
             })
             .collect();
@@ -412,9 +431,11 @@ impl Plan {
             },
             faults,
         };
-        if plan.has(Fault::ManyPartitions) {
+        if plan.has(Fault::ManyPartitions) && !plan.is_unsparing() {
             // Each change of such a ring costs as much as many runs.
-            return plan.without(&[Fault::AbsentMember]);
+            return plan
+                .without(&[Fault::AbsentMember])
+                .without(&Fault::SETBACKS);
         }
         plan.without(&[])
     }
@@ -434,8 +455,15 @@ impl Plan {
         self.faults.retain(|fault, _| !faults.contains(fault));
         let comes = [Fault::Join, Fault::ClonedDisk, Fault::AbsentMember]
             .iter()
+            .chain(&Fault::SETBACKS)
             .any(|fault| self.faults.contains_key(fault));
-        self.spare = if comes { SPARE_PLACES } else { 0 };
+        self.spare = if self.has(Fault::LostJoiners) {
+            self.replicas
+        } else if comes {
+            SPARE_PLACES
+        } else {
+            0
+        };
         self
     }
 
@@ -446,11 +474,25 @@ impl Plan {
 
     /// Whether a majority of the owners has every strict write at all times.
     pub fn keeps_copies_in_place(&self) -> bool {
-        !self.faults.keys().any(|fault| {
-            fault.loses_a_disk()
-                || Fault::MEMBERSHIP.contains(fault)
-                || Fault::IDENTITY.contains(fault)
-        })
+        !self.loses_disks()
+    }
+
+    /// Returns whether this is one of the few runs that combine faults although that takes long, or
+    /// leaves few nodes to serve the clients.
+    pub(crate) fn is_unsparing(&self) -> bool {
+        Dice::new(self.seed, "unsparing").chance(100)
+    }
+
+    /// Returns the limits that shape the whole run.
+    pub(crate) fn limits(&self) -> impl Iterator<Item = Limit> {
+        let limits = [
+            Limit::LostDisks.when(!self.keeps_copies_in_place()),
+            Limit::UnsyncedWrites.when(!self.loses_power()),
+            Limit::UnnamedLoss.when(self.has(Fault::CutFile) || self.has(Fault::MissingFile)),
+            Limit::OldDisk.when(self.has(Fault::OlderDisk)),
+            Limit::WrongClocks.when(self.grace.is_some() || self.has(Fault::ClockLeap)),
+        ];
+        limits.into_iter().flatten()
     }
 
     /// Whether all wall clocks are right.

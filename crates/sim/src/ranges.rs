@@ -17,6 +17,7 @@ use tonic::Code;
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
+use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::Fault;
 use crate::run::FURTHER_KEYS;
@@ -29,8 +30,8 @@ pub(crate) struct Ranges {
     kv: Phone,
     /// Only the last one is written.
     queues: Vec<Queue>,
-    /// Whether a majority has every acknowledged write.
-    is_exact: bool,
+    /// When the present operation began.
+    began: Duration,
 }
 
 /// The values that were written, each with its sort key.
@@ -50,7 +51,7 @@ impl Ranges {
             dice: Dice::new(world.plan().seed, "ranges"),
             kv: Phone::new(Arc::clone(world), CLIENT),
             queues: vec![Queue::new()],
-            is_exact: world.plan().keeps_copies_in_place(),
+            began: Duration::ZERO,
         }
     }
 
@@ -61,6 +62,7 @@ impl Ranges {
         }
         loop {
             sleep(self.dice.duration(Duration::ZERO, THINK_MAX)).await;
+            self.began = self.world.now();
             let at = self.queues.len() - 1;
             let place = self.dice.index(self.world.places());
             let kind = self.dice.below(100);
@@ -79,7 +81,7 @@ impl Ranges {
         if !self.world.plan().has(Fault::Ranges) {
             return;
         }
-        self.is_exact = true;
+        self.began = self.world.now();
         let deadline = self.world.now() + ENDING_MAX;
         while let Err(reason) = self.read_and_delete_all().await {
             if self.world.now() >= deadline {
@@ -184,6 +186,10 @@ impl Ranges {
             values.map(move |value| (item.sort.clone(), value.value))
         });
         let mut shown: BTreeSet<(Bytes, Bytes)> = shown.collect();
+        let excuse = Limit::ChangedMembers
+            .when(!self.is_exact())
+            .or(Limit::DegradedRead.when(is_degraded));
+        let is_judged = self.world.judges(NAME, excuse);
         let within = self.queues[at].iter();
         for (item, known) in within.filter(|((sort, _), _)| range.contains(sort)) {
             let wrong = if shown.remove(item) {
@@ -191,7 +197,7 @@ impl Ranges {
             } else {
                 Known::Present
             };
-            if *known == wrong && self.is_exact && !is_degraded {
+            if *known == wrong && is_judged {
                 self.broken(format!(
                     "{what} is wrong about {item:?}, which is {known:?}"
                 ));
@@ -215,8 +221,7 @@ impl Ranges {
             let page = match self.kv.list_partition_keys(place, request.clone()).await {
                 // The operator of an upgrade may not have come that far.
                 Err(Unanswered::Status(status))
-                    if status.code() == Code::FailedPrecondition
-                        && self.world.plan().has(Fault::Upgrade) =>
+                    if status.code() == Code::FailedPrecondition && self.world.lacks_features() =>
                 {
                     return Ok(());
                 }
@@ -230,7 +235,7 @@ impl Ranges {
         }
 
         self.world.count("listings of partition keys", 1);
-        for (at, queue) in self.queues.iter().enumerate().filter(|_| self.is_exact) {
+        for (at, queue) in self.queues.iter().enumerate().filter(|_| self.is_exact()) {
             let least = usize::from(queue.values().any(|known| *known == Known::Present));
             let most = usize::from(queue.values().any(|known| *known != Known::Deleted));
             let times = listed.iter().filter(|key| **key == name(at)).count();
@@ -298,7 +303,8 @@ impl Ranges {
             .count("ranges deleted", u64::from(rest.is_none()));
         self.world
             .count("ranges deleted in part", u64::from(rest.is_some()));
-        for item in doomed.into_iter().filter(|_| self.is_exact) {
+        let is_exact = self.is_exact();
+        for item in doomed.into_iter().filter(|_| is_exact) {
             if rest.as_ref().is_none_or(|rest| !rest.contains(&item.0)) {
                 self.queues[at].insert(item, Known::Deleted);
             }
@@ -306,9 +312,14 @@ impl Ranges {
         Ok(rest)
     }
 
+    /// Returns whether a majority has had every acknowledged write during the present operation.
+    fn is_exact(&self) -> bool {
+        self.world.has_all_disks_since(self.began)
+    }
+
     fn broken(&self, story: String) {
         self.world.break_promise(Violation {
-            invariant: "ranges_have_the_live_items",
+            invariant: NAME,
             key: None,
             story,
         });
@@ -323,6 +334,7 @@ fn sort_key(number: u64) -> Bytes {
     format!("{number:05}").into()
 }
 
+const NAME: &str = "ranges_have_the_live_items";
 const CLIENT: u32 = 970;
 const THINK_MAX: Duration = Duration::from_millis(100);
 const ENDING_MAX: Duration = Duration::from_secs(60);

@@ -16,10 +16,13 @@ use crate::horizons::{Horizon, Horizons};
 use crate::invariants::acknowledged_copies_stay_durable::{Disks, at_acknowledgement, ever_after};
 use crate::invariants::laggards::LastViews;
 use crate::invariants::leases_last::Leaps;
+use crate::invariants::outcomes_hold::Outcomes;
 use crate::invariants::stages_stay_in_step::{GivenUp, Step};
 use crate::invariants::{Farewells, Ledger, Violation};
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::{Fault, Plan};
+use crate::tally::Tally;
 use crate::trace::Trace;
 
 /// The notes of all parts of a run. One thread uses them, so no lock is ever waited for.
@@ -33,6 +36,8 @@ pub struct Record {
     given_up: Mutex<GivenUp>,
     pub(crate) last_views: Mutex<LastViews>,
     pub(crate) horizons: Mutex<Horizons>,
+    pub(crate) outcomes: Mutex<Outcomes>,
+    pub(crate) tally: Mutex<Tally>,
     leaps: Mutex<Leaps>,
     broken: Mutex<Option<Violation>>,
     counts: Mutex<BTreeMap<String, u64>>,
@@ -61,6 +66,8 @@ impl Record {
             given_up: Mutex::default(),
             last_views: Mutex::default(),
             horizons: Mutex::default(),
+            outcomes: Mutex::default(),
+            tally: Mutex::default(),
             leaps: Mutex::default(),
             broken: Mutex::default(),
             counts: Mutex::default(),
@@ -168,6 +175,30 @@ impl Record {
     /// The first promise that was seen broken during the run.
     pub fn broken(&self) -> Option<Violation> {
         self.broken.lock().clone()
+    }
+
+    /// Counts a request that concerns a checker. Returns whether it is judged.
+    pub(crate) fn judges(&self, checker: &'static str, excuse: Option<Limit>) -> bool {
+        self.tally.lock().add(checker, excuse);
+        excuse.is_none()
+    }
+
+    /// Counts a check or fault that is left out if a limit applies. Returns `applies`.
+    pub(crate) fn excuses(&self, limit: Limit, applies: bool) -> bool {
+        if applies {
+            self.count(&format!("limit {limit:?}"), 1);
+        }
+        applies
+    }
+
+    /// Returns whether the run begins before the feature switches, and counts that excuse.
+    pub(crate) fn lacks_features(&self) -> bool {
+        self.excuses(Limit::FeatureOff, self.plan.has(Fault::Upgrade))
+    }
+
+    /// Returns whether no disk has been lost, or not yet made up for, from that time until now.
+    pub(crate) fn has_all_disks_since(&self, from: Duration) -> bool {
+        self.history(|history| history.stable(from, self.now()))
     }
 
     /// Counts something.

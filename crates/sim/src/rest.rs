@@ -6,13 +6,14 @@ use std::ops::ControlFlow;
 use dynamokv::coordinator::View;
 use dynamokv::gossip::WaitReason;
 use dynamokv::ring::{NodeId, Token, TokenRange};
-use dynamokv::storage::{ObjectKey, State, StateHash, crdt};
+use dynamokv::storage::{ObjectKey, State, StateHash};
 use dynamokv::{Parts, Transport};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
 use crate::end::{End, NodeEnd};
 use crate::history::Key;
+use crate::last_writer;
 use crate::record::Record;
 use crate::run::COPIES;
 use crate::transport::Wires;
@@ -199,7 +200,11 @@ fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<S
             unreadable.push(format!("n{place} has {damaged} damaged records"));
         }
         for (key, state) in copies {
-            if Key::of(&key).is_none() && !crdt::is_element(&key) {
+            // Other keys expire or are dropped, at different moments on each owner.
+            let is_compared = Key::of(&key).is_some()
+                || key.sort().is_some()
+                || key.keyspace().as_str() == last_writer::KEYSPACE;
+            if !is_compared {
                 continue;
             }
             let owners = view.current.owners(key.token());

@@ -18,7 +18,7 @@ use crate::expiry::Expiring;
 use crate::filling::Filling;
 use crate::history::Key;
 use crate::incarnations::Incarnations;
-use crate::invariants::{self, Violation};
+use crate::invariants::{self, Violation, no_stray_copies};
 use crate::kv::Kv;
 use crate::last_writer::LastWriter;
 use crate::nemesis::Nemesis;
@@ -135,6 +135,14 @@ pub(crate) fn conclude(record: &Record, end: &End) -> Report {
             }
         }
     }
+
+    for limit in record.plan().limits() {
+        record.excuses(limit, true);
+    }
+    invariants::tally(&history, end, record);
+    let mut counts = record.counts();
+    counts.extend(record.tally.lock().counts());
+
     let violation = panics::noticed()
         .or_else(|| record.broken())
         .or_else(|| invariants::check(&history, end).err());
@@ -145,7 +153,7 @@ pub(crate) fn conclude(record: &Record, end: &End) -> Report {
         digest: record.trace(|trace| trace.digest()),
         events: record.trace(|trace| trace.events()),
         virtual_time: record.now(),
-        counts: record.counts(),
+        counts,
         trace: record.trace(|trace| trace.lines().to_vec()),
     }
 }
@@ -176,6 +184,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
                     measure(world, &parts);
                 }
                 world.look_at_steps();
+                world.look_at_outcomes();
                 world.look_at_owners();
                 world.observe();
             }
@@ -227,6 +236,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
         never = nemesis.keep_tending() => match never {},
     };
     let settled_after = world.now() - began;
+    world.look_at_outcomes();
 
     // The further clients check their own keyspaces.
     beside.applications.end().await;
@@ -251,6 +261,10 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
         Some(filling) => fill(world, nemesis, filling).await,
         None => Ok(()),
     };
+
+    if rested.is_ok() {
+        world.keep(no_stray_copies::check(world).await);
+    }
 
     // Each key must be readable, and no work may be left.
     let mut failed_probes = probe(world, client(world, READER), &world.occupied()).await;

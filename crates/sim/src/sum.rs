@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv_sim::Report;
+use dynamokv_sim::{Report, describe_counts};
 
 #[derive(Default)]
 pub(crate) struct Sum {
@@ -48,8 +48,8 @@ impl Sum {
             self.virtual_time.as_secs_f64() / 3_600.0,
             self.events
         );
-        for (what, count) in &self.counts {
-            println!("{count:>12} {what}");
+        for line in describe_counts(&self.counts) {
+            println!("{line}");
         }
         for (promise, seeds) in &self.broken {
             println!("{promise}: {} seeds, {seeds:?}", seeds.len());

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Store, Unanswered};
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::phone::Phone;
 use crate::plan::Fault;
@@ -25,6 +26,7 @@ use crate::run::FURTHER_KEYS;
 use crate::world::World;
 use crate::{last_writer, registers};
 
+const NAME: &str = "watchers_follow";
 const CLIENT: u32 = 955;
 const KEY: &str = "watched";
 const SORT: &str = "item";
@@ -75,10 +77,10 @@ impl Watchers {
         if plan.has(Fault::Registers) {
             all.push(watcher(registers::KEYSPACE, false));
         }
-        if plan.has(Fault::LastWriter) && !plan.has(Fault::Upgrade) {
+        if plan.has(Fault::LastWriter) && !world.lacks_features() {
             all.push(watcher(last_writer::KEYSPACE, false));
         }
-        if plan.has(Fault::Ranges) && !plan.has(Fault::Upgrade) {
+        if plan.has(Fault::Ranges) && !world.lacks_features() {
             all.push(watcher("watches", true));
         }
 
@@ -277,7 +279,8 @@ impl Watcher {
     fn see(&self, values: Vec<Value>, version: Option<u64>) {
         let mut known = self.known.lock();
         let before = &known.values;
-        self.world.count("changes watched", 1);
+        self.world
+            .judges(NAME, Limit::WatchedRange.when(self.is_range));
         self.world.note(
             Place::Client(CLIENT),
             format_args!("sees in {}: {values:?}", self.keyspace),
@@ -322,7 +325,7 @@ impl Watcher {
 
     fn broken(&self, story: &str) {
         self.world.break_promise(Violation {
-            invariant: "watchers_follow",
+            invariant: NAME,
             key: None,
             story: format!("in keyspace {}: {story}", self.keyspace),
         });

@@ -290,6 +290,7 @@ impl<K: Kv> Client<K> {
             };
             let is_first = read.is_empty();
             if is_first {
+                self.record.judges(not_found_needs_an_owner::NAME, None);
                 self.record
                     .keep(not_found_needs_an_owner::check(key, &page));
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dynamokv::coordinator::View;
 use dynamokv::gossip::{Feature, Gossip, Status};
-use dynamokv::ring::{NodeId, Placement, WriteRings};
+use dynamokv::ring::{NodeId, Placement};
 use dynamokv::storage::ObjectKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -19,8 +19,10 @@ use crate::history::{Key, Moment};
 use crate::horizons::Horizons;
 use crate::host::{self, Host};
 use crate::invariants::acknowledged_copies_stay_durable::Disks;
+use crate::invariants::outcomes_hold::Wish;
 use crate::invariants::owners_have_acknowledged_writes::{self, NodeDisks};
 use crate::invariants::stages_stay_in_step::Step;
+use crate::limits::Limit;
 use crate::network::{Fate, Network, Place};
 use crate::plan::{Fault, Plan};
 use crate::record::Record;
@@ -110,10 +112,9 @@ impl World {
         }
     }
 
-    /// Returns what has held since `from`; `None` if members have changed or a disk was lost.
-    pub(crate) fn period_since(&self, from: Moment) -> Option<Period> {
-        let is_stable = self.history(|history| history.stable(from, self.now()));
-        self.conditions.lock().since(from).filter(|_| is_stable)
+    /// Returns what has held since `from`.
+    pub(crate) fn period_since(&self, from: Moment) -> Period {
+        self.conditions.lock().since(from)
     }
 
     /// The greatest message that is read of those between `asker` and a node.
@@ -159,6 +160,7 @@ impl World {
     pub fn knowing(&self) -> Vec<usize> {
         let mut places = self.undisputed();
         places.retain(|place| !self.host(*place, |host| host.outrun));
+        self.excuses(Limit::OldDisk, places != self.running());
         places
     }
 
@@ -216,6 +218,7 @@ impl World {
 
         // After its restart, the node has its stage before it knows again that the change is chosen.
         self.see_steps(&self.step(place).into_iter().collect());
+        self.look_at_outcomes();
 
         let operations = self.host(place, |host| host.parts().map(|parts| parts.operations()));
         self.count("crashes during operations", (operations > Some(0)).into());
@@ -298,12 +301,35 @@ impl World {
         standstill + disk::sync_time(&mut self.disks.lock(), slow)
     }
 
-    /// What the disks have of these keys after the worst crash that may come.
+    /// What the disks have of these keys after the worst crash that may come. A joiner may be given
+    /// up, so its disk does not count.
     fn disks(&self, keys: &[Key]) -> Disks {
+        self.look_at_outcomes();
+        let is_joiner = |id| !self.outcomes.lock().has_admitted(id);
+        let counts = |place: &usize| {
+            !self.host(*place, |host| host.id).is_some_and(is_joiner) || self.lacks_features()
+        };
+
         let power_may_go = self.plan().loses_power();
         (0..self.places())
+            .filter(counts)
             .map(|place| self.host(place, |host| host.safe_copies(keys, power_may_go)))
             .collect()
+    }
+
+    /// Checks the rings that the nodes read from.
+    pub(crate) fn look_at_outcomes(&self) {
+        for place in 0..self.places() {
+            if let Some(view) = self.host(place, |host| Some(host.parts()?.view())) {
+                self.keep(self.outcomes.lock().see(&view));
+            }
+        }
+    }
+
+    /// Lets later rings fulfil a wish that may have been void.
+    pub(crate) fn allow(&self, wish: Wish) {
+        self.look_at_outcomes();
+        self.outcomes.lock().allow(wish);
     }
 
     /// Checks that no node runs ahead in a membership change.
@@ -350,10 +376,8 @@ impl World {
         }
 
         let mut rings: BTreeMap<u64, &dyn Placement> = BTreeMap::new();
-        for view in views.iter().filter(|view| !last_views.is_left_behind(view)) {
-            if !is_waited_for(view) {
-                let is_leaving = view.current.contains(view.me);
-                self.count("rings of leaving nodes not checked", is_leaving.into());
+        for view in views.iter().filter(|view| view.fence.cluster != 0) {
+            if self.excuses(Limit::ChangedMembers, last_views.is_left_behind(view)) {
                 continue;
             }
             let ring = view.read_ring();
@@ -430,19 +454,10 @@ impl Machines for World {
                 gossip.with(|gossip| gossip.settings().is_on(Feature::Receipts))
             })
         };
-        !self.plan().has(Fault::Upgrade) || self.occupied().into_iter().all(has_them)
+        let is_early =
+            self.plan().has(Fault::Upgrade) && !self.occupied().into_iter().all(has_them);
+        !self.excuses(Limit::FeatureOff, is_early)
     }
-}
-
-/// Returns whether membership changes wait for the node with this view. Other nodes may be many
-/// changes behind, and their reads are refused, so their rings need not have the data.
-///
-/// A joining node is waited for once it writes to both rings: until then a rival change may win. A
-/// leaving node is waited for until its last stage.
-fn is_waited_for(view: &View) -> bool {
-    let stays = |next: &dyn Placement| view.writes != WriteRings::Next || next.contains(view.me);
-    let is_admitted = view.current.contains(view.me) || view.writes != WriteRings::Current;
-    is_admitted && view.has_member(view.me) && view.next.as_deref().is_none_or(stays)
 }
 
 /// The longest sync of a [slow disk](Fault::SlowDisk).

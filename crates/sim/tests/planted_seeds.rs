@@ -217,7 +217,8 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::Watches,
             Fault::AbsentMember,
         ])
-        .without(&Fault::FILES);
+        .without(&Fault::FILES)
+        .without(&Fault::SETBACKS);
 
     plan.engine = if OF_THE_LOG.contains(&bug) {
         EngineKind::Log

@@ -30,11 +30,11 @@ pub(super) enum Call {
 }
 
 impl Route {
-    pub(super) fn draw(dice: &mut Dice, places: usize) -> Self {
+    pub(super) fn draw(dice: &mut Dice, places: &[usize]) -> Self {
         match dice.below(3) {
             0 => Self::Ring,
-            1 => Self::Node(dice.index(places)),
-            _ => Self::Plain(dice.index(places)),
+            1 => Self::Node(places[dice.index(places.len())]),
+            _ => Self::Plain(places[dice.index(places.len())]),
         }
     }
 }

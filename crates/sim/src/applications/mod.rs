@@ -7,12 +7,13 @@
 mod call;
 mod line;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::{ErrorKind, Failure, Get, QuorumMode, Request};
-use dynamokv::ring::Placement;
+use dynamokv::ring::NodeId;
 use dynamokv::storage::ObjectKey;
 use dynamokv_client::{Client, Node, Topology};
 use futures_util::future::join_all;
@@ -27,6 +28,7 @@ use crate::history::Moment;
 use crate::host::Host;
 use crate::invariants::in_order::{self, Writes};
 use crate::invariants::{Violation, available, no_acknowledged_write_lost};
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::Fault;
 use crate::run::FURTHER_KEYS;
@@ -69,7 +71,7 @@ impl Applications {
     /// Creates the keyspace and connects, if the plan has applications.
     pub(crate) async fn new(world: &Arc<World>) -> Self {
         // Before an upgrade, records have no order of writes.
-        if !world.plan().has(Fault::Applications) || world.plan().has(Fault::Upgrade) {
+        if !world.plan().has(Fault::Applications) || world.lacks_features() {
             return Self::default();
         }
         if !create(world, SESSIONS, "last-writer").await {
@@ -138,7 +140,7 @@ impl Application {
 
             for nth in 0..self.dice.within(2, 4) {
                 sleep(self.dice.duration(THINK_MIN, THINK_MAX)).await;
-                let route = Route::draw(&mut self.dice, self.world.places());
+                let route = Route::draw(&mut self.dice, &self.world.occupied());
                 let call = Call::draw(&mut self.dice, route, nth);
                 self.make(at, route, &call).await;
             }
@@ -175,17 +177,19 @@ impl Application {
         }
 
         let needs = call.needs(key.keyspace().as_str() == SESSIONS);
-        let is_owed = |period: &Period| match route {
+        let excuse = |period: &Period| match route {
             Route::Ring => {
-                is_current(&self.world, &topology, period)
-                    && available::is_owed_anywhere(period, key.token(), needs)
+                let known = known_nodes(&self.world, &topology);
+                available::excuse_anywhere(period, &known, key.token(), needs)
             }
             Route::Node(place) | Route::Plain(place) => {
-                let node = self.world.host(place, |host| host.id);
-                node.is_some_and(|node| available::is_owed_at(period, node, key.token(), needs))
+                match self.world.host(place, |host| host.id) {
+                    Some(node) => available::excuse_at(period, node, key.token(), needs),
+                    None => Some(Limit::TooFewNodes),
+                }
             }
         };
-        if let Err(failure) = judge(&self.world, began, outcome, is_owed) {
+        if let Err(failure) = judge(&self.world, began, outcome, excuse) {
             let story = format!("{call:?} of {key} by {route:?}, begun at {began:?}: {failure}");
             broken(&self.world, available::NAME, story);
         }
@@ -209,7 +213,10 @@ impl Application {
             if writes.unknown.is_empty() && last.is_some_and(|last| !values.contains(last)) {
                 broken(world, no_acknowledged_write_lost::NAME, story);
             }
-        } else if world.plan().has_right_clocks() {
+        } else if world.judges(
+            in_order::NAME,
+            Limit::OrderByClocks.when(!world.plan().has_right_clocks()),
+        ) {
             let followers = writes.acknowledged.len().saturating_sub(1);
             world.count("writes judged for order", followers as u64);
             if !writes.may_end_as(&values) {
@@ -224,33 +231,36 @@ fn judge(
     world: &World,
     began: Moment,
     outcome: Result<bool, Failure>,
-    is_owed: impl FnOnce(&Period) -> bool,
+    excuse: impl Fn(&Period) -> Option<Limit>,
 ) -> Result<(), Failure> {
-    world.count("calls of applications", 1);
     world.observe();
-    let from = began.saturating_sub(available::HEALTHY_FOR);
-    if world.period_since(from).filter(is_owed).is_none() {
-        return Ok(());
-    }
+    let call = world.period_since(began);
+    let with_lead = world.period_since(began.saturating_sub(available::HEALTHY_FOR));
+    let excuse = excuse(&with_lead).map(|_| excuse(&call).unwrap_or(Limit::FaultJustEnded));
 
-    world.count("calls judged for availability", 1);
-    if world
-        .period_since(began)
-        .is_some_and(|call| call.has_faults())
-    {
-        world.count("calls judged for availability during a fault", 1);
+    if call.has_change() {
+        world.judges("available during a change", excuse);
+    }
+    if call.has_faults() {
+        world.judges("available during a fault", excuse);
+    }
+    if !world.judges(available::NAME, excuse) {
+        return Ok(());
     }
     outcome.map(drop)
 }
 
-/// Returns whether a client knew the present members and their addresses.
-fn is_current(world: &World, topology: &Topology, period: &Period) -> bool {
+/// Returns the nodes that a client knew, each with whether it had the present address.
+fn known_nodes(world: &World, topology: &Topology) -> BTreeMap<NodeId, bool> {
     let has_address = |node: &Node| {
         let is_there = |host: &mut Host| host.id == Some(node.id) && host.address() == node.address;
         (0..world.places()).any(|place| world.host(place, is_there))
     };
-    let fingerprint = topology.ring().map(Placement::fingerprint);
-    fingerprint == Some(period.ring.fingerprint()) && topology.nodes().iter().all(has_address)
+    topology
+        .nodes()
+        .iter()
+        .map(|node| (node.id, has_address(node)))
+        .collect()
 }
 
 fn broken(world: &World, invariant: &'static str, story: String) {

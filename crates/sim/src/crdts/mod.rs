@@ -25,12 +25,14 @@ use crate::dice::Dice;
 use crate::history::Quorum;
 use crate::invariants::Violation;
 use crate::kv::{Store, Unanswered};
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::Fault;
 use crate::record::Record;
 use crate::registers::Machines;
 use crate::run::{COPIES, FURTHER_KEYS};
 
+const NAME: &str = "crdts_merge";
 /// The number of all these clients in the trace.
 pub(crate) const CLIENT: u32 = 965;
 pub(crate) const CLIENTS: usize = 4;
@@ -145,8 +147,7 @@ impl Crdts {
     fn draw_quorum(&self, dice: &mut Dice) -> Quorum {
         let plan = self.record.plan();
         let strict = dice.chance(500);
-        // A node that is away for the grace time returns without its hints.
-        let is_one_safe = !plan.loses_disks() && plan.grace.is_none();
+        let is_one_safe = !plan.loses_disks();
         let size = if !strict && is_one_safe && dice.chance(500) {
             1
         } else {
@@ -234,7 +235,7 @@ impl Crdts {
             self.await_collection().await
         };
         self.record.keep(checked.await.map_err(|story| Violation {
-            invariant: "crdts_merge",
+            invariant: NAME,
             key: None,
             story,
         }));
@@ -251,7 +252,7 @@ impl Crdts {
         for (object, place) in objects.into_iter().zip(places.iter().cycle()) {
             while let Err(failure) = self.read_and_delete(store, object, *place).await {
                 // The operator of an upgrade may not have come that far.
-                if failure.reason == Reason::FeatureOff && self.record.plan().has(Fault::Upgrade) {
+                if failure.reason == Reason::FeatureOff && self.record.lacks_features() {
                     break;
                 }
                 // The jump of a clock outlasts the other faults, and nothing expires without a time.
@@ -312,6 +313,12 @@ impl Crdts {
                 has_right_clocks: plan.has_right_clocks() && !moves_clocks,
             };
             let calls = self.calls.lock();
+            for call in calls.values().flatten() {
+                if call.is_read() && call.response().is_some() {
+                    self.record.judges(NAME, oracle.excuse(call));
+                }
+            }
+
             calls
                 .iter()
                 .try_for_each(|(object, calls)| oracle.check(*object, calls))
@@ -322,7 +329,11 @@ impl Crdts {
     async fn await_collection(&self) -> Result<(), String> {
         // A node may have lost its power before it could tell that it has left. All tombstones then
         // wait until an operator removes it.
-        if self.record.plan().grace.is_none() || self.machines.have_leaver() {
+        if self.record.plan().grace.is_none()
+            || self
+                .record
+                .excuses(Limit::CollectionWaits, self.machines.have_leaver())
+        {
             return Ok(());
         }
 

@@ -14,6 +14,7 @@ use dynamokv::api::crdt::{Action, Element, Kind};
 
 use super::call::{Call, Object};
 use crate::history::History;
+use crate::limits::Limit;
 
 /// Each amount is so many times the one before it.
 pub(super) const BASE: i64 = 4;
@@ -59,17 +60,30 @@ impl Oracle<'_> {
         Ok(())
     }
 
-    fn must_see(&self, call: &Call, write: &Call) -> bool {
-        let is_majority = |call: &Call| call.quorum.strict && call.quorum.size * 2 > self.copies;
-        let overlaps = is_majority(call)
-            && is_majority(write)
-            && self.history.is_read(write.began(), call.acknowledged());
+    /// Returns why a call may miss an earlier write to a strict majority.
+    pub(super) fn excuse(&self, call: &Call) -> Option<Limit> {
+        let is_degraded = call.response().is_none_or(|response| response.degraded);
+        let is_replacing = !self.history.is_read(call.began(), call.acknowledged());
+        let in_motion = Limit::WeakQuorums
+            .when(!call.quorum.strict)
+            .or(Limit::SmallQuorums.when(!self.is_majority(call)))
+            .or(Limit::ChangedMembers.when(is_replacing));
 
         // A repeat may only complete the first attempt, of whose read nothing is known.
-        call.response().is_some_and(|response| !response.degraded)
-            && !call.is_repeated()
-            && write.acknowledged() <= call.began()
-            && (overlaps || call.is_at_rest)
+        Limit::DegradedRead
+            .when(is_degraded)
+            .or(Limit::UnknownOutcome.when(call.is_repeated()))
+            .or(in_motion.filter(|_| !call.is_at_rest))
+    }
+
+    fn is_majority(&self, call: &Call) -> bool {
+        call.quorum.strict && call.quorum.size * 2 > self.copies
+    }
+
+    fn must_see(&self, call: &Call, write: &Call) -> bool {
+        write.acknowledged() <= call.began()
+            && (self.is_majority(write) || call.is_at_rest)
+            && self.excuse(call).is_none()
     }
 }
 

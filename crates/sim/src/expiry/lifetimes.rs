@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::gossip::{NodeState, Status};
+
 use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest, QuorumMode};
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::ContextToken;
@@ -14,8 +14,8 @@ use tokio::time::sleep;
 use super::{BETWEEN_LOOKS, broken, late_max};
 use crate::dice::Dice;
 use crate::kv::{Kv, Unanswered};
+use crate::limits::Limit;
 use crate::phone::Phone;
-use crate::plan::Fault;
 use crate::registers::Machines;
 use crate::run::FURTHER_KEYS;
 use crate::world::World;
@@ -71,21 +71,15 @@ impl Lifetimes {
         let plan = self.world.plan();
         let is_plain = plan.faults.len() == 1;
         // A short grace time would do the same, and an upgrade may not have come that far.
-        let is_telling = plan.grace.is_none() && !plan.has(Fault::Upgrade);
-        if is_telling && !self.awaits_a_leaver() && (is_plain || self.dice.chance(250)) {
+        let is_telling = plan.grace.is_none() && !self.world.lacks_features();
+        let waits = self
+            .world
+            .excuses(Limit::CollectionWaits, self.world.have_leaver());
+        if is_telling && !waits && (is_plain || self.dice.chance(250)) {
             self.no_record_is_left().await;
         }
         self.a_wrong_clock_is_outvoted().await;
         self.a_short_leap_of_all_clocks_deletes_nothing().await;
-    }
-
-    /// Whether a node lost its power before it could say that it has left. Collection waits for it.
-    fn awaits_a_leaver(&self) -> bool {
-        let is_leaving = |state: &NodeState| state.profile.status == Status::Leaving;
-        self.world.occupied().into_iter().any(|place| {
-            let parts = self.world.host(place, |host| host.parts().cloned());
-            parts.is_some_and(|parts| parts.gossip().with(|all| all.members().any(is_leaving)))
-        })
     }
 
     async fn no_record_is_left(&mut self) {

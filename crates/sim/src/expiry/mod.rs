@@ -18,6 +18,7 @@ use crate::dice::Dice;
 use crate::host::EPOCH_MS;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
+use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::{Fault, Plan};
 use crate::run::FURTHER_KEYS;
@@ -125,7 +126,8 @@ impl Renewing {
             let since_ms = asked_ms - expired_ms;
             self.broken(at, format!("n{place} shows what expired {since_ms} ms ago"));
         }
-        self.world.count("reads of values that expire", 1);
+        self.world
+            .judges(NAME, Limit::WrongClocks.when(late_ms.is_none()));
         let known = &mut self.keys[at];
         known.token = reply.context.clone();
         known.seen = known.lasting.clone();
@@ -237,12 +239,13 @@ fn late_max(plan: &Plan) -> Option<Duration> {
 
 fn broken(world: &World, key: &[u8], story: &str) {
     world.break_promise(Violation {
-        invariant: "values_expire",
+        invariant: NAME,
         key: None,
         story: format!("{}: {story}", String::from_utf8_lossy(key)),
     });
 }
 
+const NAME: &str = "values_expire";
 const CLIENT: u32 = 997;
 const KEYS: usize = 4;
 const THINK_MAX: Duration = Duration::from_millis(800);

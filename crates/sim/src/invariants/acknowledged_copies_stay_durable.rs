@@ -3,8 +3,8 @@
 //! change that. A copy counts if it has the write, or one that replaced it.
 //!
 //! This check reads the disks during the run: [`at_acknowledgement`] for one write, [`ever_after`]
-//! for all. It demands one disk less while a node is refilled, and nothing while a node is
-//! replaced.
+//! for all. It demands one disk less until a lost one is made up for. The disk of a joiner counts
+//! only once a node reads from a ring with it, so the old ring alone has each write until then.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use dynamokv::vclock::Dot;
 use super::Violation;
 use crate::history::{History, Key, Moment, Write, WriteId};
 
-const NAME: &str = "acknowledged_copies_stay_durable";
+pub(super) const NAME: &str = "acknowledged_copies_stay_durable";
 
 /// What the disk of each place would have after a power loss.
 pub type Disks = Vec<BTreeMap<Key, State>>;
@@ -33,7 +33,7 @@ pub fn at_acknowledgement(
         return Ok(());
     };
     match write.dot() {
-        Some(dot) if demanded(history, write, now) => demand(
+        Some(dot) if !history.forgettable(write, now) => demand(
             id,
             write,
             (dot, history.copies_owed(write, now)),
@@ -44,25 +44,20 @@ pub fn at_acknowledgement(
     }
 }
 
-/// Checks all writes that nothing has replaced, and that were acknowledged since the last loss of a
-/// disk.
+/// Checks all writes that nothing has replaced.
 ///
 /// # Errors
 /// One that is on fewer than W disks.
 pub fn ever_after(history: &History, now: Moment, disks: &Disks) -> Result<(), Violation> {
     for key in history.keys() {
         for (id, write, dot) in history.standing(key) {
-            if demanded(history, write, now) {
+            if !history.forgettable(write, now) {
                 let owed = history.copies_owed(write, now);
                 demand(id, write, (dot, owed), now, disks)?;
             }
         }
     }
     Ok(())
-}
-
-fn demanded(history: &History, write: &Write, now: Moment) -> bool {
-    history.is_read(write.invoked, now) && !history.forgettable(write, now)
 }
 
 fn demand(
@@ -163,15 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_demanded_while_a_lost_disk_is_replaced_nor_of_what_came_before() {
+    fn one_disk_less_has_it_until_a_lost_disk_is_replaced() {
         let mut history = History::default();
         let id = acknowledged(&mut history, 1, CausalContext::new());
         history.unsettle(at(5));
         assert_eq!(ever_after(&history, at(6), &disks(1)), Ok(()));
         assert_eq!(at_acknowledgement(&history, id, at(6), &disks(1)), Ok(()));
+        assert!(ever_after(&history, at(6), &disks(0)).is_err());
         history.settle(at(7));
-        assert_eq!(ever_after(&history, at(9), &disks(1)), Ok(()));
-        acknowledged(&mut history, 8, CausalContext::new());
         assert!(ever_after(&history, at(9), &disks(1)).is_err());
     }
 

@@ -3,13 +3,18 @@
 //! A call with the default options must succeed if, from [`HEALTHY_FOR`] before its beginning to
 //! its end, its node was healthy and could talk both ways with the healthy nodes that it
 //! [needs](Needs). All other nodes and links may fail in any way and at any time.
+//!
+//! That holds in each stage of a membership change. Only members of the current ring count then,
+//! and a read needs its replicas in each ring that those nodes have read from.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv::ring::{NodeId, Token};
+use dynamokv::coordinator::View;
+use dynamokv::ring::{NodeId, Placement, Token};
 
 use crate::conditions::Period;
+use crate::limits::Limit;
 
 pub(crate) const NAME: &str = "available";
 
@@ -30,43 +35,81 @@ pub(crate) enum Needs {
     Owners,
 }
 
-/// Returns whether a call through `node` must succeed.
-pub(crate) fn is_owed_at(period: &Period, node: NodeId, token: Token, needs: Needs) -> bool {
-    let owners = period.ring.owners(token);
-    let quorum = period.ring.replicas_wanted() / 2 + 1;
-    let owners_min = match needs {
-        Needs::AnyNodes => 0,
-        Needs::AnOwner if owners.iter().any(|owner| period.refusing.contains(owner)) => quorum,
-        Needs::AnOwner => 1,
-        Needs::Owners => quorum,
+/// Returns why a call through `node` may fail; `None` if it must succeed.
+pub(crate) fn excuse_at(
+    period: &Period,
+    node: NodeId,
+    token: Token,
+    needs: Needs,
+) -> Option<Limit> {
+    let Some(reached) = period.reached.get(&node) else {
+        return Some(Limit::TooFewNodes);
+    };
+    let views = || {
+        period
+            .views
+            .iter()
+            .filter(|view| reached.contains(&view.me))
     };
 
-    let suffices = |reached: &BTreeSet<NodeId>| {
-        let owners = owners.iter().filter(|owner| reached.contains(owner));
-        reached.len() >= quorum && owners.count() >= owners_min
+    let mut members = reached.clone();
+    members.retain(|id| views().all(|view| view.current.contains(*id)));
+    if !members.contains(&node) || views().any(|view| members.len() < quorum(view)) {
+        return Some(Limit::TooFewNodes);
+    }
+
+    let excuse_in = |ring: &dyn Placement, quorum: usize| {
+        let owners = ring.owners(token);
+        let present = owners.iter().filter(|id| reached.contains(id)).count();
+        let is_refused = owners.iter().any(|id| period.refusing.contains(id));
+        let readers = reached.iter().filter(|id| ring.contains(**id)).count();
+        match needs {
+            Needs::AnyNodes => None,
+            _ if readers < quorum => Some(Limit::TooFewNodes),
+            Needs::AnOwner if present > 0 => Limit::Refill.when(is_refused && present < quorum),
+            _ => Limit::TooFewReplicas.when(present < quorum),
+        }
     };
-    period.reached.get(&node).is_some_and(suffices)
+    views().find_map(|view| excuse_in(view.read_ring(), quorum(view)))
 }
 
-/// Returns whether a call must succeed for which the client chooses the nodes. Its attempts must
-/// get it past one sick node, unless a degraded answer of that node ends the call.
-pub(crate) fn is_owed_anywhere(period: &Period, token: Token, needs: Needs) -> bool {
-    let members = period.ring.members();
-    let able = period.reached.keys();
-    let able = able
-        .filter(|node| is_owed_at(period, **node, token, needs))
-        .count();
+/// Returns why a call may fail for which the client chooses the nodes. Its attempts must get it past
+/// one sick node, unless a degraded answer of that node ends the call.
+///
+/// `known` has the nodes that the client knew, each with whether it had the right address.
+pub(crate) fn excuse_anywhere(
+    period: &Period,
+    known: &BTreeMap<NodeId, bool>,
+    token: Token,
+    needs: Needs,
+) -> Option<Limit> {
+    let mut nodes = period.members();
+    nodes.extend(known.keys());
+    let is_able = |node: &NodeId| {
+        known.get(node) != Some(&false) && excuse_at(period, *node, token, needs).is_none()
+    };
 
-    let sick = members.len().saturating_sub(able + period.down.len());
+    let unable = nodes.iter().filter(|node| !is_able(node));
+    let (sick, down): (Vec<NodeId>, Vec<NodeId>) =
+        unable.partition(|node| period.running.contains(node));
     let sick_max = usize::from(needs != Needs::Owners);
-    able > 0 && sick <= sick_max && period.down.len() <= DOWN_MAX
+    Limit::TooFewNodes
+        .when(!known.keys().any(is_able))
+        .or(Limit::ClientAttempts.when(sick.len() > sick_max || down.len() > DOWN_MAX))
+}
+
+/// Returns the default R and W, which is that of the greater N while N changes.
+fn quorum(view: &View) -> usize {
+    let next = view.next.as_ref().unwrap_or(&view.current);
+    view.current.replicas_wanted().max(next.replicas_wanted()) / 2 + 1
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::sync::Arc;
 
-    use dynamokv::ring::{Member, PartitionRing, Placement};
+    use dynamokv::ring::{Member, PartitionRing};
 
     use super::*;
 
@@ -78,10 +121,10 @@ mod tests {
         let ranking = ring.ranking(TOKEN);
         let running: BTreeSet<NodeId> = ranks.iter().map(|rank| ranking[*rank]).collect();
         let period = Period {
-            ring: Arc::new(ring),
+            views: vec![Arc::new(View::fixed(ranking[ranks[0]], Arc::new(ring)))],
             reached: running.iter().map(|id| (*id, running.clone())).collect(),
             refusing: BTreeSet::new(),
-            down: &ranking.iter().copied().collect() - &running,
+            running,
         };
         (period, ranking[ranks[0]])
     }
@@ -96,7 +139,7 @@ mod tests {
         ] {
             let (period, node) = with_running(ranks);
             let owed = [Needs::AnyNodes, Needs::AnOwner, Needs::Owners]
-                .map(|needs| is_owed_at(&period, node, TOKEN, needs));
+                .map(|needs| excuse_at(&period, node, TOKEN, needs).is_none());
             assert_eq!(owed, expected, "{ranks:?}");
         }
     }
@@ -104,9 +147,11 @@ mod tests {
     #[test]
     fn a_client_must_get_past_two_dead_nodes_but_not_past_two_sick_ones() {
         let (mut period, _) = with_running(&[2, 3, 4]);
-        assert!(is_owed_anywhere(&period, TOKEN, Needs::AnOwner));
+        let known = period.members().into_iter().map(|id| (id, true)).collect();
+        let excuse = |period: &Period| excuse_anywhere(period, &known, TOKEN, Needs::AnOwner);
+        assert_eq!(excuse(&period), None);
 
-        period.down.clear();
-        assert!(!is_owed_anywhere(&period, TOKEN, Needs::AnOwner));
+        period.running = period.members();
+        assert_eq!(excuse(&period), Some(Limit::ClientAttempts));
     }
 }

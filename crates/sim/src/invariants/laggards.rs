@@ -6,6 +6,8 @@ use std::sync::Arc;
 use dynamokv::coordinator::View;
 use dynamokv::ring::{NodeId, ReadRing, Token, WriteRings};
 
+use super::outcomes_hold::is_same;
+
 /// The last view that was seen of each node, also of those that are down.
 #[derive(Default)]
 pub(crate) struct LastViews(BTreeMap<NodeId, Arc<View>>);
@@ -16,10 +18,18 @@ impl LastViews {
             .extend(views.iter().map(|view| (view.me, Arc::clone(view))));
     }
 
-    /// Returns whether another node is two steps further.
+    /// Returns whether another node is two steps further. The steps of aborted changes do not count.
     pub(crate) fn is_left_behind(&self, view: &View) -> bool {
-        self.latest()
-            .is_some_and(|latest| steps(latest) > steps(view) + 1)
+        self.latest().is_some_and(|latest| {
+            let is_aborted =
+                view.reads == ReadRing::Current && is_same(&*view.current, &*latest.current);
+            let least = if is_aborted {
+                4 * latest.fence.number
+            } else {
+                0
+            };
+            steps(latest) > steps(view).max(least) + 1
+        })
     }
 
     /// Returns whether a node of the latest rings is left behind. One without a ring serves nothing.

@@ -19,6 +19,8 @@
 //! | `settles_in_time` | without faults the cluster comes to rest and answers |
 //! | `stages_stay_in_step` | no node runs ahead of the others in a membership change |
 //! | `changes_go_on` | a membership change finishes although a member is away |
+//! | `outcomes_hold` | commits, aborts, cancels and removals are final; lost joiners stay out |
+//! | `no_stray_copies` | at rest, only owners have a record or register |
 //! | `views_agree` | all nodes agree on the members, and on the nodes that left |
 //! | `crashes_leave_what_was_synced` | an engine has after a crash what it had synced before |
 //! | `losses_are_reported` | an engine reports what it has lost with a cut or deleted file |
@@ -44,14 +46,17 @@ pub(crate) mod laggards;
 pub(crate) mod leases_last;
 pub(crate) mod losses_are_reported;
 pub(crate) mod no_acknowledged_write_lost;
+pub(crate) mod no_stray_copies;
 mod no_value_from_nowhere;
 pub(crate) mod not_found_needs_an_owner;
 mod nothing_is_left;
+pub(crate) mod outcomes_hold;
 pub mod owners_have_acknowledged_writes;
 pub(crate) mod registers_are_linearizable;
 mod repeated_writes_are_one;
 mod replicas_converge;
 mod settles_in_time;
+mod shares;
 mod siblings_are_concurrent;
 pub mod stages_stay_in_step;
 mod story;
@@ -68,6 +73,7 @@ use crate::end::End;
 use crate::history::{History, Key};
 
 pub use dots_are_issued_once::Ledger;
+pub(crate) use shares::tally;
 pub use views_agree::Farewells;
 
 /// A promise that was broken.

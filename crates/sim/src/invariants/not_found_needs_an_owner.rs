@@ -7,7 +7,7 @@ use dynamokv::rpc::pb::{AnswerKind, GetResponse};
 use super::Violation;
 use crate::history::Key;
 
-const NAME: &str = "not_found_needs_an_owner";
+pub(crate) const NAME: &str = "not_found_needs_an_owner";
 
 /// Checks the first page of a read.
 pub(crate) fn check(key: Key, page: &GetResponse) -> Result<(), Violation> {

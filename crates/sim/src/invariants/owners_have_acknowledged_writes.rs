@@ -12,9 +12,10 @@ use dynamokv::ring::NodeId;
 use dynamokv::storage::State;
 
 use super::Violation;
-use crate::history::{History, Key, Moment};
+use crate::history::{History, Key, Moment, Write};
+use crate::limits::Limit;
 
-const NAME: &str = "owners_have_acknowledged_writes";
+pub(super) const NAME: &str = "owners_have_acknowledged_writes";
 
 /// What each node's disk would have after a power loss.
 pub type NodeDisks = BTreeMap<NodeId, BTreeMap<Key, State>>;
@@ -34,14 +35,11 @@ pub fn check(
     for key in history.keys() {
         let rings = owners(key);
         for (id, write, dot) in history.standing(key) {
-            if !write.quorum.strict
-                || !history.stable(write.invoked, now)
-                || history.forgettable(write, now)
-            {
+            if history.forgettable(write, now) {
                 continue;
             }
             for owners in &rings {
-                if history.may_be_left_behind(write.quorum, owners.len(), now) {
+                if excuse(history, write, owners.len(), now).is_some() {
                     continue;
                 }
 
@@ -62,6 +60,20 @@ pub fn check(
         }
     }
     Ok(())
+}
+
+/// Returns why fewer than W of `copies` owners may have an acknowledged write.
+pub(super) fn excuse(
+    history: &History,
+    write: &Write,
+    copies: usize,
+    now: Moment,
+) -> Option<Limit> {
+    let is_left_behind = history.may_be_left_behind(write.quorum, copies, now);
+    Limit::WeakQuorums
+        .when(!write.quorum.strict)
+        .or(Limit::LostDisks.when(!history.stable(now, now)))
+        .or(Limit::ChangedMembers.when(is_left_behind))
 }
 
 #[cfg(test)]

@@ -68,6 +68,15 @@ fn replacement<'a>(
     Some((last, Attempt { id, write }))
 }
 
+/// Returns whether a later attempt of a write may count as a new write.
+pub(super) fn may_be_forgotten(view: &View<'_>, write: &Write) -> bool {
+    let is_resent = write
+        .body
+        .as_ref()
+        .is_some_and(|body| view.writers_of(body).len() > 1);
+    is_resent && !write.repeatable || !is_remembered(view, write, is_resent)
+}
+
 /// Whether the id of a write stays among those that its record keeps. Any later write may have an
 /// id, from the node that has forwarded it.
 fn is_remembered(view: &View<'_>, write: &Write, is_known_repeat: bool) -> bool {

@@ -1,14 +1,15 @@
 //! "With R + W > N I read what was acknowledged before I asked."
 //!
-//! Holds for strict reads and strict writes, from the beginning of the write to the answer of the
-//! read, also while a node is refilled that has lost its disk, but not while another one takes its
-//! place. The context of such a read covers the write, and the read shows nothing that the write's
-//! client had seen. Once a membership change has left a node behind, R and W must be majorities.
+//! Holds for strict reads and strict writes, also while a node is refilled that has lost its disk,
+//! but not for reads while another one takes its place. The context of such a read covers the
+//! write, and the read shows nothing that the write's client had seen. Once a membership change has
+//! left a node behind, R and W must be majorities.
 
 use super::view::View;
 use super::{Violation, story};
 use crate::end::End;
-use crate::history::{History, Read, Write};
+use crate::history::{History, Quorum, Read, Write};
+use crate::limits::Limit;
 
 pub(super) const NAME: &str = "strict_reads_see_acknowledged_writes";
 
@@ -41,15 +42,21 @@ pub(super) fn check(history: &History, end: &End) -> Result<(), Violation> {
 
 /// Whether quorums and times oblige `read` to know `write`, which is of the same key.
 pub(super) fn must_see(history: &History, end: &End, read: &Read, write: &Write) -> bool {
+    write.acknowledged_before(read.invoked) && excuse(history, end, read, write.quorum).is_none()
+}
+
+/// Returns why a read may miss an earlier write that had the quorum `written`.
+pub(super) fn excuse(history: &History, end: &End, read: &Read, written: Quorum) -> Option<Limit> {
     let copies = end.replicas.max(end.replicas_max);
     let is_left_behind = |quorum| history.may_be_left_behind(quorum, copies, read.returned);
-    read.quorum.strict
-        && write.quorum.strict
-        && read.quorum.size + write.quorum.size > copies
-        && !is_left_behind(read.quorum)
-        && !is_left_behind(write.quorum)
-        && write.acknowledged_before(read.invoked)
-        && history.is_read(write.invoked, read.returned)
+    let have_changed = is_left_behind(read.quorum)
+        || is_left_behind(written)
+        || !history.is_read(read.invoked, read.returned);
+
+    Limit::WeakQuorums
+        .when(!read.quorum.strict || !written.strict)
+        .or(Limit::SmallQuorums.when(read.quorum.size + written.size <= copies))
+        .or(Limit::ChangedMembers.when(have_changed))
 }
 
 #[cfg(test)]
@@ -164,7 +171,7 @@ mod tests {
         scene.history.settle(scene.now());
         scene.unknown_put("milk", &[]); // takes time
         scene.read(&[], &[]);
-        assert_eq!(result(&scene), Ok(()));
+        assert!(result(&scene).is_err());
 
         let mut scene = Scene::new();
         scene.unsettle();

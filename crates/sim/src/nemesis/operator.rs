@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{LeaveRequest, RemoveRequest, SetPlaceRequest};
 use dynamokv::rpc::{AdminError, AdminService};
+use dynamokv::{Error, Parts};
 
 use super::{LONG, SHORT};
 use crate::admin::Admin;
 use crate::dice::Dice;
 use crate::disk::Harm;
 use crate::host::Host;
+use crate::invariants::outcomes_hold::Wish;
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::Fault;
 use crate::transport::Wires;
@@ -113,6 +115,11 @@ impl Operator {
         matches!(lost.loss, Loss::Empty | Loss::Removed | Loss::Replaced).then_some(lost.gone)
     }
 
+    /// Returns whether the disk of a node is lost or in doubt, and not made up for yet.
+    pub(super) fn has_lost(&self, id: NodeId) -> bool {
+        self.replacing.is_some_and(|lost| lost.gone == id)
+    }
+
     /// From now on, loses a disk only while the cluster is at rest.
     pub(super) fn keep_disks_until_rest(&mut self) {
         self.had_single_copies = true;
@@ -156,17 +163,55 @@ impl Operator {
     }
 
     /// Adds a node at a free place, if there is one. The nemesis starts it like any node that is
-    /// down. Returns whether there was a place.
-    pub(super) fn join(&mut self, dice: &mut Dice) -> bool {
-        let Some(place) = self.free_place(dice) else {
-            return false;
-        };
+    /// down. Returns its place.
+    pub(super) fn join(&mut self, dice: &mut Dice) -> Option<usize> {
+        let place = self.free_place(dice)?;
         let seeds = self.addresses_but(place);
         self.world
             .host(place, |host| host.replace_disk(seeds, None));
         self.world
             .note(Place::Node(place), format_args!("a further node comes"));
         self.world.count("nodes that came", 1);
+        Some(place)
+    }
+
+    /// Throws the disk of a joiner away. If it was to make up for a lost node, another one comes,
+    /// which replaces that node or joins after its removal.
+    pub(super) fn give_up_joiner(&self, place: usize, dice: &mut Dice) {
+        match self.replacing.filter(|lost| lost.place == place) {
+            Some(lost) => {
+                let loss = [Loss::Replaced, Loss::Empty][dice.index(2)];
+                self.throw_disk_away(Replacement { loss, ..lost });
+            }
+            None => {
+                self.world.crash(place, 0);
+                self.world.host(place, Host::vacate);
+            }
+        }
+    }
+
+    /// Removes a dead joiner, with the override if the error advises it. That excuses no loss, since
+    /// no member has failed. Returns whether any node still knew the joiner.
+    pub(super) async fn remove_joiner(&self, id: NodeId, dice: &mut Dice) -> bool {
+        let mut nodes = Admin::all(&self.world);
+        nodes.retain(|node| !self.world.is_away(node.place) && is_known(&node.parts, id));
+        let Some(asked) = dice.pick(&nodes) else {
+            return false;
+        };
+
+        for without_majority in [false, true] {
+            let request = RemoveRequest {
+                node: id.to_string(),
+                without_majority,
+            };
+            let answer = asked.parts.service().remove(request).await;
+            let story = format_args!("is asked to remove the joiner {id}: {answer:?}");
+            self.world.note(Place::Node(asked.place), story);
+            if !answer.is_err_and(|error| error.to_string().contains("--without-majority")) {
+                break;
+            }
+            self.world.count("overrides advised for joiners", 1);
+        }
         true
     }
 
@@ -175,7 +220,7 @@ impl Operator {
         let here = self
             .replacing
             .is_some_and(|replacement| replacement.place == place);
-        let may_leave = !here && self.can_spare(place);
+        let may_leave = !here && self.can_spare(place, false);
         if may_leave {
             self.ask_to_leave(place).await;
         }
@@ -188,6 +233,7 @@ impl Operator {
             return;
         };
         self.world.host(place, |host| host.leaving = true);
+        self.world.allow(Wish::Leave(parts.id()));
         let answer = parts.service().leave(LeaveRequest {}).await;
         self.world.note(
             Place::Node(place),
@@ -195,8 +241,8 @@ impl Operator {
         );
     }
 
-    /// Vacates the places of the nodes that have left as ordered.
-    pub(super) fn see_off(&mut self) {
+    /// Vacates the places of the nodes that have left as ordered, or whose join was cancelled.
+    pub(super) fn see_off(&mut self, dice: &mut Dice) {
         for place in self.world.occupied() {
             let (asked, gone, id) = self.world.host(place, |host| {
                 // A node that ended by a disk failure may be a member, and continues to leave after
@@ -205,12 +251,20 @@ impl Operator {
                 let gone = ended.is_some_and(|reason| !reason.starts_with("storage"));
                 (host.leaving, gone, host.id)
             });
-            let Some(id) = id.filter(|_| asked && gone) else {
+            let is_cancelled = self.is_cancelled(place);
+            let Some(id) = id.filter(|_| asked && gone || is_cancelled) else {
                 continue;
             };
             let others: Vec<Arc<Parts<Wires>>> = self.others(place);
             let known = |parts: &Arc<Parts<Wires>>| is_in_a_ring(parts, id);
-            if !others.is_empty() && !others.iter().any(known) {
+            if others.is_empty() || others.iter().any(known) {
+                continue;
+            }
+
+            if is_cancelled && self.replacing.is_none_or(|lost| lost.gone != id) {
+                self.give_up_joiner(place, dice);
+                self.world.count("joiners that left", 1);
+            } else {
                 self.world.crash(place, 0);
                 self.world
                     .note(Place::Node(place), format_args!("{id} has left"));
@@ -218,6 +272,20 @@ impl Operator {
                 self.world.count("nodes that left", 1);
             }
         }
+    }
+
+    /// Returns whether the node at a place has ended as a joiner does after a cancel.
+    fn is_cancelled(&self, place: usize) -> bool {
+        let plan = self.world.plan();
+        let (Some(id), Some(reason)) = self.world.host(place, |host| (host.id, host.ended.clone()))
+        else {
+            return false;
+        };
+        (plan.has(Fault::Cancel) || plan.has(Fault::OverfullChange))
+            && [Error::Left, Error::Removed]
+                .iter()
+                .any(|end| end.to_string() == reason)
+            && !self.world.outcomes.lock().has_admitted(id)
     }
 
     /// Removes a node that is refused before it is a member, and empties its disk, as its error
@@ -260,6 +328,7 @@ impl Operator {
             weight: Some(weight),
             zone: Some(zone.clone()),
         };
+        self.world.allow(Wish::Place(parts.id()));
         let answer = parts.service().set_place(request).await;
         self.world.note(
             Place::Node(place),
@@ -275,6 +344,7 @@ impl Operator {
         let least = self.world.plan().replicas as u64;
         let replicas = dice.within(least, least + 2).to_string();
         if let Some(admin) = Admin::at(&self.world, place) {
+            self.world.allow(Wish::Replicas);
             let _ = admin.set(&self.world, "replicas", &replicas).await;
         }
     }
@@ -282,11 +352,14 @@ impl Operator {
     /// Loses a disk, unless the data of the last one is not yet on enough disks again. Returns
     /// whether it did.
     pub(super) fn lose_disk(&mut self, place: usize, loss: Loss, dice: &mut Dice) -> bool {
-        if self.replacing.is_some() || (self.had_single_copies && !self.everybody_is_well()) {
-            return false;
-        }
-        // Enough members must remain to hold the data, and one that is away may have single copies.
-        if !self.can_spare(place) || self.world.is_away(place) {
+        // A member that is away may have single copies too.
+        let risks_last_copy = self.replacing.is_some()
+            || self.world.is_away(place)
+            || self.had_single_copies && !self.everybody_is_well();
+        let is_renewed = !matches!(loss, Loss::Removed | Loss::Contested | Loss::Foreign);
+        if self.world.excuses(Limit::LostDisks, risks_last_copy)
+            || !self.can_spare(place, is_renewed)
+        {
             return false;
         }
 
@@ -326,6 +399,10 @@ impl Operator {
         });
         self.had_single_copies = true;
         self.world.count("disks lost", 1);
+        // The node may be removed, or forget what became of its requests.
+        for wish in [Wish::Join, Wish::Leave, Wish::Place] {
+            self.world.allow(wish(gone));
+        }
         let mut replacement = Replacement {
             place,
             gone,
@@ -666,8 +743,8 @@ impl Operator {
         }
     }
 
-    /// Whether enough members remain if the node at this place goes.
-    fn can_spare(&self, place: usize) -> bool {
+    /// Whether enough members remain if the node at this place goes, and perhaps a new one comes.
+    fn can_spare(&self, place: usize, is_renewed: bool) -> bool {
         let Some(witness) = self.others(place).into_iter().next() else {
             return false;
         };
@@ -682,7 +759,8 @@ impl Operator {
         };
         let occupied = self.world.occupied();
         let staying = occupied.iter().filter(|other| stays(other)).count();
-        staying >= ring.replicas_wanted() && occupied.contains(&place)
+        let are_few = staying + usize::from(is_renewed) < ring.replicas_wanted();
+        occupied.contains(&place) && !self.world.excuses(Limit::FewMembers, are_few)
     }
 
     fn addresses_but(&self, place: usize) -> Vec<String> {

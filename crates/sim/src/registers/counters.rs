@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::caller::{Answer, Attempt, Caller, Change, Cluster, Write, number};
 use crate::invariants::counters_are_exact::{NAME, Told, check};
 use crate::kv::Kv;
+use crate::limits::Limit;
 
 /// What the clients know of each counter.
 #[derive(Default)]
@@ -135,8 +136,12 @@ impl Counters {
             }
             let counter = counter.lock();
             let unknown: Vec<Duration> = counter.unknown.values().map(|write| write.sent).collect();
-            let left = unknown.len() as u64;
-            cluster.record.count("increments unknown for good", left);
+            for _ in &counter.told {
+                cluster.record.judges(NAME, None);
+            }
+            for _ in &unknown {
+                cluster.record.judges(NAME, Some(Limit::UnknownOutcome));
+            }
             if let Err(story) = check(&counter.told, &unknown) {
                 cluster.broken(NAME, &name(key), &story);
             }

@@ -13,6 +13,7 @@ use super::caller::{Answer, Caller, Change, Cluster};
 use crate::dice::Dice;
 use crate::invariants::leases_last::{Lease, NAME, check};
 use crate::kv::Kv;
+use crate::limits::Limit;
 use crate::plan::{Fault, Plan};
 
 /// The leases that were granted.
@@ -159,7 +160,13 @@ impl Leases {
         }
         for (key, granted) in self.granted.iter().enumerate() {
             match cluster.record.leaps(|leaps| check(&granted.lock(), leaps)) {
-                Ok(excused) => cluster.record.count("leases excused by a leap", excused),
+                Ok(excused) => {
+                    for nth in 0..granted.lock().len() as u64 {
+                        cluster
+                            .record
+                            .judges(NAME, Limit::EarlyLease.when(nth < excused));
+                    }
+                }
                 Err(story) => cluster.broken(NAME, &name(key), &story),
             }
         }
@@ -177,16 +184,15 @@ impl Leases {
         let mut by = cluster.record.now() + ttl + SOON;
         // An owner whose clock has jumped leaves grants to another one. It counts their ttl from
         // its first refusal, and other wrong clocks may keep requests from it until then.
-        let mut may_be_unseen = cluster.record.plan().has(Fault::ClockJump);
+        let have_jumped = cluster.record.plan().has(Fault::ClockJump);
+        let mut may_be_unseen = cluster.record.excuses(Limit::LateLease, have_jumped);
 
         loop {
             let asked = cluster.record.now();
             match self.acquire(caller, key, LAST_TTL).await {
                 Ok(_) => return true,
                 // Clocks that have jumped stay wrong, and without a majority no ttl begins.
-                Err(Answer::NotApplied(Reason::ClockDiffers))
-                    if asked > by && cluster.record.plan().has(Fault::ClockJump) =>
-                {
+                Err(Answer::NotApplied(Reason::ClockDiffers)) if asked > by && have_jumped => {
                     return false;
                 }
                 Err(Answer::Refused(_)) if may_be_unseen => {

@@ -163,6 +163,7 @@ impl Values {
         let call = &mut histories.entry(key).or_default()[index];
         call.ended = record.now();
         call.event = event;
+        record.judges(NAME, None);
         record.note(Place::Everybody, format_args!("register-{key}: {call:?}"));
     }
 }

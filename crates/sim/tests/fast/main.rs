@@ -97,7 +97,7 @@ fn calls_of_applications_are_judged_during_faults() {
 
         let count = |what| count(&report, what);
         assert!(
-            count("calls judged for availability during a fault") > 20,
+            count("checker available during a fault: judged") > 20,
             "{fault}"
         );
         assert!(count("writes judged for order") > 50, "{fault}");

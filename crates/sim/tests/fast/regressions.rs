@@ -72,15 +72,6 @@ fn a_lease_is_timed_from_a_refusal_where_clocks_have_jumped() {
     });
 }
 
-/// Such a node may be many changes behind.
-#[test]
-fn the_ring_of_a_node_in_the_last_stage_of_its_leave_is_not_checked() {
-    let faults = [Fault::Leave, Fault::Delay];
-    reach("rings of leaving nodes not checked", 1, |seed| {
-        dense_plan(seed, &faults)
-    });
-}
-
 /// They waited for ever for a sync.
 #[test]
 fn the_operations_of_a_crashed_node_end() {

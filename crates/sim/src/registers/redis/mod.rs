@@ -16,6 +16,7 @@ use crate::dice::Dice;
 use crate::invariants::counters_are_exact::{self, Told};
 use crate::invariants::leases_last::{self, Lease};
 use crate::kv::Kv;
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::Fault;
 
@@ -161,7 +162,7 @@ impl<K: Kv> Client<'_, K> {
                 known.unknown.remove(pending);
             }
             applied += usize::from(!is_read && result.is_some());
-            record.count("redis replies unknown", is_unknown.into());
+            record.judges(NAME, Limit::UnknownOutcome.when(is_unknown));
         }
 
         record.count("redis increments applied", applied as u64);

@@ -7,8 +7,6 @@
 //! 3. The members return: after the last change, at a stage of a further one, or during one that
 //!    may wait for them.
 
-mod progress;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +15,15 @@ use dynamokv::coordinator::View;
 use dynamokv::gossip::Stage;
 use dynamokv::ring::{Member, NodeId};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
-use self::progress::Progress;
 use super::operator::Loss;
+use super::progress::Progress;
 use super::{EVERYBODY, LONG, Nemesis, SHORT, TENDING};
 use crate::dice::Dice;
 use crate::host::Away;
 use crate::invariants::Violation;
 use crate::invariants::changes_go_on::{self, Missing, members};
+use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::Fault;
 use crate::run::{SETTLING_MAX, client};
@@ -184,7 +182,7 @@ impl<'a> Absence<'a> {
             (Some(&place), 0) => operator.lose_disk(place, Loss::Removed, dice),
             (Some(&place), 2) => operator.lose_disk(place, Loss::Replaced, dice),
             (_, 0 | 1) => operator.leave(member).await,
-            (_, 2 | 3) => operator.join(dice),
+            (_, 2 | 3) => operator.join(dice).is_some(),
             _ => false,
         };
         if !is_ordered {
@@ -197,17 +195,11 @@ impl<'a> Absence<'a> {
     async fn await_stage(&mut self, places: &[usize]) {
         let stage = Stage::ALL[self.dice.index(Stage::ALL.len())];
         let change = self.latest.fence.number + 1;
-        let deadline = self.world.now() + LONG * 2;
-
-        while self.world.now() < deadline {
-            for _ in 0..STAGE_LOOKS {
-                if Progress::of(&self.world).has_entered(places, change, stage) {
-                    return;
-                }
-                sleep(TENDING / STAGE_LOOKS).await;
-            }
-            self.nemesis.wait(Duration::ZERO).await;
-        }
+        self.nemesis
+            .await_moment(LONG * 2, |world| {
+                Progress::of(world).has_entered(places, change, stage)
+            })
+            .await;
     }
 
     /// Waits for the change that is ordered, and for some more. Returns whether all have finished.
@@ -239,6 +231,7 @@ impl<'a> Absence<'a> {
             let unfinished = progress.unfinished(lost);
             let is_idle = unfinished.is_empty() && !progress.members().is_empty();
             if is_idle && now >= began + SPREADING || change.is_some_and(|it| it <= finished) {
+                self.world.judges(changes_go_on::NAME, None);
                 return true;
             }
             if now < began + RAGING_MAX {
@@ -248,8 +241,11 @@ impl<'a> Absence<'a> {
             // A node that goes on with a wrong disk may need all other owners.
             let is_recovering = self.nemesis.operator.is_busy() && lost.is_none();
             let away = &self.ids;
-            if is_recovering || progress.may_wait(&Missing { away, lost }) {
-                self.count("ended for a change that may wait", true);
+            let excuse = Limit::RefillWaits
+                .when(is_recovering)
+                .or_else(|| progress.excuse(&Missing { away, lost }));
+            if excuse.is_some() {
+                self.world.judges(changes_go_on::NAME, excuse);
                 return false;
             }
 
@@ -299,7 +295,7 @@ impl<'a> Absence<'a> {
 
         let is_allowed = |fault: &Fault| match fault {
             // A copy of a member that is away would outdate its disk.
-            Fault::ForeignSnapshot => false,
+            Fault::ForeignSnapshot => !self.world.excuses(Limit::OutdatedDisk, true),
             Fault::MoreReplicas => self.risks_waits,
             _ => self.risks_waits || !fault.loses_a_disk(),
         };
@@ -354,8 +350,7 @@ const CLIENT: u32 = 900;
 /// The least cluster that has a majority without two members.
 const NODES_FOR_TWO: usize = 5;
 const FURTHER_CHANGES_MAX: u64 = 3;
-/// How often the stages are looked at between two tendings. Some last only milliseconds.
-const STAGE_LOOKS: u32 = 50;
+
 /// The time after which an order that no node shows has had no effect.
 const SPREADING: Duration = Duration::from_secs(1);
 /// The time that a change has under the other faults.

@@ -10,6 +10,7 @@ use dynamokv::ring::NodeId;
 
 use crate::admin::Admin;
 use crate::invariants::changes_go_on::Missing;
+use crate::limits::Limit;
 use crate::plan::Fault;
 use crate::transport::Wires;
 use crate::world::World;
@@ -61,12 +62,17 @@ impl<'a> Progress<'a> {
             .any(|mark| (mark.change.number, mark.stage) >= (change, stage))
     }
 
-    /// Returns whether the open or next change may wait for the members that are away.
-    pub(super) fn may_wait(&self, missing: &Missing<'_>) -> bool {
+    /// Returns why the open or next change may wait for the members that are away.
+    pub(super) fn excuse(&self, missing: &Missing<'_>) -> Option<Limit> {
         let plan = self.world.plan();
         let lacks_majority = self.latest().is_some_and(|view| {
             let next = view.next.as_ref().unwrap_or(&view.current);
             view.fence.cluster != 0 && !missing.allow(&*view.current, &**next)
+        });
+
+        let changes_replicas = self.latest().is_some_and(|view| {
+            let next = view.next.as_ref();
+            next.is_some_and(|next| next.replicas_wanted() != view.current.replicas_wanted())
         });
 
         // With `require-catch-up`, a node that has restarted needs the other owners, and for the
@@ -82,7 +88,11 @@ impl<'a> Progress<'a> {
         let catches_up = plan.has(Fault::OlderDisk) && self.nodes.iter().any(is_learner);
 
         // The switches of an upgrade wait for all members, `absent-members` among them.
-        lacks_majority || catches_up || plan.has(Fault::Upgrade)
+        Limit::NewReplicasWait
+            .when(changes_replicas)
+            .or(Limit::ChangeWaits.when(lacks_majority))
+            .or(Limit::CatchUpWaits.when(catches_up))
+            .or(Limit::FeatureOff.when(plan.has(Fault::Upgrade)))
     }
 
     /// Lists the nodes that stay, and see a change that is open or asked for.
@@ -116,6 +126,6 @@ impl<'a> Progress<'a> {
     }
 }
 
-fn mark(parts: &Parts<Wires>) -> Option<StageMark> {
+pub(super) fn mark(parts: &Parts<Wires>) -> Option<StageMark> {
     parts.gossip().with(|gossip| gossip.local().stage_mark())
 }
