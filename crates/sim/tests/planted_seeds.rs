@@ -84,12 +84,24 @@ const CAUGHT_ELSEWHERE: [Bug; 7] = [
     Bug::UnseenValuesIgnored,
 ];
 
-/// `fast/scripted/left_behind.rs` catches these.
-const CAUGHT_BY_SCRIPTS: [Bug; 4] = [
+/// `left_behind.rs` and `aborts.rs` in `fast/scripted` catch these.
+const CAUGHT_BY_SCRIPTS: [Bug; 16] = [
     Bug::MissedGainsCounted,
     Bug::LagNotTold,
     Bug::ChangeNotVotedOn,
     Bug::AbsentOwnerForgotten,
+    Bug::CommitNotAwaited,
+    Bug::CommitOverruled,
+    Bug::OutcomeNeedsJoiners,
+    Bug::LostJoinerAdmitted,
+    Bug::JoinerStandsIn,
+    Bug::StandInsShared,
+    Bug::AbortedGainsKept,
+    Bug::OldCopiesHandedOver,
+    Bug::WithdrawalIgnored,
+    Bug::VacancyIgnored,
+    Bug::LastCopyReleased,
+    Bug::KeptCopiesIgnored,
 ];
 
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.

@@ -1,6 +1,19 @@
 //! Regressions whose situation is too rare for a seed. Each test sets it up step by step.
 #![allow(deprecated)] // `KvService` replies with the coordinator and the state of a write.
 
+/// Checks that a scenario passes, and that it fails with a planted bug.
+macro_rules! check {
+    ($scenario:ident, $bug:ident) => {
+        assert!(run($scenario()));
+        #[cfg(feature = "planted-bugs")]
+        {
+            use dynamokv::storage::planted::{self, Bug};
+            assert!(!planted::with(Some(Bug::$bug), || run($scenario())));
+        }
+    };
+}
+
+mod aborts;
 mod fifty_nodes;
 mod left_behind;
 mod one_member_away;
@@ -9,16 +22,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::Parts;
-use dynamokv::coordinator::{GetRequest, Options, PutReply, PutRequest};
+use dynamokv::coordinator::{
+    Error, Fence, GetRequest, Options, PutReply, PutRequest, ReplicaError, ReplicaRead,
+};
 use dynamokv::gossip::{KeyspaceSettings, Status};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{ChangeSettingsRequest, SetPlaceRequest, SettingChange};
-use dynamokv::rpc::{AdminService, KvService};
-use dynamokv::storage::{Batch, Family, ObjectKey, ObjectStore};
+use dynamokv::rpc::{AdminService, KvService, PeerService};
+use dynamokv::storage::{Batch, Family, ObjectKey, ObjectStore, State};
 use dynamokv::vclock::CausalContext;
 use dynamokv_sim::network::{Network, Place};
 use dynamokv_sim::{EngineKind, Fault, Plan, SETTLING_MAX, Wires, World};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time in which a cluster does all that nothing blocks.
 const A_WHILE: Duration = Duration::from_secs(10);
@@ -92,16 +107,88 @@ impl Cluster {
     }
 
     async fn put(&self, place: usize, key: &ObjectKey) -> PutReply {
+        self.try_put(place, key).await.unwrap()
+    }
+
+    async fn try_put(&self, place: usize, key: &ObjectKey) -> Result<PutReply, Error> {
+        self.write(place, key, Some("value".into()), CausalContext::new())
+            .await
+    }
+
+    async fn write(
+        &self,
+        place: usize,
+        key: &ObjectKey,
+        value: Option<bytes::Bytes>,
+        context: CausalContext,
+    ) -> Result<PutReply, Error> {
         let request = PutRequest {
             key: key.clone(),
-            value: Some("value".into()),
+            value,
             content_type: None,
-            context: CausalContext::new(),
+            context,
             return_values: true,
             idempotency_key: None,
             options: Options::default(),
         };
-        self.node(place).service().put(request).await.unwrap()
+        self.node(place).service().put(request).await
+    }
+
+    async fn get(&self, place: usize, key: &ObjectKey) -> State {
+        let request = GetRequest {
+            key: key.clone(),
+            options: Options::default(),
+        };
+        self.node(place).service().get(request).await.unwrap().state
+    }
+
+    async fn put_keys(&self, place: usize, keyspace: &str) -> Vec<ObjectKey> {
+        let key = |number: u32| ObjectKey::new(keyspace, number.to_string()).unwrap();
+        let keys: Vec<ObjectKey> = (0..100).map(key).collect();
+        for key in &keys {
+            self.put(place, key).await;
+        }
+        sleep(A_WHILE).await;
+        keys
+    }
+
+    async fn create_registers(&self) -> Vec<ObjectKey> {
+        let name = KeyspaceSettings::name_of("locks");
+        self.set(&name, "create linearizable").await;
+        sleep(A_WHILE).await;
+        self.put_keys(0, "locks").await
+    }
+
+    async fn leave(&self, place: usize) {
+        let node = self.node(place);
+        node.service().leave(Default::default()).await.unwrap();
+        timeout(SETTLING_MAX, node.ended()).await.unwrap();
+        self.world.crash(place, 0);
+        self.world.host(place, |host| host.vacate());
+    }
+
+    fn fence(&self, place: usize) -> Fence {
+        self.node(place).view().fence
+    }
+
+    /// Reads the copy of one replica, as a coordinator with this fence does.
+    async fn read_copy(
+        &self,
+        place: usize,
+        key: &ObjectKey,
+        fence: Fence,
+    ) -> Result<(), ReplicaError> {
+        let read = ReplicaRead {
+            fence,
+            key: key.clone(),
+            as_fallback: false,
+            known: None,
+        };
+        self.node(place)
+            .service()
+            .internal_get(read)
+            .await
+            .map(drop)
     }
 
     async fn set(&self, name: &str, value: &str) {
@@ -170,6 +257,22 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         self.world.end();
     }
+}
+
+fn run(scenario: impl Future<Output = bool>) -> bool {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true);
+    runtime.build().unwrap().block_on(scenario)
+}
+
+/// Completes within a millisecond after the condition begins to hold.
+async fn moment_when(holds: impl Fn() -> bool) {
+    let waiting = async {
+        while !holds() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(SETTLING_MAX, waiting).await.unwrap();
 }
 
 async fn until(what: &str, holds: impl Fn() -> bool) {

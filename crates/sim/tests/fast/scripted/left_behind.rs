@@ -1,65 +1,17 @@
 //! Membership changes that go on without a member, and what it may do afterwards.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use dynamokv::coordinator::{Fence, GetRequest, ReplicaError, ReplicaRead};
-use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::WriteRings;
-use dynamokv::rpc::{AdminService, KvService, PeerService};
+use dynamokv::rpc::AdminService;
 use dynamokv::storage::ObjectKey;
-use dynamokv_sim::SETTLING_MAX;
+
 use dynamokv_sim::network::Place;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::{A_WHILE, Cluster, key_where, until};
-
-/// Checks that a scenario passes, and that it fails with a planted bug.
-macro_rules! check {
-    ($scenario:ident, $bug:ident) => {
-        assert!(run($scenario()));
-        #[cfg(feature = "planted-bugs")]
-        {
-            use dynamokv::storage::planted::{self, Bug};
-            assert!(!planted::with(Some(Bug::$bug), || run($scenario())));
-        }
-    };
-}
-
-fn run(scenario: impl Future<Output = bool>) -> bool {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_time().start_paused(true);
-    runtime.build().unwrap().block_on(scenario)
-}
-
-/// Completes within a millisecond after the condition begins to hold.
-async fn moment_when(holds: impl Fn() -> bool) {
-    let waiting = async {
-        while !holds() {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(SETTLING_MAX, waiting).await.unwrap();
-}
+use super::{A_WHILE, Cluster, key_where, moment_when, run, until};
 
 impl Cluster {
-    async fn put_keys(&self, place: usize, keyspace: &str) -> Vec<ObjectKey> {
-        let key = |number: u32| ObjectKey::new(keyspace, number.to_string()).unwrap();
-        let keys: Vec<ObjectKey> = (0..100).map(key).collect();
-        for key in &keys {
-            self.put(place, key).await;
-        }
-        sleep(A_WHILE).await;
-        keys
-    }
-
-    async fn create_registers(&self) -> Vec<ObjectKey> {
-        let name = KeyspaceSettings::name_of("locks");
-        self.set(&name, "create linearizable").await;
-        sleep(A_WHILE).await;
-        self.put_keys(0, "locks").await
-    }
-
     /// Brings the member at place 1 back after the one at 3 has died. Checks that the keys stay
     /// readable, and that the dead one is removed without force.
     async fn return_beside_a_lost_disk(&self, keys: &[ObjectKey]) {
@@ -80,25 +32,8 @@ impl Cluster {
 
     async fn assert_values(&self, place: usize, keys: &[ObjectKey]) {
         for key in keys {
-            let request = GetRequest {
-                key: key.clone(),
-                options: Default::default(),
-            };
-            let reply = self.node(place).service().get(request).await.unwrap();
-            assert_eq!(reply.state.values().count(), 1, "{key}");
+            assert_eq!(self.get(place, key).await.values().count(), 1, "{key}");
         }
-    }
-
-    async fn leave(&self, place: usize) {
-        let node = self.node(place);
-        node.service().leave(Default::default()).await.unwrap();
-        timeout(SETTLING_MAX, node.ended()).await.unwrap();
-        self.world.crash(place, 0);
-        self.world.host(place, |host| host.vacate());
-    }
-
-    fn fence(&self, place: usize) -> Fence {
-        self.node(place).view().fence
     }
 
     async fn finish_weight(&self, place: usize) {
@@ -108,26 +43,6 @@ impl Cluster {
             self.fence(place).number > before
         })
         .await;
-    }
-
-    /// Reads the copy of one replica, as a coordinator with this fence does.
-    async fn read_copy(
-        &self,
-        place: usize,
-        key: &ObjectKey,
-        fence: Fence,
-    ) -> Result<(), ReplicaError> {
-        let read = ReplicaRead {
-            fence,
-            key: key.clone(),
-            as_fallback: false,
-            known: None,
-        };
-        self.node(place)
-            .service()
-            .internal_get(read)
-            .await
-            .map(drop)
     }
 }
 
