@@ -110,6 +110,10 @@ limits! {
         "One wrong clock is therefore outvoted, but if most members have the same wrong time, so \
          does the cluster.";
 
+    /// A value that is shown for up to 20 s after its end, while messages are late.
+    LateExpiry: "reference/data-model.md",
+        "The delay is at most the clock uncertainty of the writing and the reading node";
+
     /// The order of writes without a context, if clocks jump.
     OrderByClocks: "reference/data-model.md",
         "If the clocks disagree, an earlier write can win";

@@ -486,6 +486,7 @@ impl Plan {
     /// Returns the limits that shape the whole run.
     pub(crate) fn limits(&self) -> impl Iterator<Item = Limit> {
         let limits = [
+            Limit::LateExpiry.when(self.has(Fault::Expiry) || self.has(Fault::Crdts)),
             Limit::LostDisks.when(!self.keeps_copies_in_place()),
             Limit::UnsyncedWrites.when(!self.loses_power()),
             Limit::UnnamedLoss.when(self.has(Fault::CutFile) || self.has(Fault::MissingFile)),

@@ -143,6 +143,27 @@ fn changes_of_each_kind_finish_without_a_member() {
 }
 
 #[test]
+fn each_setback_of_a_change_takes_effect_and_is_judged() {
+    for (fault, effect) in [
+        (Fault::LostJoiners, "joiners that must stay out"),
+        (Fault::FailedReplacement, "joiners that must stay out"),
+        (
+            Fault::SplitChange,
+            "checker available during a change: judged",
+        ),
+        (
+            Fault::OverfullChange,
+            "checker overfull_changes_end: judged",
+        ),
+        (Fault::Cancel, "changes cancelled"),
+    ] {
+        situation::reach(effect, 1, |seed| {
+            plan_with(seed, &[Fault::Applications, fault])
+        });
+    }
+}
+
+#[test]
 fn faults_of_files_take_effect_on_the_log_engine() {
     for (fault, effect) in [
         (Fault::CutFile, "files damaged"),

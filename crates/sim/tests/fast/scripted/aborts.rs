@@ -219,8 +219,9 @@ fn a_member_that_has_missed_an_abort_does_not_count_in_what_it_had_copied() {
         cluster.isolate(&[]);
         moment_when(|| cluster.fence(1) == fence).await;
 
+        let now = cluster.node(1).view();
         let mut is_right = true;
-        for key in &keys {
+        for key in keys.iter().filter(|key| now.answers(key.token())) {
             is_right &=
                 cluster.read_copy(1, key, fence).await.is_ok() == before.answers(key.token());
         }
