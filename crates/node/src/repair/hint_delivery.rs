@@ -54,12 +54,9 @@ pub(crate) async fn run(
         min: settings.delivery.backoff_min,
         max: settings.delivery.backoff_max,
     };
-    let retries = Mutex::new(Retries::new(
-        Kind::Hints,
-        "hints for",
-        pauses,
-        &base.problems,
-    ));
+    let no_retries = || Retries::new(Kind::Hints, "hints for", pauses, &base.problems);
+    let retries = Mutex::new(no_retries());
+    let mut ring = base.cluster.view().fence.number;
     let mut delivery = Delivery::new(settings.delivery.clone());
     let mut reachable = BTreeSet::new();
     let mut jobs = FuturesUnordered::new();
@@ -67,6 +64,13 @@ pub(crate) async fn run(
     let ages_every = AGES_EVERY_MAX.min(settings.age_max / 4);
 
     loop {
+        // In another ring a hint has other recipients, so an old failure might never be resolved.
+        let current = base.cluster.view().fence.number;
+        if current != ring {
+            ring = current;
+            *retries.lock() = no_retries();
+        }
+
         // Tell the scheduler of new hints, and of targets that have come or gone.
         hints
             .take_marked()

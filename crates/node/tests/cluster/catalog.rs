@@ -8,7 +8,7 @@ use dynamokv::rpc::pb::{
     ListKeysRequest, PutRequest, RangeRequest, RemoveRequest, SettingChange, SettingsRequest,
     SettingsResponse, TokensRequest, kv_client::KvClient,
 };
-use dynamokv::storage::{Batch, Family, FaultEngine};
+use dynamokv::storage::{Batch, Engine, Family, FaultEngine};
 use futures_util::future::join_all;
 use tonic::{Code, Status};
 
@@ -597,22 +597,15 @@ async fn a_damaged_record_is_fetched_again_before_the_node_serves() {
 }
 
 /// Reads the entry of the store that has its data format, after a checksum of four bytes.
-fn data_format(node: &TestNode) -> u64 {
-    let entry = node
-        .disk()
-        .get(&Family::META, b"store/format")
-        .unwrap()
-        .unwrap();
+fn data_format(disk: &Arc<dyn Engine>) -> u64 {
+    let entry = disk.get(&Family::META, b"store/format").unwrap().unwrap();
     u64::from_be_bytes(entry[4..].try_into().unwrap())
 }
 
 #[tokio::test(start_paused = true)]
 async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
-    let mut nodes = cluster_with(3, |number, _| match number {
-        1 => upgraded(memory()),
-        _ => memory(),
-    })
-    .await;
+    let disks = [upgraded(memory()), memory(), memory()];
+    let mut nodes = cluster_with(3, |number, _| Arc::clone(&disks[number - 1])).await;
     let first = &nodes[0];
     set(first, "write-order", "off").await.unwrap();
     set(first, "catalog", "on").await.unwrap();
@@ -624,13 +617,13 @@ async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
         let refused = set(first, "format-9", "on").await.unwrap_err();
         assert!(refused.message().contains(earlier), "{refused}");
         assert_eq!(value(first, "format-9").await.unwrap(), "off");
-        assert!(nodes.iter().all(|node| data_format(node) < 9));
+        assert!(disks.iter().all(|disk| data_format(disk) < 9));
 
         set(first, earlier, "on").await.unwrap();
     }
 
     eventually("all stores have format 9", async || {
-        nodes.iter().all(|node| data_format(node) == 9)
+        disks.iter().all(|disk| data_format(disk) == 9)
     })
     .await;
     set(first, "format-9", "off").await.unwrap_err();

@@ -30,7 +30,12 @@ struct World {
 
 impl World {
     /// Starts a cluster, and writes values.
-    async fn filled(size: usize, settings: &str, (values, bytes): (usize, usize)) -> Self {
+    async fn filled(
+        size: usize,
+        settings: &str,
+        (values, bytes): (usize, usize),
+        reserve_bytes: u64,
+    ) -> Self {
         let disks: Vec<SimDisk> = (0..size).map(|seed| SimDisk::new(seed as u64)).collect();
         let nodes = cluster_with(size, |number, config| {
             config.replicas = size.min(3);
@@ -41,7 +46,7 @@ impl World {
             }
             let options = LogOptions {
                 segment_bytes_max: 16 << 10,
-                room_bytes_min: RESERVE_BYTES,
+                room_bytes_min: reserve_bytes,
                 ..LogOptions::default()
             };
             let disk = Arc::new(disks[number - 1].clone());
@@ -59,7 +64,7 @@ impl World {
 
     /// Starts a cluster, writes values, and then takes the room for further ones away.
     async fn full(size: usize, settings: &str, values: (usize, usize)) -> Self {
-        let world = Self::filled(size, settings, values).await;
+        let world = Self::filled(size, settings, values, RESERVE_BYTES).await;
         for (node, disk) in world.nodes.iter().zip(&world.disks) {
             disk.set_room(disk.used() + RESERVE_BYTES * 9 / 16);
             let status = node.client().status().await;
@@ -196,10 +201,13 @@ async fn a_linearizable_write_is_refused_like_any_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
+    // A transfer writes whole pages, and the last one can exceed a small reserve.
+    let reserve_bytes = LogOptions::default().room_bytes_min;
+
     for settings in ["strict", "linearizable"] {
-        let world = World::filled(4, settings, (600, 8 << 10)).await;
+        let world = World::filled(4, settings, (600, 8 << 10), reserve_bytes).await;
         for disk in &world.disks {
-            disk.set_room(disk.used() + RESERVE_BYTES * 2);
+            disk.set_room(disk.used() + reserve_bytes + (256 << 10));
         }
 
         world.nodes[3].client().leave().await;
@@ -209,7 +217,21 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             problems.len() == 3
         })
         .await;
-        assert!(world.write().await.is_err());
+
+        // The leaver keeps hints of these writes, also for replicas of the next ring.
+        let leaver = world.nodes[3].client();
+        for key in &world.keys[..20] {
+            leaver.put(key, "refused", b"").await.unwrap_err();
+        }
+        eventually("the hints are refused", async || {
+            leaver
+                .status()
+                .await
+                .problems
+                .iter()
+                .any(|of| of.kind == "hints")
+        })
+        .await;
 
         let service = world.nodes[0].running().parts().service();
         service
@@ -217,5 +239,9 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             .await
             .unwrap();
         world.recovers().await;
+        eventually("no problem remains", async || {
+            leaver.status().await.problems.is_empty()
+        })
+        .await;
     }
 }
