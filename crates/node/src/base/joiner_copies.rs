@@ -41,7 +41,8 @@ pub(crate) fn too_old(base: &Base, view: &View) -> Result<Option<JoinStart>, Err
     Ok((is_old && has_records(base)?).then_some(start))
 }
 
-fn has_records(base: &Base) -> Result<bool, Error> {
+/// Returns whether this node has any record of an ordinary key.
+pub(crate) fn has_records(base: &Base) -> Result<bool, Error> {
     let page = base.store.scan(TokenRange::ALL, None, 1, 1)?;
     Ok(!page.entries.is_empty() || page.next.is_some())
 }

@@ -25,7 +25,10 @@ pub(crate) fn on_refusal(error: &Error) -> String {
 pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason) -> String {
     let (removed, why) = match wait {
         WaitReason::Replacement(dead) => {
-            return format!("{wait}: start one, or run `dynamokv remove {dead}` to go on without");
+            return format!(
+                "{wait}: it stays removed, and would only stop again; start a new node in its \
+                 place, or run `dynamokv remove {dead}` to go on without"
+            );
         }
         WaitReason::Silent => return format!("{wait}: check its firewall and `advertise`"),
         WaitReason::Majority { removed, .. } => (removed, wait.to_string()),

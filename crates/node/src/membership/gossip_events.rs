@@ -2,14 +2,14 @@
 //! if it must not continue.
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{Event, Refusal};
+use dynamokv_gossip::{Event, Refusal, Status};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::bootstrap::Bootstrap;
 use crate::Error;
 use crate::base::workers::{Ended, Worker};
-use crate::base::{Base, saved_state};
+use crate::base::{Base, joiner_copies, saved_state};
 use crate::recovery::quarantine::{self, Quarantine};
 use crate::recovery::rejoin;
 
@@ -127,6 +127,17 @@ fn second_cluster(base: &Base, bootstrap: &Bootstrap, address: &str) -> Result<(
 /// Saves that this node was removed, and returns the error that stops it. Peers remember a removed
 /// node only for `left_lifetime`, so the removal was at most that long ago.
 fn removed(base: &Base) -> Error {
+    // A node that is started again after its leave, or its cancelled join, has nothing to rejoin with.
+    let status = base
+        .cluster
+        .gossip()
+        .with(|gossip| gossip.local().profile.status);
+    let has_left = matches!(status, Status::Leaving | Status::Left)
+        && !base.cluster.view().has_member(base.me);
+    if has_left && matches!(joiner_copies::has_records(base), Ok(false)) {
+        return Error::Left;
+    }
+
     let remembered = base
         .cluster
         .gossip()

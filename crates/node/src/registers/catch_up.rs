@@ -114,6 +114,7 @@ pub(crate) fn behind(registers: &Registers, view: &View) -> Vec<PartitionId> {
 pub(crate) fn unusable(registers: &Registers, view: &View) -> Vec<PartitionId> {
     let is_voter = |id| registers.acceptor.is_voter(id).unwrap_or(false);
     let mut partitions = behind(registers, view);
+    partitions.retain(|id| view.current.owns(view.me, *id) || view.read_ring().owns(view.me, *id));
     partitions.retain(|id| registers.config.require_catch_up || !is_voter(*id));
     partitions
 }

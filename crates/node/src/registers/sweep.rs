@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_coordinator::{Membership, Refusal, ReplicaError, View};
 use dynamokv_register::functions::{Function, Read};
 use dynamokv_register::{Action, Command, Forget, Listed, Now};
 use dynamokv_ring::PartitionId;
@@ -73,8 +73,10 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
                 break;
             }
 
-            if let Err(error) = sweep(registers, &view, &group, worker).await {
-                worker.failed(format_args!("registers not compared: {error}"));
+            match sweep(registers, &view, &group, worker).await {
+                Ok(()) => {}
+                Err(ReplicaError::Refused(Refusal::StaleRing { .. })) => break,
+                Err(error) => worker.failed(format_args!("registers not compared: {error}")),
             }
             done += group.len();
             worker.progress(done, total, "partitions");

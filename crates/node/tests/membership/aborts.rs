@@ -112,12 +112,15 @@ async fn a_leave_is_cancelled_while_its_node_is_down_and_can_be_requested_again(
 async fn a_join_and_the_requests_behind_it_stay_cancelled_after_a_restart_of_all() {
     let mut nodes = loaded(4).await;
     let before = ring(&nodes[0]).await;
-    let new = start_joiner(&nodes, None).await;
+    let mut new = start_joiner(&nodes, None).await;
     order(&nodes[0].client(), Some(50), Some("east")).await;
     order_replicas(&nodes[0].client(), 4).await.unwrap();
 
     let cancelled = cancel(&nodes[0], Scope::All(true)).await.unwrap();
     assert_eq!(cancelled.withdrawn.len(), 3, "{cancelled:?}");
+    assert!(matches!(*new.ended().await, Error::Left));
+    new.stop().await;
+    new.restart().await.unwrap();
     assert!(matches!(*new.ended().await, Error::Left));
     assert_eq!(copies(&[new]), 0);
 
@@ -191,6 +194,8 @@ async fn a_failed_replacement_waits_for_the_operator() {
             .any(|it| it.waits_for.contains("another replacement"))
     })
     .await;
+    let problems = nodes[0].client().status().await.problems;
+    assert!(problems.iter().all(|it| it.kind != "down"), "{problems:?}");
     let refusal = cancel(&nodes[0], Scope::All(true)).await.unwrap_err();
     assert!(
         refusal.to_string().contains("cannot be taken back"),
@@ -200,4 +205,18 @@ async fn a_failed_replacement_waits_for_the_operator() {
     nodes[1].client().remove(&dead).await;
     settle(&nodes, 3).await;
     assert_eq!(copies(&nodes), 3 * KEYS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_joiner_is_no_longer_listed_once_its_join_is_cancelled() {
+    let nodes = loaded(3).await;
+    start_joiner(&nodes, None).await.kill().await;
+    cancel(&nodes[0], Scope::All(true)).await.unwrap();
+
+    for node in &nodes {
+        eventually("it is gone", async || {
+            node.client().status().await.nodes_known == 3
+        })
+        .await;
+    }
 }

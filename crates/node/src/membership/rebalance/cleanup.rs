@@ -43,12 +43,8 @@ pub(crate) async fn run(
     registers: &Registers,
     worker: &Worker,
 ) -> Ended {
-    let retries = Mutex::new(Retries::new(
-        Kind::Strays,
-        "unowned data for",
-        PAUSES,
-        &base.problems,
-    ));
+    let no_failures = || Retries::new(Kind::Strays, "unowned data for", PAUSES, &base.problems);
+    let retries = Mutex::new(no_failures());
     let mut changes = base.cluster.changes();
     let mut done_for = None;
 
@@ -61,6 +57,8 @@ pub(crate) async fn run(
         if due {
             match clean_up(base, hints, registers, &view, &retries, worker).await {
                 Ok(is_partial) => {
+                    // An object that has failed may have gone another way, or be owned again.
+                    *retries.lock() = no_failures();
                     done_for = Some(view.fence.number);
                     if !is_partial {
                         base.cluster.cleanup_done(view.fence.number);

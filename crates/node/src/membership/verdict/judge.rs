@@ -83,6 +83,11 @@ impl Judge {
                 worker.note(error);
             }
 
+            let ledger = Ledger::of(&self.metadata.catalog);
+            base.cluster
+                .gossip()
+                .with(|gossip| withdrawal::remove_dead_joiners(gossip, &ledger));
+
             let is_streamed = base.cluster.gossip().with(|gossip| is_streamed(gossip));
             streamed_since = is_streamed.then(|| streamed_since.unwrap_or_else(Instant::now));
             if let Some(open) = Open::now(base, &self.metadata.catalog) {

@@ -31,6 +31,27 @@ pub(super) fn outstanding(gossip: &Gossip, ledger: &Ledger) -> impl Iterator<Ite
     })
 }
 
+/// Removes the cancelled joiners that are down, and so cannot leave by themselves.
+pub(super) fn remove_dead_joiners(gossip: &mut Gossip, ledger: &Ledger) {
+    let dead_joiner = |withdrawal: Withdrawal| {
+        // An older ring may lack a node that was a member when its request was withdrawn.
+        let id = NodeId(withdrawal.node);
+        let facts = gossip
+            .facts()
+            .filter(|facts| facts.current.number >= withdrawal.ring)?;
+        let is_joiner = gossip.member(id)?.profile.status.wants_in() && !facts.in_a_ring(id);
+        (is_joiner && !gossip.is_live(id) && gossip.leads()).then_some(id)
+    };
+
+    let dead: Vec<NodeId> = outstanding(gossip, ledger)
+        .filter_map(dead_joiner)
+        .collect();
+    for id in dead {
+        // The removal of a known node outside the rings cannot fail.
+        let _ = gossip.request_removal(id);
+    }
+}
+
 /// Carries out the withdrawal of this node's request, if there is one. The node may make a new
 /// request while it holds the result.
 ///

@@ -99,6 +99,14 @@ pub(super) fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
     wanted.filter_map(waits_in_vain).collect()
 }
 
+/// Leaves out the members that wait for a replacement. Starting one again would only remove it.
+pub(super) fn without_vacancies(gossip: &Gossip, mut down: Vec<NodeId>) -> Vec<NodeId> {
+    for request in gossip.pending() {
+        down.retain(|id| request.waits_for != Some(WaitReason::Replacement(*id)));
+    }
+    down
+}
+
 /// Returns whether a node has answered the last exchange that this one began with it.
 fn has_answered(gossip: &Gossip, id: NodeId) -> bool {
     let address = gossip.address_of(id);

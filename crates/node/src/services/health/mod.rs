@@ -375,7 +375,7 @@ fn others(health: &HealthChecks, view: &View) {
         (
             silent_seeds(gossip, &health.config.seeds),
             unreached(gossip),
-            down(gossip, view),
+            changes::without_vacancies(gossip, down(gossip, view)),
             id_conflicts(gossip),
             changes::blockers(gossip, view),
             changes::pending(gossip),
