@@ -7,11 +7,11 @@ import { count } from "./format.js";
 import { badge, commands, when } from "./parts.js";
 
 /** @type {(lead: string, cancellation: Cancellation) => Child} */
-function effects(lead, { withdrawn, aborted, going_on }) {
+function effects(lead, { withdrawn, aborted, going_on, warnings }) {
   const change = aborted === null ? "" : ` (change ${count(aborted)})`;
   return [
     h("p", { role: "status" }, h("b", {}, lead), ` ${withdrawn.join("; ")}${change}.`),
-    going_on && h("p", {}, badge("warn", "warning"), " ", commands(going_on)),
+    [going_on, ...warnings].map((warning) => warning && h("p", {}, badge("warn", "warning"), " ", commands(warning))),
   ];
 }
 

@@ -148,6 +148,7 @@ export interface Cancellation {
   withdrawn: string[];
   aborted: number | null;
   going_on: string | null;
+  warnings: string[];
 }
 
 export interface Worker {

@@ -146,13 +146,13 @@ impl Cluster {
     /// have been applied.
     pub(crate) async fn order<A, F>(
         &self,
+        members: &[Member],
         command: pb::ControlCall,
         call: impl FnOnce(Channel, Request<pb::ControlCall>) -> F,
     ) -> Result<A, Error>
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let members = self.members().await?;
         let answered_last = self.addresses.lock().first().cloned();
         let member = members
             .iter()

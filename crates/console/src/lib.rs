@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod cancel;
 mod cluster;
 mod copies;
 mod curves;
@@ -14,6 +15,8 @@ mod site;
 mod top;
 mod traffic;
 
+#[doc(hidden)]
+pub use cancel::cancel_warnings;
 pub use cluster::{Cluster, Silent};
 pub use error::Error;
 pub use events::{Event, Events};

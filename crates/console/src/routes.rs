@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use crate::cluster::method;
 use crate::overview::Overview;
 use crate::site::Screen;
-use crate::{Cluster, Error, Top, copies};
+use crate::{Cluster, Error, Top, cancel_warnings, copies};
 
 /// All viewers share an answer for so long.
 const SHARED_FOR: Duration = Duration::from_millis(900);
@@ -311,11 +311,16 @@ async fn cancel(
         name.clone_into(&mut call.on_behalf_of);
     }
 
-    let cancelled = shared.cluster.order(call, operator::cancel).await?;
+    let members = shared.cluster.members().await?;
+    let cancelled = shared
+        .cluster
+        .order(&members, call, operator::cancel)
+        .await?;
     Ok(Json(json!({
         "withdrawn": Vec::from_iter(cancelled.withdrawn.iter().map(|request| &request.what)),
         "aborted": cancelled.aborted,
         "going_on": cancelled.going_on,
+        "warnings": cancel_warnings(&members, &cancelled),
     })))
 }
 

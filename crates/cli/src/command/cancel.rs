@@ -10,14 +10,14 @@ use super::{outcome, printed};
 use crate::args::CancelArgs;
 use crate::error::{Error, Result};
 use crate::node::{Admin, find};
-use crate::output::Screen;
+use crate::output::{Format, Screen};
 use crate::view::Cancelled;
 
 pub(super) async fn cancel(args: &CancelArgs, screen: &Screen) -> Result<()> {
     let admin = args.connect.admin().await?;
     let members = admin.members().await?;
     let scope = match &args.target {
-        Some(target) => Scope::Node(find(&members, target)?.node.clone()),
+        Some(target) => Scope::Node(find(&members, target).map_err(maybe_gone)?.node.clone()),
         None if args.replicas => Scope::Replicas(true),
         None => Scope::All(true),
     };
@@ -29,7 +29,7 @@ pub(super) async fn cancel(args: &CancelArgs, screen: &Screen) -> Result<()> {
         false => observer(&args.connect, &members, &connected).await?,
     };
 
-    let preview = Cancelled::new(preview(&admin, scope.clone()).await?);
+    let preview = Cancelled::new(preview(&admin, scope.clone()).await?, &members);
     if args.confirm.dry_run {
         return printed(screen.show(&preview));
     }
@@ -39,15 +39,31 @@ pub(super) async fn cancel(args: &CancelArgs, screen: &Screen) -> Result<()> {
     }
 
     let response = withdraw(&admin, scope).await?;
+    let mut cancelled = Cancelled::new(response.clone(), &members);
+    cancelled.ordered = true;
+
     if args.confirm.wait {
+        if screen.format == Format::Table {
+            printed(screen.show(&cancelled))?;
+            cancelled.shown = true;
+        }
+
         let look = async |admin: &Admin| outcome::of_cancel(&args.connect, admin, &response).await;
         await_end("cancel", &args.connect, &admin, screen, look).await?;
+        cancelled.finished = true;
     }
-
-    let mut cancelled = Cancelled::new(response);
-    cancelled.ordered = true;
-    cancelled.finished = args.confirm.wait;
     printed(screen.show(&cancelled))
+}
+
+/// The cluster forgets the name of a node that has left.
+fn maybe_gone(error: Error) -> Error {
+    match error {
+        Error::NotFound(unknown) => Error::Refused(format!(
+            "nothing to cancel: {unknown}; if it has left, it is too late"
+        ))
+        .with_hint("`dynamokv members` lists the nodes, and `dynamokv events` those that left"),
+        other => other,
+    }
 }
 
 async fn preview(admin: &Admin, scope: Scope) -> Result<CancelResponse> {

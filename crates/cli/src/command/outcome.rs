@@ -138,7 +138,8 @@ pub(super) async fn of_replicas(admin: &Admin, asked: u32) -> Result<Outcome> {
 }
 
 /// A cancellation is finished once each node that answers has closed the aborted change, and has
-/// given up its withdrawn request. A joiner does that by stopping.
+/// given up its withdrawn request. A joiner does that by stopping, but it cannot stop during the
+/// next change, which is not awaited.
 pub(super) async fn of_cancel(
     connect: &Connect,
     admin: &Admin,
@@ -154,7 +155,8 @@ pub(super) async fn of_cancel(
         let is_withdrawn = withdrawn.any(|request| request.node.as_ref() == Some(&own.node));
 
         let is_open = cancelled.aborted.is_some_and(|number| ring.change < number);
-        Ok(is_open || (is_withdrawn && own.status() != NodeStatus::Up))
+        let stops_later = ring.open.is_some() && !owns(&ring, &own.node);
+        Ok(is_open || (is_withdrawn && !stops_later && own.status() != NodeStatus::Up))
     };
     let answers = query_each(connect, &live, lags).await;
     Ok(Outcome::finished_if(

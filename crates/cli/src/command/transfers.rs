@@ -50,9 +50,12 @@ pub(super) async fn follow(
         let transfers = query_transfers(connect, &live).await;
         bars.show(&transfers);
 
+        let ring = admin.ring(None).await?;
+        let has_late_transfers = transfers.running() && ring.open.is_none();
+
         // A look takes several calls, and a change can end between them. So two must agree.
         let outcome = match look(admin).await? {
-            Outcome::Finished if transfers.running() => Outcome::Pending,
+            Outcome::Finished if has_late_transfers => Outcome::Pending,
             outcome => outcome,
         };
         if outcome != Outcome::Pending && outcome == previous {
@@ -60,7 +63,7 @@ pub(super) async fn follow(
         }
         previous = outcome;
 
-        bars.tell(&cause(&admin.ring(None).await?, &members));
+        bars.tell(&cause(&ring, &members));
         tokio::time::sleep(POLL).await;
     }
 }

@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use dynamokv_rpc::pb::CancelResponse;
+use dynamokv_console::cancel_warnings;
+use dynamokv_rpc::pb::{CancelResponse, Member};
 use serde::Serialize;
 
 use crate::output::{Ink, Tone, View};
@@ -15,10 +16,14 @@ pub(crate) struct Cancelled {
     aborted: Option<u64>,
     /// Why the open change is not aborted.
     going_on: Option<String>,
+    warnings: Vec<String>,
     /// `false` after a dry run.
     pub(crate) ordered: bool,
     /// Whether the running nodes have taken the change back; only known with `--wait`.
     pub(crate) finished: bool,
+    /// Whether the effects were already shown, before the wait.
+    #[serde(skip)]
+    pub(crate) shown: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -28,7 +33,8 @@ struct Withdrawn {
 }
 
 impl Cancelled {
-    pub(crate) fn new(response: CancelResponse) -> Self {
+    pub(crate) fn new(response: CancelResponse, members: &[Member]) -> Self {
+        let warnings = cancel_warnings(members, &response);
         let withdrawn = response.withdrawn.into_iter().map(|request| Withdrawn {
             node: request.node,
             what: request.what,
@@ -38,8 +44,10 @@ impl Cancelled {
             withdrawn: withdrawn.collect(),
             aborted: response.aborted,
             going_on: response.going_on,
+            warnings,
             ordered: false,
             finished: false,
+            shown: false,
         }
     }
 
@@ -54,7 +62,7 @@ impl Cancelled {
         if let Some(number) = self.aborted {
             let _ = writeln!(text, "change {number} {is} aborted");
         }
-        if let Some(reason) = &self.going_on {
+        for reason in self.going_on.iter().chain(&self.warnings) {
             let warning = ink.paint(Tone::Warn, &format!("warning: {reason}"));
             let _ = writeln!(text, "{warning}");
         }
@@ -69,6 +77,11 @@ impl View for Cancelled {
             (true, false) => "cancel: accepted; `dynamokv ring` shows the result".to_owned(),
             (true, true) => ink.paint(Tone::Good, "cancel: finished"),
         };
-        format!("{}{state}\n", self.effects(ink))
+        let effects = if self.shown {
+            String::new()
+        } else {
+            self.effects(ink)
+        };
+        format!("{effects}{state}\n")
     }
 }

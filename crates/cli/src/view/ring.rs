@@ -212,13 +212,18 @@ impl Ring {
             let what: Vec<String> = groups
                 .map(|(what, nodes)| format!("{what} {}", names_of(&self.known, nodes)))
                 .collect();
+            let progress = match open.partitions_gained {
+                0 => "`dynamokv transfers` shows its progress".to_owned(),
+                gained => format!(
+                    "{} of {gained} partitions received",
+                    open.partitions_streamed
+                ),
+            };
             let line = format!(
-                "change {} is open, stage {}: {}; {} of {} partitions received",
+                "change {} is open, stage {} on this node: {}; {progress}",
                 open.number,
                 open.stage,
-                what.join("; "),
-                open.partitions_streamed,
-                open.partitions_gained
+                what.join("; ")
             );
             let _ = writeln!(text, "\n{}", ink.paint(Tone::Warn, &line));
 

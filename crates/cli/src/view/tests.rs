@@ -321,7 +321,7 @@ fn cancelled() -> Cancelled {
     response.withdrawn = vec![request];
     response.aborted = Some(4);
 
-    let mut cancelled = Cancelled::new(response);
+    let mut cancelled = Cancelled::new(response, &members());
     cancelled.ordered = true;
     cancelled
 }

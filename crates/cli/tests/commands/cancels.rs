@@ -25,6 +25,7 @@ async fn a_join_is_cancelled_only_after_a_confirmation() {
 
     assert_eq!(exit(&shell.run(&["cancel"]).await), 7);
     assert_eq!(exit(&shell.run(&["cancel", "n4", "--yes"]).await), 6);
+    assert_eq!(exit(&shell.run(&["cancel", "gone", "--yes"]).await), 6);
     let dry = shell.json(&["cancel", "--dry-run"]).await;
     assert_eq!(dry["withdrawn"][0]["what"], "the request of n6 to join");
     assert_eq!(
@@ -109,4 +110,23 @@ async fn a_joiner_is_removed_without_a_warning_of_loss() {
     assert_eq!(exit(&removed), 0, "{removed:?}");
     assert!(removed.stdout.starts_with(b"0 copies"), "{removed:?}");
     assert!(!format!("{removed:?}").contains("lost"), "{removed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_replacement_warns_of_the_removal_and_awaits_no_other_join() {
+    let (mut nodes, shell) = start_without_two().await;
+    add(&mut nodes, Some("0000000000000002".to_owned())).await;
+    await_open(&shell, "joining", 1).await;
+    add(&mut nodes, None).await;
+    eventually("n7 waits", async || {
+        shell.text(&["ring"]).await.contains("n7 will join")
+    })
+    .await;
+
+    for flags in ["--dry-run", "-yw"] {
+        let told = timeout(PATIENCE, shell.text(&["cancel", "n6", flags]))
+            .await
+            .unwrap();
+        assert_eq!(told.matches("n2 stays removed").count(), 1, "{told}");
+    }
 }

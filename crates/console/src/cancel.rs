@@ -1,0 +1,26 @@
+//! Tells what a cancellation does not take back.
+
+use dynamokv_rpc::gossip::KEY_REPLACES;
+use dynamokv_rpc::pb::{CancelResponse, Member, NodeStatus};
+
+/// Returns a warning for each removed member whose replacement is withdrawn. `members` must be from
+/// before the cancellation.
+#[doc(hidden)]
+pub fn cancel_warnings(members: &[Member], cancelled: &CancelResponse) -> Vec<String> {
+    let member = |id: &String| members.iter().find(|member| member.node == *id);
+    let warning = |Member { name, .. }: &Member| {
+        format!(
+            "{name} stays removed and cannot be started again; its keys lack a copy until you \
+             start another replacement, or run `dynamokv remove {name}`"
+        )
+    };
+
+    cancelled
+        .withdrawn
+        .iter()
+        .filter_map(|request| member(request.node.as_ref()?))
+        .filter_map(|joiner| member(joiner.details.get(KEY_REPLACES)?))
+        .filter(|replaced| replaced.status() == NodeStatus::Removing)
+        .map(warning)
+        .collect()
+}
