@@ -33,7 +33,6 @@ struct Observed {
     sick: Option<Moment>,
     /// When it last ran, but may have refused reads.
     refusing: Option<Moment>,
-
     /// Its views, each with when it was last seen.
     views: Vec<(Arc<View>, Moment)>,
 }
@@ -48,6 +47,8 @@ pub(crate) struct Period {
     pub(crate) refusing: BTreeSet<NodeId>,
     /// The nodes that have run at any time.
     pub(crate) running: BTreeSet<NodeId>,
+    /// Whether any node has seen an open membership change.
+    pub(crate) has_change: bool,
 }
 
 impl Conditions {
@@ -109,12 +110,15 @@ impl Conditions {
 
         let mut healthy = Vec::new();
         let mut views = Vec::new();
+        let mut has_change = false;
         let mut running = BTreeSet::new();
         let mut refusing = BTreeSet::new();
         for (place, node) in &self.nodes {
             let recent = node.views.iter().filter(|(_, seen)| *seen >= from);
             let ids = recent.clone().map(|(view, _)| view.me);
             running.extend(ids.clone());
+            has_change |= recent.clone().any(|(view, _)| view.next.is_some());
+
             if is_over(node.sick) {
                 healthy.extend(node.id.map(|id| (*place, id)));
                 views.extend(recent.map(|(view, _)| Arc::clone(view)));
@@ -136,6 +140,7 @@ impl Conditions {
             reached: reached.collect(),
             refusing,
             running,
+            has_change,
         }
     }
 }
@@ -149,12 +154,7 @@ impl Period {
                 .get(id)
                 .is_some_and(|reached| reached.is_superset(&members))
         };
-        !members.iter().all(reaches_all)
-    }
-
-    /// Returns whether a membership change has been open.
-    pub(crate) fn has_change(&self) -> bool {
-        self.views.iter().any(|view| view.next.is_some())
+        members.is_empty() || !members.iter().all(reaches_all)
     }
 
     /// Returns the members of all rings that have been current.

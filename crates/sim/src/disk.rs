@@ -274,7 +274,7 @@ impl Disk {
         }
     }
 
-    /// Leaves the files half of their reserve, until [`leave_room`](Self::leave_room) ends that. The
+    /// Leaves the files half their reserve, until [`leave_room`](Self::leave_room) ends that. The
     /// memory engine has no reserve, and is [full](Self::set_full).
     pub fn fill_into_reserve(&mut self) {
         let Some(files) = &self.files else {

@@ -383,8 +383,8 @@ impl Nemesis {
     }
 
     /// Returns whether the node at `place` may be down or suspended for long. In most runs only one
-    /// node at a time may, or soon none would run. A node whose clone has run may not: its disk could
-    /// be too old when it returns.
+    /// node at a time may, or soon none would run. A node whose clone has run may not: its disk
+    /// could be too old when it returns.
     fn may_be_away(&self, place: usize) -> bool {
         let soon = self.world.now() + LONG;
         let suspended = self.suspended_until > soon;

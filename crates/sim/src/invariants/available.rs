@@ -73,8 +73,8 @@ pub(crate) fn excuse_at(
     views().find_map(|view| excuse_in(view.read_ring(), quorum(view)))
 }
 
-/// Returns why a call may fail for which the client chooses the nodes. Its attempts must get it past
-/// one sick node, unless a degraded answer of that node ends the call.
+/// Returns why a call may fail for which the client chooses the nodes. Its attempts must get it
+/// past one sick node, unless a degraded answer of that node ends the call.
 ///
 /// `known` has the nodes that the client knew, each with whether it had the right address.
 pub(crate) fn excuse_anywhere(
@@ -125,6 +125,7 @@ mod tests {
             reached: running.iter().map(|id| (*id, running.clone())).collect(),
             refusing: BTreeSet::new(),
             running,
+            has_change: false,
         };
         (period, ranking[ranks[0]])
     }

@@ -18,7 +18,7 @@ impl LastViews {
             .extend(views.iter().map(|view| (view.me, Arc::clone(view))));
     }
 
-    /// Returns whether another node is two steps further. The steps of aborted changes do not count.
+    /// Returns whether another node is two steps further. Aborted changes do not count.
     pub(crate) fn is_left_behind(&self, view: &View) -> bool {
         self.latest().is_some_and(|latest| {
             let is_aborted =

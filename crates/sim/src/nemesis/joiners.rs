@@ -209,7 +209,7 @@ impl Nemesis {
         });
     }
 
-    /// Ends the failures that are over, and removes dead joiners. Returns whether one is still known.
+    /// Ends the failures that are over, and removes dead joiners. Returns whether one is left.
     pub(super) async fn tend_joiners(&mut self) -> bool {
         let now = self.world.now();
         let is_back = |joiner: &mut LostJoiner| match joiner.failure {

@@ -190,8 +190,8 @@ impl Operator {
         }
     }
 
-    /// Removes a dead joiner, with the override if the error advises it. That excuses no loss, since
-    /// no member has failed. Returns whether any node still knew the joiner.
+    /// Removes a dead joiner, with the override if the error advises it. That excuses no loss,
+    /// since no member has failed. Returns whether any node still knew the joiner.
     pub(super) async fn remove_joiner(&self, id: NodeId, dice: &mut Dice) -> bool {
         let mut nodes = Admin::all(&self.world);
         nodes.retain(|node| !self.world.is_away(node.place) && is_known(&node.parts, id));

@@ -48,6 +48,9 @@ impl Nemesis {
             self.insist_on_cancel().await;
         }
         self.empty_disks();
+
+        // No write has succeeded meanwhile, so the clients get time for some.
+        self.wait(LONG).await;
     }
 
     /// Ends the other faults, and cancels until the open change is aborted or committed.
