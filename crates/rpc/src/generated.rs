@@ -1699,7 +1699,7 @@ pub struct ClusterEvent {
     /// When it happened.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// `start`, `down`, `back`, `join`, `leave`, `order`, `problem` or `resolved`.
+    /// `start`, `down`, `back`, `join`, `leave`, `abort`, `order`, `problem` or `resolved`.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
     /// The id of the node that it is about; empty for an admin command.

@@ -1,5 +1,6 @@
 //! Golden names and bytes of the saved state. The other tests show that it is loaded as saved.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use dynamokv_gossip::Stage;

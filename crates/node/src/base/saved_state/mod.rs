@@ -510,9 +510,11 @@ pub(crate) async fn save(
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU32;
     use std::sync::Arc;
 
     use dynamokv_handoff::Position;
+    use dynamokv_ring::Zone;
     use dynamokv_storage::{Family, MemoryEngine, StoreOptions};
 
     use super::*;

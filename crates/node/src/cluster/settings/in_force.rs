@@ -262,7 +262,7 @@ impl InForce {
 
         // The entries of the switches may arrive in any order.
         let has_format_9 =
-            record.get(FORMAT_9) == Some(ON) && missing_before(FORMAT_9, &record).is_none();
+            record.get(FORMAT_9) == Some(ON) && missing_before(FORMAT_9, record).is_none();
         if has_format_9 && let Err(error) = self.store.begin_format_9() {
             tracing::warn!(%error, "data format not raised");
         }
