@@ -187,10 +187,11 @@ pub(crate) enum Command {
     SetPlace(SetPlaceArgs),
     /// Changes the number of replicas of each key
     SetReplicas(SetReplicasArgs),
-    /// Takes back a join, a leave, or a change of weight, zone or replicas
+    /// Takes back a membership change that is not committed yet
     ///
-    /// Works while the change is queued or still copies data. Without NODE or --replicas, all
-    /// requests are cancelled. The removal of a dead node cannot be cancelled.
+    /// Works for a join, a leave, or a change of weight, zone or replicas, while it is queued or
+    /// still copies data. Without NODE or --replicas, all requests are cancelled. The removal of a
+    /// dead node cannot be cancelled.
     Cancel(CancelArgs),
     /// Shows or changes cluster-wide settings
     Settings(SettingsArgs),
