@@ -51,7 +51,8 @@ impl Gossip {
     }
 
     /// Returns whether removals cost the current ring its majority, or that of a partition. The
-    /// next ring may then have the only copy of a write. O(partitions) if a member is being removed.
+    /// next ring may then have the only copy of a write. O(partitions) if a member is being
+    /// removed.
     #[doc(hidden)]
     pub fn has_lost_majority(&self, ring: &dyn Placement) -> bool {
         let asked = self.removals();

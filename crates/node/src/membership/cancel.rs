@@ -237,7 +237,8 @@ fn coming_replicas(gossip: &Gossip) -> Option<usize> {
     )
 }
 
-/// Gives the setting `replicas` the value of the ring again, unless it was set since its withdrawal.
+/// Gives the setting `replicas` the value of the ring again, unless it was set since its
+/// withdrawal.
 async fn reset_replicas(
     base: &Base,
     metadata: &Metadata,

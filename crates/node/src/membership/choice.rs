@@ -41,8 +41,8 @@ pub(super) fn terms(catalog: &Catalog, facts: &ClusterFacts) -> Option<Terms> {
     Terms::decode(part_of(&entry, 1)?.as_slice()).ok()
 }
 
-/// Returns the members of a ring up to that of `now`, if this node knows them. The target of a change
-/// would not tell them, since it may have been aborted.
+/// Returns the members of a ring up to that of `now`, if this node knows them. The target of a
+/// change would not tell them, since it may have been aborted.
 pub(super) fn ring(catalog: &Catalog, now: &ClusterFacts, number: u64) -> Option<RingMembers> {
     if number == now.current.number {
         return Some(now.current.clone());

@@ -127,7 +127,8 @@ fn second_cluster(base: &Base, bootstrap: &Bootstrap, address: &str) -> Result<(
 /// Saves that this node was removed, and returns the error that stops it. Peers remember a removed
 /// node only for `left_lifetime`, so the removal was at most that long ago.
 fn removed(base: &Base) -> Error {
-    // A node that is started again after its leave, or its cancelled join, has nothing to rejoin with.
+    // A node that is started again after its leave, or its cancelled join, has nothing to rejoin
+    // with.
     let status = base
         .cluster
         .gossip()

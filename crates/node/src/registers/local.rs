@@ -60,9 +60,9 @@ pub(crate) fn keys(
 /// Deletes the registers of partitions that this node does not own in the current ring, and makes it
 /// a learner there. Must not run once the node has acknowledged an open change.
 ///
-/// A change finishes only after a majority of the successors has caught up, or all that are not being
-/// removed. In the second case the records stay, for a [salvage](super::salvage). Returns whether
-/// any do.
+/// A change finishes only after a majority of the successors has caught up, or all that are not
+/// being removed. In the second case the records stay, for a [salvage](super::salvage). Returns
+/// whether any do.
 pub(crate) fn release_unowned(registers: &Registers) -> Result<bool, Error> {
     let view = registers.cluster.view();
     let removals = registers.cluster.gossip().with(|gossip| gossip.removals());

@@ -44,7 +44,8 @@ impl Slot {
         }
     }
 
-    /// Returns the bit of the set with this index. Sets after the second need no quorum, and share one.
+    /// Returns the bit of the set with this index. Sets after the second need no quorum, and share
+    /// one.
     pub(super) fn bit(set: usize) -> Sets {
         1 << set.min(2)
     }

@@ -1,12 +1,14 @@
 //! The operator: adds and removes nodes, moves data, and replaces nodes that lost their disks.
 
+mod failed_joins;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv::Parts;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{LeaveRequest, RemoveRequest, SetPlaceRequest};
 use dynamokv::rpc::{AdminError, AdminService};
-use dynamokv::{Error, Parts};
 
 use super::{LONG, SHORT};
 use crate::admin::Admin;
@@ -175,46 +177,6 @@ impl Operator {
         Some(place)
     }
 
-    /// Throws the disk of a joiner away. If it was to make up for a lost node, another one comes,
-    /// which replaces that node or joins after its removal.
-    pub(super) fn give_up_joiner(&self, place: usize, dice: &mut Dice) {
-        match self.replacing.filter(|lost| lost.place == place) {
-            Some(lost) => {
-                let loss = [Loss::Replaced, Loss::Empty][dice.index(2)];
-                self.throw_disk_away(Replacement { loss, ..lost });
-            }
-            None => {
-                self.world.crash(place, 0);
-                self.world.host(place, Host::vacate);
-            }
-        }
-    }
-
-    /// Removes a dead joiner, with the override if the error advises it. That excuses no loss,
-    /// since no member has failed. Returns whether any node still knew the joiner.
-    pub(super) async fn remove_joiner(&self, id: NodeId, dice: &mut Dice) -> bool {
-        let mut nodes = Admin::all(&self.world);
-        nodes.retain(|node| !self.world.is_away(node.place) && is_known(&node.parts, id));
-        let Some(asked) = dice.pick(&nodes) else {
-            return false;
-        };
-
-        for without_majority in [false, true] {
-            let request = RemoveRequest {
-                node: id.to_string(),
-                without_majority,
-            };
-            let answer = asked.parts.service().remove(request).await;
-            let story = format_args!("is asked to remove the joiner {id}: {answer:?}");
-            self.world.note(Place::Node(asked.place), story);
-            if !answer.is_err_and(|error| error.to_string().contains("--without-majority")) {
-                break;
-            }
-            self.world.count("overrides advised for joiners", 1);
-        }
-        true
-    }
-
     /// Asks a node to leave, if enough remain. Returns whether they do.
     pub(super) async fn leave(&mut self, place: usize) -> bool {
         let here = self
@@ -272,20 +234,6 @@ impl Operator {
                 self.world.count("nodes that left", 1);
             }
         }
-    }
-
-    /// Returns whether the node at a place has ended as a joiner does after a cancel.
-    fn is_cancelled(&self, place: usize) -> bool {
-        let plan = self.world.plan();
-        let (Some(id), Some(reason)) = self.world.host(place, |host| (host.id, host.ended.clone()))
-        else {
-            return false;
-        };
-        (plan.has(Fault::Cancel) || plan.has(Fault::OverfullChange))
-            && [Error::Left, Error::Removed]
-                .iter()
-                .any(|end| end.to_string() == reason)
-            && !self.world.outcomes.lock().has_admitted(id)
     }
 
     /// Removes a node that is refused before it is a member, and empties its disk, as its error

@@ -1,9 +1,9 @@
 //! Adds the verdict to the model: the change is committed, or aborted and tried again.
 //!
 //! Rival proposers ask the old owners for commit and for abort, and each owner grants one of them.
-//! That stands for the catalog's Paxos. Nodes learn of an abort one by one, and restart at any time.
-//! The write is a strict put, or the accept of a register, whose catch-up is then the copy. A sloppy
-//! put may also leave a hint.
+//! That stands for the catalog's Paxos. Nodes learn of an abort one by one, and restart at any
+//! time. The write is a strict put, or the accept of a register, whose catch-up is then the copy. A
+//! sloppy put may also leave a hint.
 
 use super::*;
 

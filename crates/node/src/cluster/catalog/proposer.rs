@@ -86,8 +86,8 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    /// Lets the current ring decide alone in each phase at which `when` holds. The caller must bring
-    /// the entry to a majority of the next ring before that decides.
+    /// Lets the current ring decide alone in each phase at which `when` holds. The caller must
+    /// bring the entry to a majority of the next ring before that decides.
     pub(crate) fn without_next_ring(mut self, when: &'a (dyn Fn(&View) -> bool + Sync)) -> Self {
         self.ignores_next_ring = when;
         self

@@ -29,13 +29,10 @@ impl ChangeExecutor {
 
         // The catalog has the rings in between, but this node's copy of it may be as old as its ring.
         let catalog = &self.metadata.catalog;
-        let numbers = saved.current.number + 1..now.current.number;
+        let is_member = now.current.contains(self.base.me);
+        let is_known = |number| choice::ring(catalog, now, number).is_some();
         for _ in 0..FETCHES_MAX {
-            if !now.current.contains(self.base.me)
-                || numbers
-                    .clone()
-                    .all(|number| choice::ring(catalog, now, number).is_some())
-            {
+            if !is_member || (saved.current.number + 1..now.current.number).all(is_known) {
                 break;
             }
             self.metadata.fetch_catalog(&self.base).await;
@@ -43,7 +40,7 @@ impl ChangeExecutor {
 
         let complete = self.last_complete(saved, now)?;
         let changes = now.current.number - complete.current.number;
-        if changes == 0 || !now.current.contains(self.base.me) {
+        if changes == 0 || !is_member {
             return Ok(());
         }
 
@@ -70,8 +67,8 @@ impl ChangeExecutor {
         self.begin_refill(&missed.gained)
     }
 
-    /// Returns the last ring whose data this node has, with the next change if it has announced that.
-    /// If that change was aborted, the votes that this node has gained by it lapse.
+    /// Returns the last ring whose data this node has, with the next change if it has announced
+    /// that. If that change was aborted, the votes that this node has gained by it lapse.
     fn last_complete(
         &self,
         saved: &ClusterFacts,

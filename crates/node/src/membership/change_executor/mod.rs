@@ -196,7 +196,8 @@ impl ChangeExecutor {
         Ok(is_outdated || self.resume().await? || self.propose().await? || self.step().await?)
     }
 
-    /// Tells gossip which change is chosen or aborted, which requests wait, and which nodes are absent.
+    /// Tells gossip which change is chosen or aborted, which requests wait, and which nodes are
+    /// absent.
     fn review(&self) {
         if self.metadata.allows_absent_members() {
             let catalog = &self.metadata.catalog;
@@ -366,8 +367,8 @@ impl ChangeExecutor {
             return Ok(false);
         }
 
-        // Do the work of the stage. An abort interrupts it, since the others then refuse this node's
-        // requests until it has their ring.
+        // Do the work of the stage. An abort interrupts it, since the others then refuse this
+        // node's requests until it has their ring.
         let has_ended = || {
             verdict::follow(&self.base, &self.metadata.catalog);
             self.with_gossip(|gossip| {
@@ -380,8 +381,8 @@ impl ChangeExecutor {
             () = self.until(has_ended), if step.stage < Stage::Streamed => false,
         };
 
-        // If the work was interrupted, or the change is superseded meanwhile, requests are routed by
-        // the previous stage again.
+        // If the work was interrupted, or the change is superseded meanwhile, requests are routed
+        // by the previous stage again.
         let entered = is_prepared
             && self.base.cluster.gossip().with(|gossip| {
                 // A node that has returned meanwhile stays excused from this stage.

@@ -194,7 +194,8 @@ pub(super) fn would_change(catalog: &Catalog, edit: impl FnOnce(&mut Ledger)) ->
     edited != known
 }
 
-/// Lets a majority decide an update of the ledger. `edit` gets the latest one, once in each attempt.
+/// Lets a majority decide an update of the ledger. `edit` gets the latest one, once in each
+/// attempt.
 ///
 /// # Errors
 /// [`AdminError::Unknown`] if no majority has answered. The update may still be decided.
