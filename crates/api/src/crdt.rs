@@ -30,7 +30,7 @@ pub enum Kind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Crdt {
-    /// The type; `None` only for [`Action::Kinds`].
+    /// The type; `None` only for [`Action::Kinds`] and [`Action::Expire`].
     pub kind: Option<Kind>,
     /// What to do.
     pub action: Action,
@@ -80,6 +80,20 @@ pub enum Action {
         /// The least name.
         from: Bytes,
     },
+    /// Sets when the whole key expires. Counts 1 if the key exists; otherwise it changes nothing.
+    Expire(Expiry),
+}
+
+/// When a whole counter, set or map expires. Of concurrent times the latest wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Expiry {
+    /// After this time, 1 ms to 10 years.
+    After(Duration),
+    /// At this time, in milliseconds since the Unix epoch. A past one means now.
+    At(u64),
+    /// The key stays.
+    Never,
 }
 
 /// A member to add, or a field to set.
@@ -106,6 +120,11 @@ pub struct Elements {
     pub kinds: Vec<Kind>,
     /// Whether a read was [degraded](crate::Values::degraded), or has failed before a write.
     pub degraded: bool,
+    /// When the whole key expires, in milliseconds since the Unix epoch.
+    pub expires_ms: Option<u64>,
+    /// The clock of the cluster, for the time that the key has left, and for the
+    /// [deadlines](Attempt::deadline_ms) of later writes.
+    pub clock_ms: Option<u64>,
 }
 
 /// A counter, member or field. A field has both bytes and a number only after concurrent writes.
@@ -168,7 +187,7 @@ impl Action {
         match self {
             Self::Get(_) => Method::Get,
             Self::Kinds | Self::List { .. } | Self::Size { .. } => Method::Range,
-            Self::Add { .. } | Self::Put { .. } => Method::Put,
+            Self::Add { .. } | Self::Put { .. } | Self::Expire(_) => Method::Put,
             Self::Remove(_) => Method::Delete,
             Self::Delete { .. } => Method::DeleteRange,
         }
@@ -179,13 +198,23 @@ impl Action {
         !matches!(self, Self::Add { .. })
     }
 
+    /// Returns whether the action replaces what it reads, so that its attempts need a
+    /// [deadline](Attempt::deadline_ms).
+    pub fn has_deadline(&self) -> bool {
+        self.method().is_write() && self.is_repeatable()
+    }
+
     /// Returns the elements that the action names.
     pub fn names(&self) -> Vec<&Bytes> {
         match self {
             Self::Get(names) | Self::Remove(names) => names.iter().collect(),
             Self::Add { name, .. } => vec![name],
             Self::Put { entries, .. } => entries.iter().map(|entry| &entry.name).collect(),
-            Self::Kinds | Self::List { .. } | Self::Size { .. } | Self::Delete { .. } => Vec::new(),
+            Self::Kinds
+            | Self::List { .. }
+            | Self::Size { .. }
+            | Self::Delete { .. }
+            | Self::Expire(_) => Vec::new(),
         }
     }
 }
@@ -219,7 +248,10 @@ impl Crdt {
         let is_retried = self.attempt.repeated || self.attempt.key().is_some();
         let has_bytes = |entry: &Entry| !entry.bytes.is_empty();
         let message = match (self.kind, &self.action) {
-            (_, Action::Kinds) => return Ok(()),
+            (_, Action::Expire(Expiry::After(Duration::ZERO))) => {
+                "ttl_ms: 0, but must be at least 1; delete the key, or use `persist` to keep it"
+            }
+            (_, Action::Kinds | Action::Expire(_)) => return Ok(()),
             (None, _) => "kind: missing; name counter, set or map",
             (_, Action::Add { .. }) if is_retried => {
                 "idempotency_key: an addition takes none, since a retry would count twice; use \

@@ -3,6 +3,7 @@
 mod adapter;
 mod caller;
 pub mod crdt;
+mod data_type;
 mod failure;
 mod flags;
 mod mutation;
@@ -16,12 +17,13 @@ mod watch;
 
 pub use adapter::{adapt_caller, adapt_store};
 pub use caller::{Caller, Credential, Trusted};
+pub use data_type::DataType;
 pub use failure::{Failure, Reason};
 pub use flags::Write;
 pub use mutation::*;
 pub use names::NodeNames;
 pub use probe::Probe;
-pub use request::{DeleteRange, Get, ListKeys, Method, Operation, Range, Request};
+pub use request::{DeleteKey, DeleteRange, Get, ListKeys, Method, Operation, Range, Request};
 pub use response::{Deleted, Item, Items, Keys, Response, Value, Values};
 pub use slots::{Slots, Ticket};
 pub use store::{Outcome, Outcomes, Store, concurrently};

@@ -91,7 +91,8 @@ pub struct Attempt {
     pub age: Option<Duration>,
     /// When the sender gives this attempt up, by the clock of the cluster, in milliseconds since
     /// the Unix epoch. A last-writer keyspace refuses to begin it later, and tells its
-    /// [clock](Failure::clock_ms). A sender that does not know the clock yet sends 0.
+    /// [clock](Failure::clock_ms). A sender that does not know the clock yet sends 0. Every
+    /// keyspace does so for a [removal](crate::Operation::deadline_of_removal).
     pub deadline_ms: Option<u64>,
 }
 

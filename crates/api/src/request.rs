@@ -49,6 +49,8 @@ pub enum Operation {
     Crdt(Crdt),
     /// Waits until the result of a read changes; answered by [`Watched`](crate::Watched).
     Watch(Box<Watch>),
+    /// Deletes all data of a key; answered by [`Deleted`](crate::Deleted).
+    DeleteKey(DeleteKey),
 }
 
 /// A read of the concurrent values of a key.
@@ -85,6 +87,9 @@ pub struct ListKeys {
     pub limit: Option<u32>,
     /// Whether the keys that have items are listed, instead of those that have a value.
     pub partition_keys: bool,
+    /// Whether every key is listed, with its [types](crate::Keys::types). That takes a read for each
+    /// key that has more than a value. It excludes `partition_keys`.
+    pub with_types: bool,
 }
 
 /// A delete of the items that a read of their range finds; by default all of the partition key.
@@ -98,6 +103,21 @@ pub struct DeleteRange {
     pub to: Bytes,
     /// R, 1 to N; by default that of the keyspace, or else of the node.
     pub read_quorum: Option<u32>,
+    /// As [`Attempt::deadline_ms`].
+    pub deadline_ms: Option<u64>,
+}
+
+/// A delete of all that reads find under a key: its value, its items, and its counter, set or map.
+/// It works for up to half of the timeout, and is not atomic. [`Request::quorum`] is R and W.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeleteKey {
+    /// The [`next`](crate::Deleted::next) of the last response; empty in the first request.
+    pub from: Bytes,
+    /// Whether the items stay, for a caller that cannot see them.
+    pub spares_items: bool,
+    /// The relation to the other attempts of the same request.
+    pub attempt: Attempt,
 }
 
 /// The kind of a request, by which roles are required and requests are counted.
@@ -114,7 +134,7 @@ pub enum Method {
     Range,
     /// A [`ListKeys`].
     ListKeys,
-    /// A [`DeleteRange`].
+    /// A [`DeleteRange`] or a [`DeleteKey`].
     DeleteRange,
 }
 
@@ -156,7 +176,7 @@ impl Request {
             Operation::Write(_) => Method::Delete,
             Operation::Range(_) => Method::Range,
             Operation::ListKeys(_) => Method::ListKeys,
-            Operation::DeleteRange(_) => Method::DeleteRange,
+            Operation::DeleteRange(_) | Operation::DeleteKey(_) => Method::DeleteRange,
             Operation::Crdt(crdt) => crdt.action.method(),
             Operation::Watch(watch) => match &watch.read {
                 Operation::Get(_) => Method::Get,
@@ -231,6 +251,19 @@ impl Request {
             _ => {}
         }
         Ok(())
+    }
+}
+
+impl Operation {
+    /// Returns the [deadline](Attempt::deadline_ms) of an operation that removes what it reads, and
+    /// so needs one in every keyspace. Returns `None` for all others.
+    pub fn deadline_of_removal(&mut self) -> Option<&mut Option<u64>> {
+        match self {
+            Self::Crdt(crdt) if crdt.action.has_deadline() => Some(&mut crdt.attempt.deadline_ms),
+            Self::DeleteRange(range) => Some(&mut range.deadline_ms),
+            Self::DeleteKey(delete) => Some(&mut delete.attempt.deadline_ms),
+            _ => None,
+        }
     }
 }
 
@@ -310,7 +343,7 @@ macro_rules! operations {
     )*};
 }
 
-operations!(Get Write Range ListKeys DeleteRange Mutation Crdt);
+operations!(Get Write Range ListKeys DeleteRange DeleteKey Mutation Crdt);
 
 impl From<Action> for Operation {
     fn from(action: Action) -> Self {

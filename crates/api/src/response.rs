@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::crdt::Elements;
-use crate::{Answer, Failure, HybridTime, NodeId, Watched};
+use crate::{Answer, DataType, Failure, HybridTime, NodeId, Watched};
 
 /// The response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum Response {
     Items(Items),
     /// Of a listing.
     Keys(Keys),
-    /// Of the delete of a range.
+    /// Of the delete of a range, or of all data of a key.
     Deleted(Deleted),
     /// Of a request for a counter, set or map.
     Elements(Elements),
@@ -49,6 +49,9 @@ pub struct Values {
     /// If the last writer wins: the clock of the cluster, for the
     /// [deadlines](crate::Attempt::deadline_ms) of later writes.
     pub clock_ms: Option<u64>,
+    /// After a delete of [all values](crate::Delete::replace): the other data that the node has seen
+    /// under the key. A [`DeleteKey`](crate::DeleteKey) deletes that too.
+    pub remains: Vec<DataType>,
 }
 
 /// One of the concurrent values of a key.
@@ -101,16 +104,22 @@ pub struct Keys {
     pub keys: Vec<Bytes>,
     /// Start of the next page; `None` at the end. Opaque.
     pub cursor: Option<Bytes>,
+    /// The types of each key, if the listing has [asked](crate::ListKeys::with_types); else empty.
+    pub types: Vec<Vec<DataType>>,
 }
 
-/// How far the delete of a range has come.
+/// How far the delete of a range or key has come.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deleted {
-    /// Number of items that were deleted.
+    /// Number of items that were deleted. For a key, its value and each element count too.
     pub count: u64,
     /// The `from` of the rest of the range; `None` if all of it is deleted.
     pub next: Option<Bytes>,
+    /// Whether a read before the delete of a key was [degraded](Values::degraded).
+    pub degraded: bool,
+    /// The clock of the cluster, as in [`Values::clock_ms`].
+    pub clock_ms: Option<u64>,
 }
 
 impl Values {
@@ -127,6 +136,7 @@ impl Values {
             degraded: false,
             last_writer: false,
             clock_ms: None,
+            remains: Vec::new(),
         }
     }
 }
@@ -170,14 +180,23 @@ impl Item {
 impl Keys {
     /// Creates a page.
     pub fn new(keys: Vec<Bytes>, cursor: Option<Bytes>) -> Self {
-        Self { keys, cursor }
+        Self {
+            keys,
+            cursor,
+            types: Vec::new(),
+        }
     }
 }
 
 impl Deleted {
     /// Creates a response.
     pub fn new(count: u64, next: Option<Bytes>) -> Self {
-        Self { count, next }
+        Self {
+            count,
+            next,
+            degraded: false,
+            clock_ms: None,
+        }
     }
 }
 

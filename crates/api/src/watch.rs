@@ -32,6 +32,9 @@ pub struct Watched {
     pub token: Bytes,
     /// The response of the read; `None` if the wait has ended without a change.
     pub changed: Option<Response>,
+    /// Whether the nodes that answer lack a write that the caller has seen. The watch reports no
+    /// change until they have it. A watch without a token follows what they have.
+    pub behind: bool,
 }
 
 impl Watch {
@@ -74,7 +77,11 @@ impl Watch {
 impl Watched {
     /// Creates a response.
     pub fn new(token: Bytes, changed: Option<Response>) -> Self {
-        Self { token, changed }
+        Self {
+            token,
+            changed,
+            behind: false,
+        }
     }
 }
 

@@ -29,22 +29,28 @@ impl TryFrom<pb::Call> for Request {
             write.deadline_ms = call.deadline_ms;
             api::Operation::Write(write).into_typed()
         };
+        let with_deadline = |mut request: Self| {
+            if let Some(deadline_ms) = request.operation.deadline_of_removal() {
+                *deadline_ms = call.deadline_ms;
+            }
+            request
+        };
 
         match call.operation {
             Some(Operation::Get(get)) => get.try_into(),
             Some(Operation::Put(put)) => of_put(put, mutation),
             Some(Operation::Delete(delete)) => of_delete(delete, mutation),
             Some(Operation::Range(range)) => Ok(range.into()),
-            Some(Operation::DeleteRange(range)) => Ok(range.into()),
+            Some(Operation::DeleteRange(range)) => Ok(with_deadline(range.into())),
+            Some(Operation::DeleteKey(delete)) => delete.try_into().map(with_deadline),
             Some(Operation::ListKeys(list)) => Ok(list.into()),
             Some(Operation::ListPartitionKeys(list)) => {
-                let mut request = Self::from(list);
-                if let api::Operation::ListKeys(list) = &mut request.operation {
-                    list.partition_keys = true;
-                }
-                Ok(request)
+                Ok(listing(list, |list| list.partition_keys = true))
             }
-            Some(Operation::Crdt(crdt)) => crdt.try_into(),
+            Some(Operation::ListKeysWithTypes(list)) => {
+                Ok(listing(list, |list| list.with_types = true))
+            }
+            Some(Operation::Crdt(crdt)) => crdt.try_into().map(with_deadline),
             Some(Operation::Watch(watch)) => (*watch).try_into(),
             Some(Operation::CancelWatch(_)) => Err(Failure::malformed(
                 "cancel_watch: only a pipeline takes it; cancel the gRPC call of the watch",
@@ -56,6 +62,14 @@ impl TryFrom<pb::Call> for Request {
     }
 }
 
+fn listing(message: pb::ListKeysRequest, choose: fn(&mut api::ListKeys)) -> Request {
+    let mut request = Request::from(message);
+    if let api::Operation::ListKeys(list) = &mut request.operation {
+        choose(list);
+    }
+    request
+}
+
 impl pb::Reply {
     /// Creates the reply to the call `id`, whose request had this method and this outcome.
     pub fn new(id: u64, method: Method, outcome: api::Outcome) -> Self {
@@ -65,6 +79,10 @@ impl pb::Reply {
                 degraded: values.degraded,
                 last_writer: values.last_writer,
                 clock_ms: values.clock_ms,
+                types: match values.remains.is_empty() {
+                    true => Vec::new(),
+                    false => vec![values.remains.clone().into()],
+                },
                 outcome: Some(match method {
                     Method::Put => Outcome::Put(values.into()),
                     Method::Delete => Outcome::Delete(values.into()),
@@ -75,10 +93,15 @@ impl pb::Reply {
                 degraded: items.degraded,
                 ..Self::plain(id, Outcome::Range(items.into()))
             },
-            Ok(Response::Keys(keys)) => Self::plain(id, Outcome::ListKeys(keys.into())),
-            Ok(Response::Deleted(deleted)) => Self::plain(id, Outcome::DeleteRange(deleted.into())),
+            Ok(Response::Keys(keys)) => crate::whole_key::listed(id, keys),
+            Ok(Response::Deleted(deleted)) => Self {
+                degraded: deleted.degraded,
+                clock_ms: deleted.clock_ms,
+                ..Self::plain(id, Outcome::DeleteRange(deleted.into()))
+            },
             Ok(Response::Elements(elements)) => Self {
                 degraded: elements.degraded,
+                clock_ms: elements.clock_ms,
                 ..Self::plain(id, Outcome::Crdt(elements.into()))
             },
             Ok(Response::Watched(watched)) => crate::watch::reply(id, *watched),

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::crdt::{Action, Crdt, Element, Elements, Entry, Kind};
+use dynamokv_api::crdt::{Action, Crdt, Element, Elements, Entry, Expiry, Kind};
 use dynamokv_api::{Failure, Operation, Request};
 
-use crate::pb::{self, crdt_request::Action as Message};
+use crate::pb::{self, crdt_expire::When, crdt_request::Action as Message};
 use crate::request::{millis, mode_of, of_object, timeout_ms_of, with_limits};
 
 impl TryFrom<pb::CrdtRequest> for Request {
@@ -23,7 +23,7 @@ impl TryFrom<pb::CrdtRequest> for Request {
             )
         })?;
 
-        let mut crdt = Crdt::new(kind, action_of(kind, action));
+        let mut crdt = Crdt::new(kind, action_of(kind, action)?);
         crdt.attempt.idempotency_key = message.idempotency_key;
         crdt.attempt.repeated = message.repeated;
 
@@ -59,14 +59,14 @@ impl TryFrom<Request> for pb::CrdtRequest {
     }
 }
 
-fn action_of(kind: Option<Kind>, message: Message) -> Action {
+fn action_of(kind: Option<Kind>, message: Message) -> Result<Action, Failure> {
     let names = |listed: pb::CrdtNames| match kind {
         Some(Kind::Counter) if listed.names.is_empty() => vec![Bytes::new()],
         _ => listed.names,
     };
     let entry = |entry: pb::CrdtEntry| Entry::field(entry.name, entry.value);
 
-    match message {
+    Ok(match message {
         Message::Kinds(_) => Action::Kinds,
         Message::Get(listed) => Action::Get(names(listed)),
         Message::List(pb::CrdtList { from, limit }) => Action::List { from, limit },
@@ -78,7 +78,13 @@ fn action_of(kind: Option<Kind>, message: Message) -> Action {
         },
         Message::Remove(listed) => Action::Remove(names(listed)),
         Message::Delete(pb::CrdtRange { from }) => Action::Delete { from },
-    }
+        Message::Expire(expire) => Action::Expire(match expire.when {
+            Some(When::TtlMs(ttl_ms)) => Expiry::After(Duration::from_millis(ttl_ms)),
+            Some(When::AtMs(at_ms)) => Expiry::At(at_ms),
+            Some(When::Persist(true)) => Expiry::Never,
+            _ => return Err(Failure::malformed("expire: set ttl_ms, at_ms or persist")),
+        }),
+    })
 }
 
 fn message_of(action: Action) -> Option<Message> {
@@ -86,6 +92,7 @@ fn message_of(action: Action) -> Option<Message> {
         name: entry.name,
         value: entry.bytes,
     };
+    let expire = |when| Message::Expire(pb::CrdtExpire { when: Some(when) });
 
     Some(match action {
         Action::Kinds => Message::Kinds(pb::CrdtKinds {}),
@@ -99,6 +106,9 @@ fn message_of(action: Action) -> Option<Message> {
         }),
         Action::Remove(names) => Message::Remove(pb::CrdtNames { names }),
         Action::Delete { from } => Message::Delete(pb::CrdtRange { from }),
+        Action::Expire(Expiry::After(ttl)) => expire(When::TtlMs(millis(ttl))),
+        Action::Expire(Expiry::At(at_ms)) => expire(When::AtMs(at_ms)),
+        Action::Expire(Expiry::Never) => expire(When::Persist(true)),
         _ => return None,
     })
 }
@@ -116,17 +126,19 @@ impl From<Elements> for pb::CrdtResponse {
             elements: response.elements.into_iter().map(element).collect(),
             count: response.count,
             next: response.next,
+            expires_ms: response.expires_ms,
             kinds: response.kinds.iter().map(Kind::to_string).collect(),
         }
     }
 }
 
-/// The caller sets `degraded`, which is a field of the [`pb::Reply`].
+/// The caller sets `degraded` and `clock_ms`, which are fields of the [`pb::Reply`].
 impl From<pb::CrdtResponse> for Elements {
     fn from(message: pb::CrdtResponse) -> Self {
         let mut response = Self::default();
         response.count = message.count;
         response.next = message.next;
+        response.expires_ms = message.expires_ms;
         response.kinds = message
             .kinds
             .iter()

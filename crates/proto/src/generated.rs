@@ -4430,7 +4430,7 @@ pub struct CrdtRequest {
     /// The key. With the name of an element it has at most 65,529 bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// `counter`, `set` or `map`; empty for `kinds`.
+    /// `counter`, `set` or `map`; may be empty for `kinds` and `expire`.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
     /// R, and for a write also W: 1 to N. By default those of the keyspace, or else of the node.
@@ -4449,7 +4449,7 @@ pub struct CrdtRequest {
     #[prost(bool, tag = "8")]
     pub repeated: bool,
     /// What to do.
-    #[prost(oneof = "crdt_request::Action", tags = "9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(oneof = "crdt_request::Action", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17")]
     pub action: ::core::option::Option<crdt_request::Action>,
 }
 /// Nested message and enum types in `CrdtRequest`.
@@ -4483,6 +4483,34 @@ pub mod crdt_request {
         /// Removes and counts all elements that a read finds, for up to half of the timeout.
         #[prost(message, tag = "16")]
         Delete(super::CrdtRange),
+        /// Sets when the whole key expires. Counts 1 if the key exists; otherwise it changes nothing.
+        #[prost(message, tag = "17")]
+        Expire(super::CrdtExpire),
+    }
+}
+/// The expiry of a whole counter, set or map. Of concurrent times the latest wins.
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtExpire {
+    /// When the key expires.
+    #[prost(oneof = "crdt_expire::When", tags = "1, 2, 3")]
+    pub when: ::core::option::Option<crdt_expire::When>,
+}
+/// Nested message and enum types in `CrdtExpire`.
+pub mod crdt_expire {
+    /// When the key expires.
+    #[non_exhaustive]
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum When {
+        /// After so many milliseconds, 1 to those of 10 years.
+        #[prost(uint64, tag = "1")]
+        TtlMs(u64),
+        /// At this time, in milliseconds since the Unix epoch. A past one means now.
+        #[prost(uint64, tag = "2")]
+        AtMs(u64),
+        /// If true: the key stays.
+        #[prost(bool, tag = "3")]
+        Persist(bool),
     }
 }
 /// The question for the types of a key.
@@ -4565,6 +4593,9 @@ pub struct CrdtResponse {
     /// The answer to `kinds`.
     #[prost(string, repeated, tag = "4")]
     pub kinds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the whole key expires, in milliseconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "5")]
+    pub expires_ms: ::core::option::Option<u64>,
 }
 /// A counter, member or field. A field has both a value and a number only after concurrent writes.
 #[non_exhaustive]
@@ -5119,14 +5150,15 @@ pub struct Call {
     /// Chosen by the client; the reply has the same id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// For a put or delete: when the sender gives this attempt up, by the clock of the cluster. That is
+    /// For a write: when the sender gives this attempt up, by the clock of the cluster. That is
     /// the last `Reply.clock_ms`, plus the time since it arrived, plus the timeout of the attempt; 0 if
     /// none has arrived. A last-writer keyspace refuses to begin the write later, with the reason
-    /// `too_late` and its clock. Other keyspaces ignore it.
+    /// `too_late` and its clock. Other keyspaces do so for `delete_range`, `delete_key`, and each write
+    /// of `crdt` but `add`.
     #[prost(uint64, optional, tag = "2")]
     pub deadline_ms: ::core::option::Option<u64>,
     /// A node refuses an operation that it does not know, with `ERROR_KIND_INVALID`.
-    #[prost(oneof = "call::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "call::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub operation: ::core::option::Option<call::Operation>,
 }
 /// Nested message and enum types in `Call`.
@@ -5165,7 +5197,54 @@ pub mod call {
         /// Ends the watch with the same id in this pipeline.
         #[prost(message, tag = "12")]
         CancelWatch(super::CancelWatch),
+        /// Deletes all data of a key. The reply has the outcome `delete_range`.
+        #[prost(message, tag = "13")]
+        DeleteKey(super::DeleteKeyRequest),
+        /// Lists one page of all keys. The reply has the outcome `list_keys`, and `types`.
+        #[prost(message, tag = "14")]
+        ListKeysWithTypes(super::ListKeysRequest),
     }
+}
+/// A delete of all that reads find under a key: its value, its items, and its counter, set or map.
+/// It works for up to half of the timeout, and is not atomic.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteKeyRequest {
+    /// The keyspace; empty means `default`.
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// Empty, or the `next` of the last response.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub from: ::prost::bytes::Bytes,
+    /// Whether the items stay.
+    #[prost(bool, tag = "4")]
+    pub spares_items: bool,
+    /// R and W: 1 to N. By default those of the keyspace, or else of the node.
+    #[prost(uint32, optional, tag = "5")]
+    pub quorum: ::core::option::Option<u32>,
+    /// Whether stand-ins count. For items they never do.
+    #[prost(enumeration = "QuorumMode", tag = "6")]
+    pub mode: i32,
+    /// Longest wait in milliseconds; by default the deadline of the call, or else that of the node.
+    #[prost(uint32, optional, tag = "7")]
+    pub timeout_ms: ::core::option::Option<u32>,
+    /// At most 64 bytes that all attempts of this request share.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub idempotency_key: ::prost::bytes::Bytes,
+    /// Whether an earlier attempt with this idempotency key has an unknown outcome.
+    #[prost(bool, tag = "9")]
+    pub repeated: bool,
+}
+/// The types of the data under one key.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DataTypes {
+    /// Some of `value`, `items`, `counter`, `set` and `map`.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The replies of one message.
 #[non_exhaustive]
@@ -5193,10 +5272,14 @@ pub struct Reply {
     /// after the deadlines of its earlier attempts with an unknown outcome.
     #[prost(bool, tag = "3")]
     pub last_writer: bool,
-    /// The clock of the cluster in milliseconds since the Unix epoch: with `last_writer`, and with the
-    /// failure of a write whose deadline had passed.
+    /// The clock of the cluster in milliseconds since the Unix epoch: with `last_writer`, with the
+    /// outcomes `crdt` and `delete_range`, and with the failure of a write whose deadline had passed.
     #[prost(uint64, optional, tag = "4")]
     pub clock_ms: ::core::option::Option<u64>,
+    /// For `list_keys_with_types`: an entry for each key. For a delete with `replace`: one entry if
+    /// other data remains under the key.
+    #[prost(message, repeated, tag = "14")]
+    pub types: ::prost::alloc::vec::Vec<DataTypes>,
     /// A failure, or the response that matches the operation.
     #[prost(oneof = "reply::Outcome", tags = "5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub outcome: ::core::option::Option<reply::Outcome>,
@@ -5276,6 +5359,10 @@ pub struct WatchResponse {
     /// What the caller has seen now, for its next watch of the same key at any node. Opaque.
     #[prost(bytes = "bytes", tag = "1")]
     pub token: ::prost::bytes::Bytes,
+    /// Whether the nodes that answer lack a write that the caller has seen. The watch reports no change
+    /// until they have it. A watch without a token follows what they have.
+    #[prost(bool, tag = "5")]
+    pub behind: bool,
     /// The response of the read; unset if the wait has ended without a change.
     #[prost(oneof = "watch_response::Changed", tags = "2, 3, 4")]
     pub changed: ::core::option::Option<watch_response::Changed>,

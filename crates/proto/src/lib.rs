@@ -18,6 +18,7 @@ mod status;
 mod topology;
 mod trace;
 mod watch;
+mod whole_key;
 
 #[doc(hidden)]
 pub use adapter::too_degraded_for_kv;

@@ -111,6 +111,11 @@ impl TryFrom<Request> for KvRequest {
                 r: quorum,
                 timeout_ms,
             }),
+            Operation::ListKeys(list) if list.with_types => {
+                return Err(Failure::malformed(
+                    "with_types: only the service `Store` has it",
+                ));
+            }
             Operation::ListKeys(list) => {
                 let call = match list.partition_keys {
                     true => Self::ListPartitionKeys,

@@ -70,8 +70,11 @@ pub(crate) fn reply(id: u64, watched: Watched) -> pb::Reply {
         Some(_) => return pb::Reply::failed(id, Failure::mismatch()),
     };
 
-    let token = watched.token;
-    let response = Box::new(pb::WatchResponse { token, changed });
+    let response = Box::new(pb::WatchResponse {
+        token: watched.token,
+        changed,
+        behind: watched.behind,
+    });
     pb::Reply {
         id,
         outcome: Some(Outcome::Watch(response)),
@@ -105,9 +108,13 @@ impl TryFrom<pb::Reply> for Watched {
             Changed::Crdt(crdt) => {
                 let mut elements = Elements::from(crdt);
                 elements.degraded = reply.degraded;
+                elements.clock_ms = reply.clock_ms;
                 Response::Elements(elements)
             }
         });
-        Ok(Self::new(message.token, changed))
+
+        let mut watched = Self::new(message.token, changed);
+        watched.behind = message.behind;
+        Ok(watched)
     }
 }

@@ -226,6 +226,16 @@ bugs! {
     ProgramRepeated = "program-repeated",
     /// A transaction runs although the key that it watches has changed.
     WatchIgnored = "watch-ignored",
+    /// A removal checks its deadline only before it reads.
+    LateReadRemoved = "late-read-removed",
+    /// Of the concurrent expiry times of a key, the earliest wins.
+    EarliestExpiryWins = "earliest-expiry-wins",
+    /// The expiry of a key also hides what was written after it.
+    LaterWriteExpired = "later-write-expired",
+    /// An expired key is removed without a question to the stand-ins.
+    ExtensionNotAwaited = "extension-not-awaited",
+    /// A write to an expired key removes nothing.
+    ExpiredKeyKept = "expired-key-kept",
 }
 
 thread_local! {

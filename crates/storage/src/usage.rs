@@ -2,6 +2,7 @@
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
+use crate::crdt;
 use crate::{ObjectKey, State};
 
 /// Keys and bytes of one copy, or a change of them. Deleted keys and metadata do not count.
@@ -24,7 +25,10 @@ impl Usage {
     /// Returns the usage of a key with these values.
     pub fn of_values<V: AsRef<[u8]>>(key: &ObjectKey, values: impl IntoIterator<Item = V>) -> Self {
         let lengths = values.into_iter().map(|value| value.as_ref().len());
-        let Some(values) = lengths.reduce(usize::add) else {
+        let Some(values) = lengths
+            .reduce(usize::add)
+            .filter(|_| !crdt::is_lifetime(key))
+        else {
             return Self::default();
         };
         let name = key.key().len() + key.sort().map_or(0, |sort| sort.len());

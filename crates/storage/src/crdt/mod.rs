@@ -12,6 +12,7 @@
 //! addition as [removed](replacing). A whole state thus has the totals of each dot in its context.
 //! A part of one may not, so an actor keeps its epoch only while its record has its totals.
 
+mod lifetime;
 mod sibling;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ mod totals;
 use bytes::Bytes;
 use dynamokv_vclock::{ActorId, CausalContext};
 
+pub use self::lifetime::{End, LIFETIME_SORT, Lifetime, is_lifetime};
 pub(crate) use self::sibling::removed_in;
 pub use self::sibling::{ADDITION, NUMBER, parse_number, replacing};
 use self::sibling::{Form, TOTALS, totals_of};
@@ -34,7 +36,7 @@ pub const SORT_END: &[u8] = b"\xffcrdt\x02";
 /// From this number of siblings on, a write also replaces those of its kind that it has not read.
 const CROWDED: usize = 8;
 
-/// Returns whether the key is that of an element.
+/// Returns whether the key is that of an element, or of their [`Lifetime`].
 #[inline]
 #[must_use]
 pub fn is_element(key: &ObjectKey) -> bool {
@@ -129,6 +131,18 @@ pub(crate) fn widen(
         if write.content_type.as_deref() == Some(ADDITION) {
             return matches!(Form::of(sibling), Form::Totals | Form::Tombstone);
         }
+        if let Some(lifetime) = Lifetime::decode(write) {
+            return Lifetime::decode(sibling).is_some_and(|other| lifetime.includes(other))
+                && Form::of(sibling) == Form::of(write);
+        }
+
+        // A later sibling may belong to the next lifetime of the key.
+        if order
+            .place_of
+            .is_some_and(|time| time.millis() < sibling.time.millis())
+        {
+            return false;
+        }
 
         // An equal content type has the same removed totals.
         let is_alike =
@@ -188,6 +202,9 @@ pub(crate) fn count(record: &State, actor: ActorId, addition: &mut Value) -> Res
     let mut totals = totals_of(siblings(record))?;
     totals.add(actor, amount);
 
+    // The totals must not expire with an earlier lifetime than the additions that they carry on.
+    let carried = siblings(record).filter(|sibling| Form::of(sibling) == Form::Totals);
+    addition.time = carried.fold(addition.time, |time, sibling| time.max(sibling.time));
     addition.body = Some(totals.encode().into());
     addition.content_type = Some(TOTALS.into());
     Ok(())

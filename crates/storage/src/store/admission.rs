@@ -25,8 +25,14 @@ impl ObjectStore {
     }
 
     /// Asks for the change of a key that had `before` entries in the engine.
-    pub(super) fn admit(&self, engine_key: &[u8], before: usize, state: &State) -> Result<()> {
-        let after = Indexed::of(state);
+    pub(super) fn admit(
+        &self,
+        key: &ObjectKey,
+        engine_key: &[u8],
+        before: usize,
+        state: &State,
+    ) -> Result<()> {
+        let after = Indexed::of(key, state);
         if before == 0 && !after.is_deleted {
             self.memory.admit(Growth::NewKey, engine_key.len())
         } else if before < entries(after) {

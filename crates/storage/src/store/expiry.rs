@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use dynamokv_ring::Token;
 
-use super::index::{Indexed, expiry_entry, page, read_expiry_entry};
+use super::index::{Indexed, LIFETIMES, expiry_entry, page, read_expiry_entry};
 use super::{Cursor, ObjectStore};
 use crate::engine::Family;
 use crate::key::ObjectKey;
@@ -42,8 +42,35 @@ impl ObjectStore {
         limit: usize,
         is_wanted: impl Fn(Token, u64) -> bool,
     ) -> Result<(Vec<Expired>, Option<Cursor>)> {
-        let first = expiry_entry(0, &[]);
-        let end = expiry_entry(now_ms.saturating_add(1), &[]);
+        self.due(0, now_ms, after, limit, is_wanted)
+    }
+
+    /// As [`expired`](Self::expired), for the [lifetimes](crate::crdt::Lifetime::due_ms) that are due.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    #[doc(hidden)]
+    pub fn due_lifetimes(
+        &self,
+        now_ms: u64,
+        after: Option<&Cursor>,
+        limit: usize,
+        is_wanted: impl Fn(Token, u64) -> bool,
+    ) -> Result<(Vec<Expired>, Option<Cursor>)> {
+        self.due(LIFETIMES, now_ms, after, limit, is_wanted)
+    }
+
+    /// Reads the half of the index whose times begin at `origin`.
+    fn due(
+        &self,
+        origin: u64,
+        now_ms: u64,
+        after: Option<&Cursor>,
+        limit: usize,
+        is_wanted: impl Fn(Token, u64) -> bool,
+    ) -> Result<(Vec<Expired>, Option<Cursor>)> {
+        let first = expiry_entry(origin, &[]);
+        let end = expiry_entry(origin + now_ms.saturating_add(1).min(LIFETIMES - 1), &[]);
         let start = match after {
             Some(Cursor(after)) => Bound::Excluded(after.as_ref()),
             None => Bound::Included(first.as_ref()),
@@ -52,10 +79,11 @@ impl ObjectStore {
         let (entries, next) = page(self.engine().as_ref(), range, limit)?;
         let mut found = Vec::new();
         for (entry, _) in entries {
-            if let Some((expires_ms, engine_key)) = read_expiry_entry(&entry)
+            if let Some((time, engine_key)) = read_expiry_entry(&entry)
+                && let Some(expires_ms) = time.checked_sub(origin)
                 && let Ok(key) = ObjectKey::decode(&engine_key)
                 && is_wanted(key.token(), expires_ms)
-                && self.is_due(&key, expires_ms)?
+                && self.is_due(&key, time)?
             {
                 found.push(Expired { key, expires_ms });
             }
@@ -67,7 +95,7 @@ impl ObjectStore {
     /// deleted with its partition, or was unreadable when it was replaced.
     fn is_due(&self, key: &ObjectKey, expires_ms: u64) -> Result<bool> {
         let checked = self.update_locked(key, |state, update| {
-            let indexed = state.map(|(state, _)| Indexed::of(state));
+            let indexed = state.map(|(state, _)| Indexed::of(key, state));
             let is_current = indexed.unwrap_or_default().expires_ms == Some(expires_ms);
             if !is_current {
                 let entry = expiry_entry(expires_ms, &key.encode());

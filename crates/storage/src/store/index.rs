@@ -3,6 +3,7 @@
 //! It has the family `tombstones`, and changes in one batch with the record. A tombstone's entry has
 //! the key of the record. An expiring object has an entry behind all of them: nine bytes 0xff, the
 //! time at which its next value expires (8 bytes, big-endian), and the key of the record.
+//! A [`Lifetime`] has such an entry for the time at which it is due, plus [`LIFETIMES`].
 
 use std::ops::Bound;
 
@@ -11,24 +12,32 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::Cursor;
 use super::range::BEYOND_ALL;
 use crate::Result;
+use crate::crdt::{Lifetime, is_lifetime};
 use crate::engine::{Batch, Engine, Family, KeyRange};
 use crate::expiry::next_expiry;
+use crate::key::ObjectKey;
 use crate::value::State;
+
+/// Keeps the entries of lifetimes apart. They may wait for a member, and must not delay the others.
+pub(super) const LIFETIMES: u64 = 1 << 63;
 
 /// What the index has of one object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Indexed {
     /// All values are tombstones.
     pub(super) is_deleted: bool,
-    /// When the next value expires.
+    /// The time in its entry of expiry.
     pub(super) expires_ms: Option<u64>,
 }
 
 impl Indexed {
-    pub(super) fn of(state: &State) -> Self {
+    pub(super) fn of(key: &ObjectKey, state: &State) -> Self {
         Self {
             is_deleted: is_deleted(state),
-            expires_ms: next_expiry(state),
+            expires_ms: match is_lifetime(key) {
+                true => Lifetime::due_ms(state).map(|due_ms| due_ms | LIFETIMES),
+                false => next_expiry(state),
+            },
         }
     }
 

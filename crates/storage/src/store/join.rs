@@ -172,7 +172,7 @@ impl ObjectStore {
         });
 
         // Join the states.
-        let indexed = Indexed::of(&stored.state);
+        let indexed = Indexed::of(key, &stored.state);
         let engine_entries = stored.entries(indexed);
         let usage_before = Usage::of(key, &stored.state);
         let removal = Removal::of(&stored.state, incoming.state);
@@ -180,7 +180,7 @@ impl ObjectStore {
         let changed = join_states(&mut state, incoming.state);
         let position = position.filter(|_| own_totals.is_none_or(|own| own.are_in(&state)));
         let claim = Removal::claim(removal, &engine_key, &state);
-        self.admit(&engine_key, engine_entries, &state)?;
+        self.admit(key, &engine_key, engine_entries, &state)?;
 
         // Write the record if it has changed, or if a failed deletion may yet remove it.
         let (staged, hash) = match previous {

@@ -138,7 +138,7 @@ impl ObjectStore {
         for (engine_key, stored) in found {
             match check::read_hashed(&engine_key, &stored) {
                 Ok((key, state, hash)) => {
-                    Indexed::of(&state).stage_removal(&mut batch, &engine_key);
+                    Indexed::of(&key, &state).stage_removal(&mut batch, &engine_key);
                     dropped.push(Change {
                         token: key.token(),
                         old: Some(hash),

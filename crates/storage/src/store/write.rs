@@ -164,7 +164,7 @@ impl ObjectStore {
         self.check_siblings(key, &stored.state, &placed.value, &placed.seen)?;
 
         let previous = stored.hash(key);
-        let indexed = Indexed::of(&stored.state);
+        let indexed = Indexed::of(key, &stored.state);
         let engine_entries = stored.entries(indexed);
         let usage_before = Usage::of(key, &stored.state);
         let entries_before = stored.state.context().len();
@@ -201,7 +201,7 @@ impl ObjectStore {
         join_states(&mut state, &delta);
         let keeps_epoch = own_totals.is_none_or(|own| own.are_in(&state));
         self.check_context(key, entries_before, state.context())?;
-        self.admit(&engine_key, engine_entries, &state)?;
+        self.admit(key, &engine_key, engine_entries, &state)?;
         if is_addition {
             // The totals include all earlier additions, so their dots travel along.
             delta = state.clone();
@@ -299,14 +299,14 @@ impl ObjectStore {
         // earlier deletion that failed may yet take effect.
         let dropped = hash.filter(|_| update.drops_record);
         if dropped.is_some() {
-            Indexed::of(&stored.state).stage_removal(&mut update.batch, &engine_key);
+            Indexed::of(key, &stored.state).stage_removal(&mut update.batch, &engine_key);
             update.batch.delete(&Family::OBJECTS, engine_key);
         } else if hash.is_some()
             && !update.batch.is_empty()
             && self.drops_in_doubt.load(Ordering::Acquire)
         {
             let position = self.valid_position(stored.position);
-            let indexed = Indexed::of(&stored.state);
+            let indexed = Indexed::of(key, &stored.state);
             let mut batch = Batch::new();
             // The record is written unchanged, so the cached one stays valid.
             let state = (&stored.state).into();
@@ -388,7 +388,7 @@ impl ObjectStore {
         let encoded = record::encode(key, &engine_key, stamped, whole);
         self.meters.see(state.len(), state.context().len());
 
-        let indexed = Indexed::of(state);
+        let indexed = Indexed::of(key, state);
         indexed.stage(batch, &engine_key, before);
 
         // Raise the format before the first record that earlier releases could not read.

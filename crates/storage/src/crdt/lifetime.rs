@@ -1,0 +1,191 @@
+//! The expiry of a whole counter, set or map.
+//!
+//! A key that expires has one more item, its *lifetime*. That hides each sibling of an element that
+//! was written before the key last expired. No element is rewritten when the lifetime changes, and a
+//! write after the expiry stays, even if its node could not read the lifetime.
+//!
+//! Each sibling of the item has an empty body, and the content type
+//! `crdt/lifetime;START;END;SWEPT`: a time, then a time, `unset` or `never`, then `true` or `false`.
+//! A tombstone has it too, and so hides old copies until it is collected.
+
+use std::sync::Arc;
+
+use dynamokv_vclock::HybridTime;
+
+use super::{replacing, siblings};
+use crate::planted::{self, Bug};
+use crate::{ObjectKey, Result, State, Value};
+
+/// The sort key of a lifetime. It comes before those of all elements.
+pub const LIFETIME_SORT: &[u8] = b"\xffcrdt\x01!";
+
+const CONTENT_TYPE: &str = "crdt/lifetime;";
+
+/// Returns whether the key is that of a lifetime.
+#[inline]
+#[must_use]
+pub fn is_lifetime(key: &ObjectKey) -> bool {
+    key.sort().is_some_and(|sort| sort == LIFETIME_SORT)
+}
+
+/// When a key expires. Of concurrent ends the greatest wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_enums)]
+pub enum End {
+    /// No caller has said.
+    #[default]
+    Unset,
+    /// In milliseconds since the Unix epoch.
+    At(u64),
+    /// A caller has removed the expiry.
+    Never,
+}
+
+/// The span of time whose writes a key shows. Times are in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lifetime {
+    /// When the key expired before it was written again; 0 if it did not.
+    pub start_ms: u64,
+    /// When the key expires.
+    pub end: End,
+    /// Whether all members have removed what was written before the start.
+    pub is_swept: bool,
+}
+
+impl Lifetime {
+    /// Merges the siblings of the item. A state without any gives a lifetime that hides nothing.
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        let all = || siblings(state).filter_map(Self::decode);
+        let last_start_ms = all().map(|it| it.start_ms).max().unwrap_or(0);
+
+        // An extension beyond the last start shows that the key had not expired then.
+        let is_current =
+            |it: &Self| it.start_ms == last_start_ms || it.end > End::At(last_start_ms);
+        let current = || all().filter(is_current);
+
+        let start_ms = current().map(|it| it.start_ms).min().unwrap_or(0);
+        let ends = current().map(|it| it.end);
+        let end = match planted::is(Bug::EarliestExpiryWins) {
+            true => ends.filter(|end| *end != End::Unset).min(),
+            false => ends.max(),
+        };
+        Self {
+            start_ms,
+            end: end.unwrap_or_default(),
+            is_swept: all().any(|it| it.is_swept && it.start_ms >= start_ms),
+        }
+    }
+
+    /// Returns the lifetime that holds at a time. One that has ended is followed by one without an end.
+    #[must_use]
+    pub fn at(self, now_ms: u64) -> Self {
+        match self.end {
+            End::At(end_ms) if end_ms <= now_ms => Self {
+                start_ms: end_ms.max(self.start_ms),
+                ..Self::default()
+            },
+            _ => self,
+        }
+    }
+
+    /// Returns the lifetime with another end.
+    #[must_use]
+    pub fn ending(self, end: End) -> Self {
+        Self { end, ..self }
+    }
+
+    /// Returns when the key expires, if it does.
+    #[must_use]
+    pub fn expires_ms(self) -> Option<u64> {
+        match self.end {
+            End::At(end_ms) => Some(end_ms),
+            End::Unset | End::Never => None,
+        }
+    }
+
+    /// Returns whether a sibling of an element is a value from before the start.
+    #[must_use]
+    pub fn hides(self, sibling: &Value) -> bool {
+        let hides_all = self.start_ms > 0 && planted::is(Bug::LaterWriteExpired);
+        !sibling.is_tombstone() && (sibling.time.millis() < self.start_ms || hides_all)
+    }
+
+    /// Returns the state of an element with a tombstone in place of each sibling that is
+    /// [hidden](Self::hides). The context stays.
+    ///
+    /// # Errors
+    /// [`Error::InvalidState`](crate::Error::InvalidState) if a sibling has unreadable totals.
+    pub fn hide(self, element: State) -> Result<State> {
+        let hidden = || siblings(&element).filter(|sibling| self.hides(sibling));
+        if hidden().next().is_none() {
+            return Ok(element);
+        }
+
+        let content_type = replacing(None, hidden())?;
+        Ok(element.map(|_, sibling| match self.hides(&sibling) {
+            true => Value {
+                content_type: content_type.clone(),
+                ..Value::tombstone(sibling.time)
+            },
+            false => sibling,
+        }))
+    }
+
+    /// Returns the time for a write that has read this lifetime, so that it lies within it however
+    /// late the write is applied. Returns `None` if any time does.
+    #[must_use]
+    pub fn time_of_write(self, now_ms: u64) -> Option<HybridTime> {
+        let last_ms = self.expires_ms().map(|end_ms| end_ms.saturating_sub(1));
+        let within_ms = now_ms.min(last_ms.unwrap_or(u64::MAX)).max(self.start_ms);
+        (self.start_ms > 0 || last_ms.is_some()).then(|| HybridTime::new(within_ms, 0))
+    }
+
+    /// Returns the content type of a sibling with this lifetime.
+    #[must_use]
+    pub fn content_type(self) -> Arc<str> {
+        let end = match self.end {
+            End::Unset => "unset".to_owned(),
+            End::At(end_ms) => end_ms.to_string(),
+            End::Never => "never".to_owned(),
+        };
+        format!("{CONTENT_TYPE}{};{end};{}", self.start_ms, self.is_swept).into()
+    }
+
+    /// Returns from when on the item has something to remove: elements, or else itself. Returns
+    /// `None` if it is deleted.
+    #[must_use]
+    pub fn due_ms(state: &State) -> Option<u64> {
+        let values = siblings(state).filter(|sibling| !sibling.is_tombstone());
+        let written_ms = values.map(|value| value.time.millis()).max()?;
+
+        let lifetime = Self::of(state);
+        let has_leftovers = lifetime.start_ms > 0 && !lifetime.is_swept;
+        Some(match lifetime.expires_ms() {
+            Some(_) if has_leftovers => lifetime.start_ms,
+            Some(end_ms) => end_ms,
+            None => written_ms,
+        })
+    }
+
+    /// Returns whether a sibling adds nothing to a merge that has this one.
+    pub(super) fn includes(self, other: Self) -> bool {
+        self.start_ms == other.start_ms && self.end >= other.end && self.is_swept >= other.is_swept
+    }
+
+    pub(super) fn decode(sibling: &Value) -> Option<Self> {
+        let text = sibling.content_type.as_ref()?.strip_prefix(CONTENT_TYPE)?;
+        let mut fields = text.split(';');
+
+        Some(Self {
+            start_ms: fields.next()?.parse().ok()?,
+            end: match fields.next()? {
+                "unset" => End::Unset,
+                "never" => End::Never,
+                end_ms => End::At(end_ms.parse().ok()?),
+            },
+            is_swept: fields.next()?.parse().ok()?,
+        })
+    }
+}
