@@ -2764,6 +2764,9 @@ pub struct SettingChange {
     /// A keyspace takes its settings, such as `keys-max=100 strict`; `create` and the settings, which
     /// fails if it exists; `update` and those to change, where `-strict` removes one; `drop`;
     /// `clear`; or `discard`, for its late keys. A certificate takes `denied`, a token `revoked`.
+    ///
+    /// A keyspace keeps `crdt-ttl-s=N` until a command has `-crdt-ttl-s`. Responses have it as the
+    /// setting `crdt-ttl-s/NAME`.
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
 }

@@ -817,7 +817,7 @@ pub mod backups_server {
 }
 /// An admin command.
 #[non_exhaustive]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ControlCall {
     /// Longest wait for other members in milliseconds; 0 means the default.
     #[prost(uint32, tag = "1")]
@@ -827,19 +827,23 @@ pub struct ControlCall {
     #[prost(string, tag = "2")]
     pub on_behalf_of: ::prost::alloc::string::String,
     /// What to do.
-    #[prost(oneof = "control_call::Operation", tags = "3")]
+    #[prost(oneof = "control_call::Operation", tags = "3, 4")]
     pub operation: ::core::option::Option<control_call::Operation>,
 }
 /// Nested message and enum types in `ControlCall`.
 pub mod control_call {
     /// What to do.
     #[non_exhaustive]
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Operation {
         /// Withdraws membership requests, and aborts the open change if it has one of them. Fails with
         /// FAILED_PRECONDITION if none can be withdrawn.
         #[prost(message, tag = "3")]
         Cancel(super::CancelRequest),
+        /// Searches, for up to `wait_ms`, for stored data that changes of settings would make unusable.
+        /// It changes nothing.
+        #[prost(message, tag = "4")]
+        FindStranded(super::FindStrandedRequest),
     }
 }
 /// The result of an admin command.
@@ -847,7 +851,7 @@ pub mod control_call {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ControlReply {
     /// The case with the name of the operation.
-    #[prost(oneof = "control_reply::Outcome", tags = "1")]
+    #[prost(oneof = "control_reply::Outcome", tags = "1, 2")]
     pub outcome: ::core::option::Option<control_reply::Outcome>,
 }
 /// Nested message and enum types in `ControlReply`.
@@ -859,6 +863,9 @@ pub mod control_reply {
         /// What was cancelled.
         #[prost(message, tag = "1")]
         Cancel(super::CancelResponse),
+        /// What was found.
+        #[prost(message, tag = "2")]
+        FindStranded(super::FindStrandedResponse),
     }
 }
 /// The membership requests to withdraw, whether open or queued.
@@ -913,6 +920,26 @@ pub struct WithdrawnRequest {
     /// The request as text, such as `the request of n4 to leave`.
     #[prost(string, tag = "2")]
     pub what: ::prost::alloc::string::String,
+}
+/// The changes of settings whose effect on stored data is wanted.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindStrandedRequest {
+    /// As for `Admin.ChangeSettings`.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<::dynamokv_proto::pb::SettingChange>,
+}
+/// The stored data for which requests would be refused.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindStrandedResponse {
+    /// A sentence for each keyspace and cause.
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether some data was not searched: the time was up, its replicas did not answer, or they run an
+    /// earlier release.
+    #[prost(bool, tag = "2")]
+    pub incomplete: bool,
 }
 /// Generated client implementations.
 pub mod control_client {

@@ -120,7 +120,7 @@ pub async fn cancel(
         .await?;
     match reply.into_inner().outcome {
         Some(pb::control_reply::Outcome::Cancel(response)) => Ok(Response::new(response)),
-        None => Err(Status::unknown("the reply has no outcome")),
+        _ => Err(Status::unknown("the reply has no outcome")),
     }
 }
 

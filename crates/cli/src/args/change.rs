@@ -120,6 +120,9 @@ pub(crate) struct SettingsArgs {
     /// Settings to change; an empty value restores the default
     #[arg(value_name = "NAME=VALUE", value_parser = setting)]
     pub(crate) changes: Vec<SettingChange>,
+    /// Make the change without asking, even if it makes stored data unusable
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 }
 
 fn setting(text: &str) -> Result<SettingChange, String> {

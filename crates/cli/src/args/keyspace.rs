@@ -10,6 +10,7 @@ use super::ConfirmArgs;
 use super::certs::time;
 use crate::error::Error;
 use crate::node::Connect;
+use crate::view::Keyspaces;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
@@ -58,6 +59,7 @@ pub(crate) struct UpdateKeyspaceArgs {
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Setting {
     Ttl,
+    CrdtTtl,
     ReadQuorum,
     WriteQuorum,
     Strict,
@@ -72,7 +74,7 @@ enum Setting {
 impl UpdateKeyspaceArgs {
     /// Returns the changes as a node takes them, such as `-strict` and `keys-max=5`.
     pub(crate) fn changes(&self) -> Result<Vec<String>, Error> {
-        let set = self.keyspace.settings().to_string();
+        let set = self.keyspace.words();
         let mut changes: Vec<String> = set.split_whitespace().map(str::to_owned).collect();
         for flag in self.unset.iter().filter_map(Setting::to_possible_value) {
             let name = flag.get_name().replace("ttl", "ttl-s");
@@ -98,9 +100,13 @@ pub(crate) struct KeyspaceArgs {
     /// ordinary]
     #[arg(long)]
     pub(crate) kind: Option<KeyspaceKind>,
-    /// Default TTL of values, such as `30m`; a write can override it
+    /// Default TTL of values, such as `30m`; a write can override it. Counters need --crdt-ttl
+    /// instead
     #[arg(long, value_name = "TIME", value_parser = time)]
     ttl: Option<Duration>,
+    /// Let each counter, set and map expire as a whole, this long after its last write
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(crate) crdt_ttl: Option<Duration>,
     /// Maximum TTL, which lets tombstones be removed sooner; can be chosen only for a new, empty
     /// keyspace
     #[arg(long, value_name = "TIME", value_parser = time)]
@@ -132,6 +138,9 @@ pub(crate) struct KeyspaceArgs {
     /// Quota for requests per second across all nodes
     #[arg(long, value_name = "NUMBER", value_parser = quota)]
     requests_per_second: Option<NonZeroU64>,
+    /// Make the change without asking, even if it makes stored data unusable
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 }
 
 fn quota(text: &str) -> Result<NonZeroU64, &'static str> {
@@ -148,6 +157,15 @@ pub(crate) enum KeyspaceKind {
 }
 
 impl KeyspaceArgs {
+    /// Returns all settings as a node takes them.
+    pub(crate) fn words(&self) -> String {
+        let settings = self.settings();
+        match self.crdt_ttl {
+            Some(ttl) => format!("{settings} {}={}", Keyspaces::CRDT_TTL, ttl.as_secs()),
+            None => settings.to_string(),
+        }
+    }
+
     pub(crate) fn settings(&self) -> KeyspaceSettings {
         let mut settings = KeyspaceSettings::default();
         settings.linearizable = self.kind == Some(KeyspaceKind::Linearizable);

@@ -245,6 +245,7 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
     let answer = if args.changes.is_empty() {
         admin.settings(true).await?
     } else {
+        order::stranded::confirm(&admin, &args.changes, args.yes, screen).await?;
         let hint = "see the current values with `dynamokv settings`; it is safe to retry";
         order::change_settings(&admin, args.changes.clone(), false, hint).await?
     };

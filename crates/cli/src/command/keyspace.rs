@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::storage::Keyspace;
-use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsResponse};
+use dynamokv_rpc::pb::{
+    KeyspaceSizeRequest, KeyspaceSizeResponse, SettingChange, SettingsResponse,
+};
 
 use super::order;
 use super::transfers::POLL;
@@ -20,9 +22,9 @@ use crate::view::{Keyspaces, names_of};
 
 pub(super) async fn keyspace(command: &KeyspaceCommand, screen: &Screen) -> Result<()> {
     let shown = match command {
-        KeyspaceCommand::Create(args) => change(args, Change::Create).await,
-        KeyspaceCommand::Set(args) => change(args, Change::Set).await,
-        KeyspaceCommand::Update(args) => update(args).await,
+        KeyspaceCommand::Create(args) => change(args, Change::Create, screen).await,
+        KeyspaceCommand::Set(args) => change(args, Change::Set, screen).await,
+        KeyspaceCommand::Update(args) => update(args, screen).await,
         KeyspaceCommand::Drop(args) => {
             return drop_keyspace::drop_keyspace(args, false, screen).await;
         }
@@ -121,75 +123,65 @@ enum Change {
     Update(Vec<String>),
 }
 
-async fn update(args: &UpdateKeyspaceArgs) -> Result<Keyspaces> {
+async fn update(args: &UpdateKeyspaceArgs, screen: &Screen) -> Result<Keyspaces> {
     let changes = args.changes()?;
     if changes.is_empty() {
         return Err(Error::Usage(
             "name a setting to change, such as --ttl 1h or --unset ttl".to_owned(),
         ));
     }
-    change(&args.keyspace, Change::Update(changes)).await
+    change(&args.keyspace, Change::Update(changes), screen).await
 }
 
-async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
+async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<Keyspaces> {
     Keyspace::new(&args.name).map_err(|error| Error::Usage(error.to_string()))?;
     let admin = args.connect.admin().await?;
-    let settings = args.settings();
 
     // Fetch the members first: their failure must not look like a failure of the change.
     let members = admin.members().await?;
-    // The node would keep a kind in silence. One without a catalog sends all keyspaces anyway.
-    let known = admin.settings(args.kind.is_some()).await?;
-    let mut before = settings_of(&known, &args.name).filter(|known| known.dropped.is_none());
-    if args.kind.is_some()
-        && before.is_some_and(|known| known.linearizable != settings.linearizable)
-    {
-        let message = format!("--kind: keyspace {:?} has another kind", args.name);
-        return Err(Error::Refused(message).with_hint(NEW_NAME));
-    }
+    // A node without a catalog sends all keyspaces anyway.
+    let is_set = matches!(change, Change::Set);
+    let known = admin.settings(is_set || args.kind.is_some()).await?;
+    let changes = vec![SettingChange {
+        name: KeyspaceSettings::name_of(&args.name),
+        value: Some(command_for(args, &change, &known, &admin.address)?),
+    }];
+    order::stranded::confirm(&admin, &changes, args.yes, screen).await?;
 
-    let value = match (&change, order::catalog_in(&known).is_some()) {
-        (Change::Create, true) => format!("create {settings}"),
-        (Change::Update(changes), true) => format!("update {}", changes.join(" ")),
-        (Change::Create, false) if before.is_some() => {
-            let message = format!("keyspace {:?} exists already", args.name);
-            return Err(Error::Refused(message).with_hint("change it with `dynamokv keyspace set`"));
-        }
-        (Change::Update(_), false) => {
-            let message = format!("the release of {} cannot update a keyspace", admin.address);
-            return Err(Error::Failed(message)
-                .with_hint("upgrade the node, or name all settings to `dynamokv keyspace set`"));
-        }
-        (Change::Create | Change::Set, _) => settings.to_string(),
-    };
-
-    let name = KeyspaceSettings::name_of(&args.name);
     let began = Instant::now();
-    let mut answer = only(
-        order::change_setting(&admin, name, Some(value), CHECK).await?,
-        &args.name,
-    );
+    let answer = order::change_settings(&admin, changes, true, CHECK).await?;
+    let mut answer = only(answer, &args.name);
 
-    let replaced = answer
-        .settings
-        .first()
-        .and_then(|setting| setting.replaced.as_ref());
-    before = replaced.and_then(|text| text.parse().ok()).or(before);
+    let mut shown = answer.settings.iter();
+    let replaced = shown.find_map(|setting| setting.replaced.as_ref()?.parse().ok());
+    let before = replaced.or(created_with(&known, &args.name));
     let after = settings_of(&answer, &args.name).unwrap_or_default();
 
-    if matches!(change, Change::Set) {
+    if is_set {
         if before.is_none() {
             note(&format!(
                 "warning: keyspace {:?} was not created before, so this command has created it",
                 args.name
             ));
         }
-        for setting in taken_away(&before.unwrap_or_default(), &after) {
+        let mut removed = taken_away(&before.unwrap_or_default(), &after);
+        if let Some(ttl_s) = omitted_crdt_ttl(args, &known) {
+            removed.push(format!("`{}={ttl_s}`", Keyspaces::CRDT_TTL));
+        }
+        for setting in removed {
             note(&format!(
                 "warning: {setting} is removed; `dynamokv keyspace update` changes only the \
                  settings that you pass"
             ));
         }
+    }
+
+    let has_ttl = after.ttl_s.is_some() || after.ttl_max_s.is_some();
+    if has_ttl && Keyspaces::crdt_ttls(&answer).contains_key(&args.name) {
+        note(
+            "warning: with --ttl or --ttl-max, members and fields also expire one by one, and \
+             additions to counters are refused; --crdt-ttl alone lets whole keys expire",
+        );
     }
 
     // A member that is merely slow can be skipped too, which needs no warning.
@@ -208,6 +200,61 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
         }
     }
     Ok(Keyspaces::new(answer, &members))
+}
+
+/// Returns the command for the node at `address`, which has shown the settings `known`.
+fn command_for(
+    args: &KeyspaceArgs,
+    change: &Change,
+    known: &SettingsResponse,
+    address: &str,
+) -> Result<String> {
+    // The node would keep a kind in silence.
+    let before = created_with(known, &args.name);
+    if args.kind.is_some()
+        && before.is_some_and(|before| before.linearizable != args.settings().linearizable)
+    {
+        let message = format!("--kind: keyspace {:?} has another kind", args.name);
+        return Err(Error::Refused(message).with_hint(NEW_NAME));
+    }
+
+    // An earlier release would call the command malformed.
+    let knows_format_9 = known.settings.iter().any(|known| known.name == "format-9");
+    if args.crdt_ttl.is_some() && !knows_format_9 {
+        let message = format!("--crdt-ttl: {address} runs an older release without this setting");
+        return Err(Error::Refused(message)
+            .with_hint("upgrade all nodes, then run `dynamokv settings format-9=on`"));
+    }
+
+    let words = args.words();
+    match (change, order::catalog_in(known).is_some()) {
+        (Change::Create, true) => Ok(format!("create {words}")),
+        (Change::Update(changes), true) => Ok(format!("update {}", changes.join(" "))),
+        (Change::Create, false) if before.is_some() => {
+            let message = format!("keyspace {:?} exists already", args.name);
+            Err(Error::Refused(message).with_hint("change it with `dynamokv keyspace set`"))
+        }
+        (Change::Update(_), false) => {
+            let message = format!("the release of {address} cannot update a keyspace");
+            Err(Error::Failed(message)
+                .with_hint("upgrade the node, or name all settings to `dynamokv keyspace set`"))
+        }
+        (Change::Set, _) if omitted_crdt_ttl(args, known).is_some() => {
+            Ok(format!("{words} -{}", Keyspaces::CRDT_TTL))
+        }
+        (Change::Create | Change::Set, _) => Ok(words),
+    }
+}
+
+/// Returns the seconds of a `--crdt-ttl` that the keyspace has, and that the command does not name.
+fn omitted_crdt_ttl(args: &KeyspaceArgs, known: &SettingsResponse) -> Option<u64> {
+    let ttl_s = Keyspaces::crdt_ttls(known).remove(&args.name);
+    ttl_s.filter(|_| args.crdt_ttl.is_none())
+}
+
+/// Returns the settings of a keyspace that is created, and is not being dropped.
+fn created_with(known: &SettingsResponse, keyspace: &str) -> Option<KeyspaceSettings> {
+    settings_of(known, keyspace).filter(|settings| settings.dropped.is_none())
 }
 
 /// Creates a linearizable keyspace unless it exists, and waits until it is open.
@@ -298,10 +345,11 @@ async fn created(
     }
 }
 
-/// Keeps the setting of one keyspace, and then that of its late keys.
+/// Keeps the settings of one keyspace, and that of its late keys.
 fn only(mut answer: SettingsResponse, keyspace: &str) -> SettingsResponse {
     let names = [
         KeyspaceSettings::name_of(keyspace),
+        format!("{}/{keyspace}", Keyspaces::CRDT_TTL),
         late_keys::name_of(keyspace),
     ];
     answer

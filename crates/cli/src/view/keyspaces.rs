@@ -29,6 +29,7 @@ struct Keyspace {
     incarnation: Option<u64>,
     ttl_s: Option<u64>,
     ttl_max_s: Option<u64>,
+    crdt_ttl_s: Option<u64>,
     read_quorum: Option<u32>,
     write_quorum: Option<u32>,
     strict: bool,
@@ -56,8 +57,23 @@ struct Keyspace {
 }
 
 impl Keyspaces {
+    /// The word for `--crdt-ttl` in commands. Nodes show it as the setting `crdt-ttl-s/KEYSPACE`.
+    pub(crate) const CRDT_TTL: &str = "crdt-ttl-s";
+
+    /// Returns the seconds of `--crdt-ttl`, by keyspace.
+    pub(crate) fn crdt_ttls(answer: &SettingsResponse) -> BTreeMap<String, u64> {
+        let ttls = answer.settings.iter().filter_map(|setting| {
+            let (Self::CRDT_TTL, keyspace) = setting.name.split_once('/')? else {
+                return None;
+            };
+            Some((keyspace.to_owned(), setting.value.parse().ok()?))
+        });
+        ttls.collect()
+    }
+
     /// Unreadable settings, of a later release, are left out.
     pub(crate) fn new(answer: SettingsResponse, members: &[Member]) -> Self {
+        let crdt_ttls = Self::crdt_ttls(&answer);
         let shown = answer.settings.into_iter().filter_map(|setting| {
             let settings: KeyspaceSettings = setting.value.parse().ok()?;
             let name = KeyspaceSettings::keyspace_of(&setting.name)?;
@@ -79,6 +95,7 @@ impl Keyspaces {
                 estimated: false,
                 ttl_s: settings.ttl_s,
                 ttl_max_s: settings.ttl_max_s.map(Into::into),
+                crdt_ttl_s: crdt_ttls.get(name).copied(),
                 keys_max: settings.keys_max.map(Into::into),
                 bytes_max: settings.bytes_max.map(Into::into),
                 requests_per_second: settings.requests_per_second.map(Into::into),
@@ -155,6 +172,10 @@ impl Keyspace {
             }),
             self.ttl_max_s
                 .map(|ttl_s| format!("values expire within {}", span(ttl_s * 1_000))),
+            self.crdt_ttl_s.map(|ttl_s| {
+                let ttl = span(ttl_s * 1_000);
+                format!("counters, sets and maps expire {ttl} after their last write")
+            }),
             self.non_atomic
                 .then(|| "Redis transactions may be non-atomic".to_owned()),
         ];

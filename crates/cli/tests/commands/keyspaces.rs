@@ -136,3 +136,65 @@ async fn late_keys_are_reported_exported_and_discarded() {
     stderr(&shell, "export -k locks --late-keys", 6).await;
     assert!(shell.text(&["export", "-k", "locks"]).await.contains("new"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crdt_ttl_is_set_shown_and_removed_like_other_settings() {
+    let nodes = cluster(3).await;
+    let shell = Dynamokv::through([nodes[0].address()]);
+
+    for (command, warning, ttl_s) in [
+        ("create carts --crdt-ttl 1h", "", Some(3_600)),
+        ("update carts --ttl 1h", "additions", Some(3_600)),
+        ("set carts --strict", "`crdt-ttl-s=3600` is removed", None),
+        ("update carts --crdt-ttl 1m", "", Some(60)),
+        ("update carts --unset crdt-ttl", "", None),
+        ("set carts --crdt-ttl 2m", "`strict` is removed", Some(120)),
+    ] {
+        let said = stderr(&shell, &format!("keyspace {command}"), 0).await;
+        assert!(said.contains(warning), "{command}: {said}");
+
+        let shown = shell.json(&["keyspace", "show", "carts"]).await;
+        assert_eq!(shown["keyspaces"][0]["crdt_ttl_s"].as_u64(), ttl_s);
+    }
+
+    let listed = shell.text(&["keyspace", "list"]).await;
+    assert!(listed.contains("after their last write"), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_that_strands_data_needs_consent_whichever_nodes_have_it() {
+    let nodes = cluster(5).await;
+    let shell = Dynamokv::through([nodes[0].address()]);
+    stderr(&shell, "counter add -k shop likes --quorum 3", 0).await;
+    for node in &nodes {
+        let shell = Dynamokv::through([node.address()]);
+        stderr(&shell, "keyspace create shop --ttl 1h", 7).await;
+    }
+
+    for (command, warning) in [
+        ("keyspace set shop --ttl 1h", "use --crdt-ttl"),
+        ("settings keyspace/shop=last-writer", "has counters"),
+        ("settings items=off", "has items"),
+        ("settings require-keyspaces=on", "\"shop\" has keys"),
+    ] {
+        let said = stderr(&shell, command, 7).await;
+        assert!(said.contains(warning) && said.contains("--yes"), "{said}");
+    }
+    assert_eq!(
+        shell.text(&["counter", "get", "-k=shop", "likes"]).await,
+        "1\n"
+    );
+
+    for (command, code) in [
+        ("settings require-keyspaces=on keyspace/shop=strict", 0),
+        ("settings keyspace/shop=", 7),
+        ("keyspace create other --last-writer --ttl 1h", 0),
+        ("keyspace update shop --ttl 1h --yes", 0),
+        // Only a new obstacle needs consent, and only for data that is not deleted.
+        ("keyspace update shop --ttl 2h", 0),
+        ("counter delete -k shop likes --quorum 3", 0),
+        ("keyspace update shop --last-writer", 0),
+    ] {
+        stderr(&shell, command, code).await;
+    }
+}

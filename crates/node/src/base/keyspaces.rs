@@ -30,6 +30,7 @@ pub(crate) struct Table {
     has_linearizable: bool,
     serves_linearizable: bool,
     has_pending: bool,
+    has_crdt_ttl: bool,
 }
 
 /// What the cluster has decided about a name.
@@ -39,6 +40,8 @@ pub(crate) struct Defined {
     pub(crate) keyspace: Keyspace,
     /// `None` if it was dropped, or never created.
     pub(crate) settings: Option<KeyspaceSettings>,
+    /// The seconds for which a counter, set or map outlives its last write.
+    pub(crate) crdt_ttl_s: Option<u64>,
     /// The version of its entry in the catalog.
     pub(crate) version: u64,
     /// Whether the keyspace has opened without some members, and keeps the incarnation before for
@@ -72,6 +75,14 @@ impl Table {
         self.by_name.values().filter_map(|defined| defined.late())
     }
 
+    /// Returns [`Defined::crdt_ttl_s`]. It needs no look-up if no keyspace has the setting.
+    pub(crate) fn crdt_ttl_s(&self, name: &str) -> Option<u64> {
+        if !self.has_crdt_ttl {
+            return None;
+        }
+        self.by_name.get(name)?.crdt_ttl_s
+    }
+
     /// Returns whether the data of this incarnation is to be deleted.
     pub(crate) fn has_ended(&self, keyspace: &Keyspace) -> bool {
         let defined = self.by_name.get(keyspace.as_str());
@@ -103,6 +114,7 @@ impl Keyspaces {
             table.serves_linearizable,
             table.has_pending,
         ] = found;
+        table.has_crdt_ttl = table.by_name.values().any(|of| of.crdt_ttl_s.is_some());
         self.0.store(Arc::new(table));
     }
 
@@ -192,6 +204,11 @@ impl Keyspaces {
 
     pub(crate) fn get(&self, keyspace: &Keyspace) -> KeyspaceSettings {
         self.find(keyspace).1
+    }
+
+    /// See [`Table::crdt_ttl_s`].
+    pub(crate) fn crdt_ttl_s(&self, name: &str) -> Option<u64> {
+        self.0.load().crdt_ttl_s(name)
     }
 
     /// See [`Table::has_ended`].

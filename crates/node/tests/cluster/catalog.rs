@@ -618,6 +618,8 @@ async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
         assert!(refused.message().contains(earlier), "{refused}");
         assert_eq!(value(first, "format-9").await.unwrap(), "off");
         assert!(disks.iter().all(|disk| data_format(disk) < 9));
+        let refused = set(first, "keyspace/k", "crdt-ttl-s=9").await.unwrap_err();
+        assert!(refused.message().contains("format-9=on"), "{refused}");
 
         set(first, earlier, "on").await.unwrap();
     }
@@ -629,4 +631,51 @@ async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
     set(first, "format-9", "off").await.unwrap_err();
     nodes[1].kill().await;
     nodes[1].restart().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crdt_ttl_stays_until_a_command_names_it_or_drops_the_keyspace() {
+    let mut nodes = cluster(3).await;
+    nodes[0]
+        .client()
+        .await_setting("format-9", Some("on"))
+        .await;
+
+    // The other settings must stay readable for earlier programs.
+    for (command, others, ttl_s) in [
+        ("create crdt-ttl-s=9", Some(""), Some("9")),
+        ("update strict", Some("strict"), Some("9")),
+        ("keys-max=5", Some("keys-max=5"), Some("9")),
+        ("clear", Some("keys-max=5"), Some("9")),
+        ("update -crdt-ttl-s", Some("keys-max=5"), None),
+        ("update crdt-ttl-s=8", Some("keys-max=5"), Some("8")),
+        ("drop", None, None),
+        (
+            "replace crdt-ttl-s=7 ttl-max-s=7",
+            Some("ttl-max-s=7"),
+            Some("7"),
+        ),
+        ("discard", Some("ttl-max-s=7"), Some("7")),
+    ] {
+        set(&nodes[0], "keyspace/k", command).await.expect(command);
+        nodes[1].kill().await;
+        nodes[1].restart().await.unwrap();
+
+        let restarted = nodes[1].client();
+        restarted.await_keyspace("k", others).await;
+        restarted.await_setting("crdt-ttl-s/k", ttl_s).await;
+    }
+
+    for (name, command, reason) in [
+        ("keyspace/k", "update crdt-ttl-s=8", "must not exceed"),
+        ("keyspace/k", "update crdt-ttl-s=0", "must be 1 to"),
+        ("keyspace/k", "update last-writer", "has no counters"),
+        ("keyspace/l", "linearizable crdt-ttl-s=1", "has no counters"),
+        ("keyspace/k", "drop -crdt-ttl-s", "known are"),
+        ("keyspace/k", "-crdt-ttl-s clear", "known are"),
+        ("keyspace/l", "-crdt-ttl-s replace", "known are"),
+    ] {
+        let refused = set(&nodes[0], name, command).await.expect_err(command);
+        assert!(refused.message().contains(reason), "{command}: {refused}");
+    }
 }

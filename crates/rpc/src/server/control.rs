@@ -36,7 +36,7 @@ impl Order for ControlCall {
         let (subject, change) = match &self.operation {
             Some(Operation::Cancel(cancel)) if cancel.dry_run => return Vec::new(),
             Some(Operation::Cancel(cancel)) => (subject_of(cancel.scope.as_ref()), "cancel"),
-            None => return Vec::new(),
+            Some(Operation::FindStranded(_)) | None => return Vec::new(),
         };
 
         match self.on_behalf_of.as_str() {

@@ -22,7 +22,7 @@ use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
 use super::names::{DENIED, Name, ON};
 use super::rules::{self, Assumed, Change};
-use super::{Metadata, late_keys, majority_loss, token_commands};
+use super::{Metadata, majority_loss, token_commands};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Proposer, fetch, reachable};
 
@@ -187,14 +187,18 @@ async fn change_keyspace(
     let suffice = |view: &View, reached: &_| !ends_registers || has_most_owners(view, reached);
     proposer.confirm(change.name, suffice).await?;
 
-    let after = proposed.map_or(was, |next| next.value?.parse().ok());
+    let after = proposed.map_or(was, |next| {
+        settings_in(&Entry {
+            value: next.value,
+            ..Entry::default()
+        })
+    });
     if after.is_some_and(|after| after.pending) {
         pending.push(keyspace.to_owned());
     }
 
-    let was_created = was.is_some_and(|was| was.dropped.is_none());
-    let replaced = late_keys::unmarked(&before).filter(|_| was_created);
-    Ok(replaced.map(str::to_owned))
+    let replaced = was.filter(|was| was.dropped.is_none());
+    Ok(replaced.map(|settings| settings.to_string()))
 }
 
 /// Marks a keyspace with the name of a database as one, unless it exists already. The mark comes

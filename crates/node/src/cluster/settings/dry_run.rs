@@ -25,6 +25,8 @@ use crate::cluster::catalog::{Entry, fetch};
 pub(super) struct DryRun<'a> {
     /// The changes in the order in which they are to be decided.
     pub(super) steps: Vec<Step<'a>>,
+    /// What they make of the entries that they name.
+    pub(super) entries: BTreeMap<String, Entry>,
     /// The first precondition that fails.
     refusal: Option<AdminError>,
     /// The keyspaces whose creation is withdrawn if they have keys.
@@ -90,7 +92,7 @@ impl<'a> DryRun<'a> {
             }
             run.steps.push(Step { name, value });
         }
-        Ok(run)
+        Ok(Self { entries, ..run })
     }
 
     fn refuse(&mut self, error: AdminError) {

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use dynamokv_gossip::{ClusterSettings, Feature, KeyspaceSettings};
 use dynamokv_storage::{Keyspace, ObjectStore};
@@ -16,10 +17,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, missing_before};
-use super::late_keys;
 use super::names::{Name, ON};
 use super::restores::Restores;
 use super::tokens::ClusterTokens;
+use super::{crdt_ttl, late_keys};
 use crate::base::keyspaces::{Defined, Keyspaces};
 use crate::base::view::ViewPublisher;
 use crate::cluster::catalog::{Changes, Entry};
@@ -115,6 +116,12 @@ impl InForce {
     /// Returns whether the switch [`FORMAT_9`] is on.
     pub(crate) fn has_format_9(&self) -> bool {
         self.format_9.load(Ordering::Acquire)
+    }
+
+    /// Returns for how long a counter, set or map outlives its last write, in any incarnation.
+    pub(crate) fn crdt_ttl(&self, keyspace: &Keyspace) -> Option<Duration> {
+        let ttl_s = self.keyspaces.crdt_ttl_s(keyspace.as_str());
+        ttl_s.map(Duration::from_secs)
     }
 
     /// The serial numbers of the denied certificates.
@@ -293,13 +300,20 @@ impl InForce {
 
 /// Returns the settings in the entry of a keyspace; those of a dropped one only tell its kind.
 pub(super) fn settings_in(entry: &Entry) -> Option<KeyspaceSettings> {
-    late_keys::unmarked(entry)?.parse().ok()
+    let (settings, _) = crdt_ttl::split(late_keys::unmarked(entry)?);
+    settings.parse().ok()
+}
+
+pub(super) fn crdt_ttl_s_in(entry: &Entry) -> Option<u64> {
+    let (_, ttl_s) = crdt_ttl::split(late_keys::unmarked(entry)?);
+    ttl_s
 }
 
 fn defined_by(name: &str, entry: &Entry) -> Option<Defined> {
     Some(Defined {
         keyspace: Keyspace::new(name).ok()?.in_incarnation(entry.rank),
         settings: settings_in(entry).filter(|settings| settings.dropped.is_none()),
+        crdt_ttl_s: crdt_ttl_s_in(entry),
         version: entry.version,
         keeps_late_keys: late_keys::is_marked(entry),
     })

@@ -16,6 +16,7 @@ pub(crate) mod added;
 pub(crate) mod attendance;
 pub(crate) mod backups;
 pub(crate) mod commands;
+pub(crate) mod crdt_ttl;
 pub(crate) mod dry_run;
 mod features;
 pub(crate) mod first_use;
@@ -28,6 +29,7 @@ pub(crate) mod names;
 mod origin;
 mod restores;
 pub(crate) mod rules;
+pub(crate) mod stranding;
 pub(crate) mod token_commands;
 pub(crate) mod tokens;
 

@@ -9,11 +9,11 @@ use dynamokv_gossip::{ClusterSettings, Feature, Gossip, KeyspaceSettings};
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
-use super::added::{ABSENT_MEMBERS, missing_before};
-use super::in_force::settings_in;
+use super::added::{ABSENT_MEMBERS, FORMAT_9, missing_before};
+use super::in_force::{crdt_ttl_s_in, settings_in};
 use super::keyspace_command::KeyspaceCommand;
-use super::late_keys;
 use super::names::{ACCEPTED, DENIED, Name, ON, REVOKED};
+use super::{crdt_ttl, late_keys};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next};
 
@@ -36,6 +36,15 @@ pub(super) struct Assumed<'a> {
     pub(super) settings: Vec<Change<'a>>,
     /// The number of keyspaces that they create, less those that they drop.
     pub(super) keyspaces: isize,
+}
+
+impl Assumed<'_> {
+    /// Returns whether a switch that cannot be switched off is on by now.
+    fn is_on(&self, base: &Base, switch: &str) -> bool {
+        let switches_on = |change: &Change<'_>| change.name == switch && change.value == Some(ON);
+        let was_on = |gossip: &mut Gossip| gossip.gossiped_settings().get(switch) == Some(ON);
+        self.settings.iter().any(switches_on) || base.cluster.gossip().with(was_on)
+    }
 }
 
 /// Returns what a change makes of an entry; `None` if there is nothing to vote on.
@@ -124,7 +133,11 @@ fn next_keyspace(
     entry: &Entry,
 ) -> Result<Option<Next>, AdminError> {
     Keyspace::new(keyspace).map_err(invalid)?;
-    let command = KeyspaceCommand::of(value);
+    let mut crdt_ttl_s = value.and(crdt_ttl_s_in(entry));
+    let others = value.map(|value| crdt_ttl::take(value, &mut crdt_ttl_s));
+    let others = others.transpose()?;
+    let command = KeyspaceCommand::of(others.as_deref());
+
     let saved = settings_in(entry);
     let before = saved.filter(|settings| settings.dropped.is_none());
 
@@ -167,9 +180,17 @@ fn next_keyspace(
 
     let value = command.value(keyspace, before)?;
     let value = check(value.as_deref())?;
-    if value == before.map(|before| before.to_string()) {
+    if value == before.map(|before| before.to_string()) && crdt_ttl_s == crdt_ttl_s_in(entry) {
         return Ok(None);
     }
+
+    if let Some((ttl_s, settings)) = crdt_ttl_s.zip(value.as_ref()) {
+        crdt_ttl::check(ttl_s, &settings.parse().map_err(refusal)?)?;
+        if !assumed.is_on(base, FORMAT_9) {
+            return Err(crdt_ttl::switched_off());
+        }
+    }
+    let value = value.map(|settings| crdt_ttl::append(settings, crdt_ttl_s));
 
     let created = || base.keyspaces.table().created().count();
     if before.is_none() && created().saturating_add_signed(assumed.keyspaces) >= KEYSPACES_MAX {
@@ -179,14 +200,7 @@ fn next_keyspace(
     }
 
     let replaces = matches!(command, KeyspaceCommand::Replace(_));
-    let knows_late_keys =
-        |gossip: &mut Gossip| gossip.gossiped_settings().get(ABSENT_MEMBERS) == Some(ON);
-    let switches_on =
-        |change: &Change<'_>| change.name == ABSENT_MEMBERS && change.value == Some(ON);
-    if replaces
-        && !assumed.settings.iter().any(switches_on)
-        && !base.cluster.gossip().with(knows_late_keys)
-    {
+    if replaces && !assumed.is_on(base, ABSENT_MEMBERS) {
         return Err(AdminError::Precondition(format!(
             "the keys of keyspace {keyspace:?} cannot be set aside before `dynamokv settings {ABSENT_MEMBERS}=on`"
         )));

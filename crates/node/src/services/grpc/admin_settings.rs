@@ -12,7 +12,7 @@ use super::admin_format::names;
 use crate::cluster::settings::added::ADDED;
 use crate::cluster::settings::names::{DENIED, Name};
 use crate::cluster::settings::rules::Change;
-use crate::cluster::settings::{COMMAND_WAIT, commands, dry_run, late_keys};
+use crate::cluster::settings::{COMMAND_WAIT, commands, crdt_ttl, dry_run, late_keys};
 use crate::requests::data_path::DataPath;
 use crate::requests::keys;
 
@@ -26,6 +26,14 @@ pub(super) fn wait(wait_ms: u32) -> Duration {
     }
 }
 
+pub(super) fn changes_in(request: &[pb::SettingChange]) -> Vec<Change<'_>> {
+    let changes = request.iter().map(|change| Change {
+        name: &change.name,
+        value: change.value.as_deref(),
+    });
+    changes.collect()
+}
+
 pub(super) async fn change(
     core: &DataPath,
     request: pb::ChangeSettingsRequest,
@@ -34,13 +42,7 @@ pub(super) async fn change(
         return Err(AdminError::InvalidArgument("changes: is empty".to_owned()));
     }
 
-    let changes = request.changes.iter();
-    let changes: Vec<_> = changes
-        .map(|change| Change {
-            name: &change.name,
-            value: change.value.as_deref(),
-        })
-        .collect();
+    let changes = changes_in(&request.changes);
 
     // A single change has no others that its refusal could leave behind.
     let mut within = wait(request.wait_ms);
@@ -101,6 +103,12 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
             ..set(Name::Keyspace(name), of, meaning)
         };
         settings.push(with_usage(core, keyspace, setting));
+
+        if let Some(ttl_s) = table.crdt_ttl_s(name) {
+            let meaning = "seconds after their last write at which the counters, sets and maps of \
+                a keyspace expire: see `dynamokv keyspace`";
+            settings.push(set(format!("{}/{name}", crdt_ttl::NAME), ttl_s, meaning));
+        }
     }
 
     for late in table.late().filter(|late| is_wanted(late.as_str())) {

@@ -8,6 +8,7 @@ use dynamokv_rpc::{AdminError, pb};
 
 use super::admin::node_id;
 use super::admin_settings::wait;
+use super::stranded;
 use crate::membership::cancel::{self, Request, Scope};
 use crate::requests::data_path::DataPath;
 
@@ -18,6 +19,9 @@ pub(super) async fn run(
     let within = wait(call.wait_ms);
     let outcome = match call.operation {
         Some(Operation::Cancel(request)) => Outcome::Cancel(cancel(core, request, within).await?),
+        Some(Operation::FindStranded(request)) => {
+            Outcome::FindStranded(stranded::find(core, request, within).await?)
+        }
         _ => return Err(unset("operation")),
     };
 

@@ -8,12 +8,13 @@ use bytes::Bytes;
 use dynamokv_coordinator::{Membership, Refusal, ReplicaError};
 use dynamokv_ring::{Token, TokenRange};
 use dynamokv_rpc::{AdminError, pb};
-use dynamokv_storage::{ObjectKey, Usage};
+use dynamokv_storage::crdt::{Content, is_element};
+use dynamokv_storage::{ObjectKey, State, Usage, visible_values};
 use prost::Message;
 
 use crate::base::Base;
 use crate::cluster::catalog::Question;
-use crate::cluster::quotas::counting::{walk_linearizable, walk_ordinary};
+use crate::cluster::quotas::counting::walk_linearizable;
 
 /// Work for one part. A record counts as `OVERHEAD_BYTES` more than it has.
 const PART_BYTES: usize = 32 << 20;
@@ -32,11 +33,84 @@ pub(super) struct Cursor {
     after: Option<Bytes>,
 }
 
-/// Asks the owners in turn to count the part at the cursor, until one succeeds.
+/// What an owner has counted. It extends [`pb::CountKeyspacesResponse`], which earlier releases send.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Part {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) keyspaces: Vec<Count>,
+    /// The next [`Cursor`]; empty at the end.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) next: Bytes,
+}
+
+/// The data of one keyspace in a [`Part`].
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Count {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(uint64, tag = "2")]
+    pub(super) keys: u64,
+    #[prost(uint64, tag = "3")]
+    bytes: u64,
+    /// `None` from an earlier release.
+    #[prost(message, optional, tag = "4")]
+    pub(super) types: Option<Types>,
+}
+
+/// What the keys of a [`Count`] hold.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(super) struct Types {
+    #[prost(uint64, tag = "1")]
+    pub(super) items: u64,
+    /// The items that are counters, members or fields.
+    #[prost(uint64, tag = "2")]
+    pub(super) elements: u64,
+    /// The elements that have a number.
+    #[prost(uint64, tag = "3")]
+    pub(super) numbers: u64,
+    /// The keys and other items that have several values.
+    #[prost(uint64, tag = "4")]
+    pub(super) with_siblings: u64,
+}
+
+impl Count {
+    /// Counts a key that has a value. A linearizable one has no `state`.
+    fn add(&mut self, key: &ObjectKey, usage: Usage, state: Option<&State>) {
+        self.keys += usage.keys.unsigned_abs();
+        self.bytes += usage.bytes.unsigned_abs();
+
+        let types = self.types.get_or_insert_default();
+        let Some(state) = state else { return };
+
+        types.items += u64::from(key.sort().is_some());
+        if !is_element(key) {
+            types.with_siblings += u64::from(state.len() > 1 && visible_values(state).len() > 1);
+        } else if let Ok(content) = Content::of(state) {
+            types.elements += u64::from(content.is_present());
+            types.numbers += u64::from(content.number.is_some());
+        }
+    }
+}
+
+/// Returns the [`part`] at the cursor as operators get it.
 pub(super) async fn count(
     base: &Base,
     cursor: Bytes,
 ) -> Result<pb::CountKeyspacesResponse, AdminError> {
+    let Part { keyspaces, next } = part(base, cursor).await?;
+    let keyspaces = keyspaces.into_iter().map(|count| pb::KeyspaceCount {
+        name: count.name,
+        keys: count.keys,
+        bytes: count.bytes,
+    });
+    Ok(pb::CountKeyspacesResponse {
+        keyspaces: keyspaces.collect(),
+        next,
+    })
+}
+
+/// Asks the owners in turn to count the part at the cursor, until one succeeds.
+pub(super) async fn part(base: &Base, cursor: Bytes) -> Result<Part, AdminError> {
     let malformed = |_| {
         AdminError::InvalidArgument(
             "cursor: malformed; pass back `next` of the last response".to_owned(),
@@ -68,18 +142,15 @@ pub(super) async fn count(
 }
 
 /// Counts from the cursor on, for as long as this node has whole copies of the partitions.
-pub(super) async fn count_own(
-    base: &Base,
-    cursor: Bytes,
-) -> Result<pb::CountKeyspacesResponse, ReplicaError> {
+pub(super) async fn count_own(base: &Base, cursor: Bytes) -> Result<Part, ReplicaError> {
     base.blocking.run(async { count_part(base, cursor) }).await
 }
 
-fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, ReplicaError> {
+fn count_part(base: &Base, cursor: Bytes) -> Result<Part, ReplicaError> {
     let first = Cursor::decode(cursor).map_err(|error| ReplicaError::Failed(error.to_string()))?;
     let view = base.cluster.view();
     let snapshot = base.store.snapshot();
-    let mut sums = BTreeMap::<String, Usage>::new();
+    let mut sums = BTreeMap::<String, Count>::new();
     let mut work = 0;
     let mut next = Some(first.clone());
 
@@ -95,10 +166,11 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, 
         let range @ TokenRange { last, .. } = view.current.range_of(partition);
         let from = at.after.as_ref().map(ObjectKey::decode).transpose()?;
         let mut after = None;
-        let visit = |key: ObjectKey, usage: Usage, bytes| {
+        let mut visit = |key: ObjectKey, usage: Usage, bytes, state: Option<&State>| {
             let (age, settings) = base.keyspaces.find(key.keyspace());
             if usage.keys > 0 && age.is_eq() && settings.linearizable == at.is_linearizable {
-                *sums.entry(key.keyspace().to_string()).or_default() += usage;
+                let sum = sums.entry(key.keyspace().to_string()).or_default();
+                sum.add(&key, usage, state);
             }
             work += bytes + OVERHEAD_BYTES;
             if work < PART_BYTES {
@@ -108,9 +180,13 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, 
             ControlFlow::Break(())
         };
         if at.is_linearizable {
+            let visit = |key, usage, bytes| visit(key, usage, bytes, None);
             walk_linearizable(&base.store, range, from.as_ref(), visit)?;
         } else {
-            walk_ordinary(&snapshot, range, from.as_ref(), visit)?;
+            snapshot.walk_after(range, from.as_ref(), |record| {
+                let usage = Usage::of(&record.key, &record.state);
+                visit(record.key, usage, record.bytes, Some(&record.state))
+            })?;
         }
 
         next = match (after, at.is_linearizable) {
@@ -127,12 +203,8 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, 
         };
     }
 
-    let keyspaces = sums.into_iter().map(|(name, usage)| pb::KeyspaceCount {
-        name,
-        keys: usage.keys.unsigned_abs(),
-        bytes: usage.bytes.unsigned_abs(),
-    });
-    Ok(pb::CountKeyspacesResponse {
+    let keyspaces = sums.into_iter().map(|(name, sum)| Count { name, ..sum });
+    Ok(Part {
         keyspaces: keyspaces.collect(),
         next: next
             .map(|next| next.encode_to_vec().into())

@@ -21,6 +21,7 @@ mod peer;
 mod preview;
 mod records;
 mod snapshot;
+mod stranded;
 mod topology;
 
 use std::sync::Arc;

@@ -12,10 +12,10 @@ use super::Gossiped;
 use super::switch::{self, Obstacle};
 use crate::cluster::catalog::Proposer;
 use crate::cluster::settings::commands::{self, Changed};
-use crate::cluster::settings::failed;
 use crate::cluster::settings::keyspace_command::KeyspaceCommand;
 use crate::cluster::settings::names::{Name, ON};
 use crate::cluster::settings::rules::{Change, invalid, refusal};
+use crate::cluster::settings::{crdt_ttl, failed};
 
 impl Gossiped<'_> {
     /// Changes the record. Returns `None` if the catalog has replaced it. The proposer only keeps
@@ -83,6 +83,9 @@ impl Gossiped<'_> {
         let mut values = Vec::new();
         for &Change { name, value } in changes {
             let value = match Name::of(name) {
+                Name::Keyspace(_) if value.is_some_and(|value| value.contains(crdt_ttl::NAME)) => {
+                    return Err(crdt_ttl::switched_off());
+                }
                 Name::Keyspace(keyspace) => {
                     let before = known.get(name).and_then(|text| text.parse().ok());
                     KeyspaceCommand::of(value).value(keyspace, before)?

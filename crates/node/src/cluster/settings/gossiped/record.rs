@@ -115,6 +115,7 @@ fn apply(base: &Base, metadata: &Metadata, record: &ClusterSettings) {
         Some(Defined {
             keyspace: Keyspace::new(&name).ok()?,
             settings: Some(settings),
+            crdt_ttl_s: None,
             version: 0,
             keeps_late_keys: false,
         })

@@ -1,5 +1,7 @@
 //! Sends admin commands that the members confirm, and tells for which ones they wait.
 
+pub(super) mod stranded;
+
 use std::time::Duration;
 
 use dynamokv::gossip::Feature;

@@ -1,0 +1,79 @@
+//! The setting by which the counters, sets and maps of a keyspace expire as a whole.
+//!
+//! Like the mark of [late keys](super::late_keys), it is a word behind the settings in the
+//! keyspace's own entry, so one vote decides all of them. Only a cluster with the switch `format-9`
+//! has the word. Earlier programs could not read it, so clients get it as a setting of its own, and
+//! a command that does not name it keeps it.
+
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_rpc::AdminError;
+
+use super::added::FORMAT_9;
+use super::rules::invalid;
+
+/// The word in commands and entries. Clients see the setting as `crdt-ttl-s/KEYSPACE`.
+pub(crate) const NAME: &str = "crdt-ttl-s";
+/// Ten years, as for any other TTL.
+const SECONDS_MAX: u64 = 3_650 * 24 * 3_600;
+
+/// Returns the text of the other settings, followed by this one.
+pub(crate) fn append(settings: String, ttl_s: Option<u64>) -> String {
+    match ttl_s {
+        Some(ttl_s) => format!("{settings} {NAME}={ttl_s}"),
+        None => settings,
+    }
+}
+
+/// Undoes [`append`].
+pub(super) fn split(text: &str) -> (&str, Option<u64>) {
+    match text.rsplit_once(' ') {
+        Some((settings, word)) if word.starts_with(NAME) => (settings, seconds_in(word)),
+        _ => (text, None),
+    }
+}
+
+/// Applies the words `crdt-ttl-s=N` and `-crdt-ttl-s` of a command, and returns its other words.
+pub(super) fn take(command: &str, ttl_s: &mut Option<u64>) -> Result<String, AdminError> {
+    let mut words: Vec<&str> = command.split(' ').collect();
+    for word in &mut words {
+        if word.strip_prefix('-') == Some(NAME) {
+            *ttl_s = None;
+        } else if word.starts_with(NAME) {
+            let wrong = || invalid(format!("`{NAME}` must be 1 to {SECONDS_MAX} (10 years)"));
+            *ttl_s = Some(seconds_in(word).ok_or_else(wrong)?);
+        } else {
+            continue;
+        }
+
+        // Its spaces stay, or the rest could be a `drop` that has passed the check of roles.
+        *word = "";
+    }
+    Ok(words.join(" "))
+}
+
+/// Checks that a keyspace can have the setting beside these others.
+pub(super) fn check(ttl_s: u64, settings: &KeyspaceSettings) -> Result<(), AdminError> {
+    let obstacle = if settings.linearizable {
+        "a linearizable keyspace has no counters, sets or maps; use `ttl-s` for its keys"
+    } else if settings.last_writer {
+        "a keyspace with `last-writer` has no counters, sets or maps; remove one of the two settings"
+    } else if settings.ttl_max_s.is_some_and(|max| ttl_s > max.get()) {
+        "must not exceed `ttl-max-s`"
+    } else {
+        return Ok(());
+    };
+    Err(invalid(format!("`{NAME}`: {obstacle}")))
+}
+
+/// Returns the refusal of a cluster that may have members of earlier releases.
+pub(super) fn switched_off() -> AdminError {
+    AdminError::Precondition(format!(
+        "`{NAME}` needs `{FORMAT_9}=on`, which `dynamokv settings` shows with the members that \
+         prevent it"
+    ))
+}
+
+fn seconds_in(word: &str) -> Option<u64> {
+    let seconds = word.strip_prefix(NAME)?.strip_prefix('=')?.parse().ok();
+    seconds.filter(|seconds| (1..=SECONDS_MAX).contains(seconds))
+}

@@ -1,0 +1,165 @@
+//! Foresees which stored data a command would strand: it stays, but clients cannot use it.
+//!
+//! Each [`Obstacle`] mirrors a rule that requests follow. A command strands the data for which
+//! one holds after its [dry run](super::dry_run), and did not hold before.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dynamokv_gossip::{ClusterSettings, Feature, KeyspaceSettings};
+use dynamokv_rpc::AdminError;
+use dynamokv_storage::DEFAULT_KEYSPACE;
+
+use super::Metadata;
+use super::dry_run::DryRun;
+use super::in_force::settings_in;
+use super::names::{Name, ON};
+use super::rules::Change;
+use crate::base::Base;
+use crate::base::keyspaces::Table;
+
+/// A setting that keeps clients from some data of a keyspace.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Obstacle {
+    /// Concerns all keys.
+    NotCreated,
+    /// Concerns items, and so counters, sets and maps.
+    ItemsOff,
+    /// Concerns counters, sets and maps.
+    LastWriter,
+    /// Concerns siblings, where the last writer wins.
+    OneValue,
+    /// Concerns counters, and the numbers in maps.
+    Ttl,
+}
+
+impl Obstacle {
+    const ALL: [Self; 5] = [
+        Self::NotCreated,
+        Self::ItemsOff,
+        Self::LastWriter,
+        Self::OneValue,
+        Self::Ttl,
+    ];
+
+    fn holds(self, cluster: Switches, name: &str, settings: Option<KeyspaceSettings>) -> bool {
+        match self {
+            Self::NotCreated => {
+                cluster.requires_creation && settings.is_none() && name != DEFAULT_KEYSPACE
+            }
+            Self::ItemsOff => !cluster.has_items,
+            Self::LastWriter | Self::OneValue => {
+                settings.is_some_and(|settings| settings.last_writer)
+            }
+            Self::Ttl => settings.is_some_and(|settings| settings.ttl_s.is_some()),
+        }
+    }
+
+    /// Tells an operator what happens to the data of a keyspace, and what to do.
+    pub(crate) fn effect(self) -> &'static str {
+        match self {
+            Self::NotCreated => {
+                "has keys, which `require-keyspaces` makes unreadable unless the keyspace is \
+                 created; run `dynamokv keyspace create` for it"
+            }
+            Self::ItemsOff => {
+                "has items, counters, sets or maps, which cannot be read or written without \
+                 `items=on`"
+            }
+            Self::LastWriter => {
+                "has counters, sets or maps, which cannot be read or written with --last-writer; \
+                 use a separate keyspace for last-writer values"
+            }
+            Self::OneValue => {
+                "has keys with siblings; with --last-writer, reads return only the latest, and the \
+                 next write deletes the others; merge them first"
+            }
+            Self::Ttl => {
+                "has counters or maps with numbers, and --ttl refuses every addition to them; use \
+                 --crdt-ttl to let whole counters, sets and maps expire"
+            }
+        }
+    }
+}
+
+/// The cluster settings that can strand data.
+#[derive(Clone, Copy)]
+struct Switches {
+    requires_creation: bool,
+    has_items: bool,
+}
+
+/// The settings before and after a command.
+pub(crate) struct Forecast {
+    before: Switches,
+    after: Switches,
+    table: Arc<Table>,
+    /// The new settings of the keyspaces that the command names.
+    changed: BTreeMap<String, Option<KeyspaceSettings>>,
+    /// The keyspaces that it empties, or that open only if they are empty.
+    emptied: BTreeSet<String>,
+}
+
+impl Forecast {
+    /// Returns `None` if the command can strand nothing, whatever is stored.
+    pub(crate) fn of(
+        base: &Base,
+        metadata: &Metadata,
+        changes: &[Change<'_>],
+    ) -> Result<Option<Self>, AdminError> {
+        if metadata.gossiped(base).is_in_use() {
+            return Ok(None);
+        }
+
+        let table = base.keyspaces.table();
+        let before = Switches {
+            requires_creation: table.requires_creation,
+            has_items: metadata.is_on(Feature::Items),
+        };
+        let mut forecast = Self {
+            before,
+            after: before,
+            table,
+            changed: BTreeMap::new(),
+            emptied: BTreeSet::new(),
+        };
+
+        for (name, entry) in DryRun::of(base, metadata, changes)?.entries {
+            let is_on = entry.value.as_deref() == Some(ON);
+            match Name::of(&name) {
+                Name::Keyspace(keyspace) => {
+                    let settings = settings_in(&entry).filter(|of| of.dropped.is_none());
+                    let is_pending = settings.is_some_and(|settings| settings.pending);
+                    if is_pending || entry.rank != metadata.catalog.entry(&name).rank {
+                        forecast.emptied.insert(keyspace.to_owned());
+                    }
+                    forecast.changed.insert(keyspace.to_owned(), settings);
+                }
+                Name::Setting(ClusterSettings::REQUIRE_KEYSPACES) => {
+                    forecast.after.requires_creation = is_on;
+                }
+                _ if name == Feature::Items.name() => forecast.after.has_items = is_on,
+                _ => {}
+            }
+        }
+
+        // The empty name stands for all keyspaces that were not created.
+        let is_at_risk = |name: &str| !forecast.obstacles(name).is_empty();
+        let can_strand = is_at_risk("") || forecast.changed.keys().any(|name| is_at_risk(name));
+        Ok(can_strand.then_some(forecast))
+    }
+
+    /// Returns the obstacles that the command brings to a keyspace.
+    pub(crate) fn obstacles(&self, name: &str) -> Vec<Obstacle> {
+        if self.emptied.contains(name) {
+            return Vec::new();
+        }
+
+        let before = self.table.by_name.get(name).and_then(|of| of.settings);
+        let after = self.changed.get(name).copied().unwrap_or(before);
+        let is_new = |obstacle: &Obstacle| {
+            obstacle.holds(self.after, name, after) && !obstacle.holds(self.before, name, before)
+        };
+        Obstacle::ALL.into_iter().filter(is_new).collect()
+    }
+}
