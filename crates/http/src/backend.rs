@@ -12,6 +12,7 @@ use dynamokv_security::Access;
 use dynamokv_serve::{Account, Charge, Purpose};
 
 use crate::Limits;
+use crate::older_clients::Withheld;
 use crate::problem::{Outcome, Problem};
 use crate::repeat::Failed;
 
@@ -39,6 +40,7 @@ pub(crate) struct Backend {
     /// That of the connection, if the process has a memory limit.
     account: Option<Account>,
     store: Arc<dyn Store>,
+    pub(crate) withheld: Withheld,
 }
 
 impl Backend {
@@ -46,7 +48,10 @@ impl Backend {
     where
         R: TryFrom<Response, Error = Failure>,
     {
-        self.store.send(&self.caller, request).await
+        let method = request.method();
+        let response: Response = self.store.send(&self.caller, request).await?;
+        self.withheld.check(method, &response)?;
+        response.try_into()
     }
 
     /// Sends a mutation of a linearizable key. If it has no idempotency key it gets one, so
@@ -105,6 +110,7 @@ impl FromRequestParts<Arc<Shared>> for Backend {
                 None => store,
             },
             account,
+            withheld: Withheld::of_request(&parts.uri, &parts.headers),
             caller: parts.extensions.remove().ok_or_else(unknown)?,
             shared: Arc::clone(shared),
         })

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use axum::http::{HeaderMap, HeaderName};
+use dynamokv_api::versions::version_in;
 use dynamokv_api::{ErrorKind, Failure, Operation, Reason, Request, Values};
 use tokio::time::Instant;
 
 use crate::backend::Backend;
+use crate::context::CONTEXT_HEADER;
 use crate::etag::Tags;
+use crate::path::KeyPath;
 use crate::repeat::Failed;
 
 /// The conditions of a request. All must hold.
@@ -19,6 +22,8 @@ use crate::repeat::Failed;
 pub(crate) struct Conditions {
     if_match: Option<Tags>,
     if_none_match: Option<Tags>,
+    /// The version that the context of a linearizable key names.
+    seen: Option<u64>,
 }
 
 impl Conditions {
@@ -39,6 +44,7 @@ impl Conditions {
         Ok(Self {
             if_match: tags(IF_MATCH, if_match)?,
             if_none_match: tags(IF_NONE_MATCH, if_none_match)?,
+            seen: None,
         })
     }
 
@@ -61,8 +67,17 @@ impl Conditions {
         Self::parse(if_match.as_deref(), if_none_match.as_deref())
     }
 
+    /// Adds that the key must be as it was read, if the context is that of a linearizable key.
+    pub(crate) fn with_context(mut self, context: &[u8], path: &KeyPath) -> Self {
+        // Earlier releases name a version for a missing key too, and clients send that with `*`.
+        if path.sort.is_none() && self.if_none_match != Some(Tags::Any) {
+            self.seen = version_in(context, &path.keyspace, &path.key);
+        }
+        self
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.if_match.is_none() && self.if_none_match.is_none()
+        self.if_match.is_none() && self.if_none_match.is_none() && self.seen.is_none()
     }
 
     /// Returns whether the caller of a read that has found one value has that value already.
@@ -148,11 +163,13 @@ impl Conditions {
         let matches = |tags: &Tags| version > 0 && tags.match_key(Some(version));
         self.if_match.as_ref().is_none_or(matches)
             && !self.if_none_match.as_ref().is_some_and(matches)
+            && self.seen.is_none_or(|seen| seen == version)
     }
 
     /// Returns the version for which they hold, or `None` if there are several.
     fn only_version(&self) -> Option<u64> {
         let named: &[u64] = match (&self.if_match, &self.if_none_match) {
+            _ if self.seen.is_some() => self.seen.as_slice(),
             (Some(Tags::Versions(versions)), _) => versions,
             (_, Some(Tags::Any)) => &[0],
             _ => return None,
@@ -171,9 +188,11 @@ impl Conditions {
 
     /// The name of the header that has a condition, unless they [are empty](Self::is_empty).
     pub(crate) fn header(&self) -> &'static str {
-        self.if_match
-            .as_ref()
-            .map_or("if-none-match", |_| "if-match")
+        match (&self.if_match, &self.if_none_match) {
+            (Some(_), _) => "if-match",
+            (None, Some(_)) => "if-none-match",
+            (None, None) => CONTEXT_HEADER,
+        }
     }
 }
 

@@ -3,8 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
-
-use crate::problem::Problem;
+use dynamokv_api::Failure;
 
 /// Starts the cursor of a range, by whether it is reversed.
 const DIRECTIONS: [u8; 2] = *b"><";
@@ -14,9 +13,9 @@ pub(crate) fn text(cursor: &[u8]) -> String {
 }
 
 /// Decodes the cursor in the query parameter `name`.
-pub(crate) fn bytes(name: &str, text: &str) -> Result<Bytes, Problem> {
+pub(crate) fn bytes(name: &str, text: &str) -> Result<Bytes, Failure> {
     let bytes = BASE64.decode(text).map_err(|error| {
-        Problem::bad_request(format!(
+        Failure::malformed(format!(
             "{name}: {error}; send the `cursor` of a page unchanged"
         ))
     })?;
@@ -29,7 +28,7 @@ pub(crate) fn of_range(next: &[u8], reverse: bool) -> String {
 }
 
 /// Returns the member or field at which a cursor continues. Unlike a sort key, it may be empty.
-pub(crate) fn next_name(cursor: &str) -> Result<Bytes, Problem> {
+pub(crate) fn next_name(cursor: &str) -> Result<Bytes, Failure> {
     if cursor == of_range(b"", false) {
         return Ok(Bytes::new());
     }
@@ -43,13 +42,13 @@ pub(crate) fn rest_of_range(
     (from, to): (Bytes, Bytes),
     reverse: bool,
     cursor: &str,
-) -> Result<(Bytes, Bytes), Problem> {
+) -> Result<(Bytes, Bytes), Failure> {
     let cursor = bytes("cursor", cursor)?;
     let next = match cursor.as_ref() {
         [] => return Ok((from, to)),
         [direction, _, ..] if *direction == DIRECTIONS[usize::from(reverse)] => cursor.slice(1..),
         _ => {
-            return Err(Problem::bad_request(
+            return Err(Failure::malformed(
                 "cursor: not one of a range in this direction; send the request of the last page with its `cursor`",
             ));
         }

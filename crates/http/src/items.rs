@@ -17,7 +17,7 @@ use crate::notes::Notes;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
 use crate::siblings::Sibling;
-use crate::{body, cursor, older_clients};
+use crate::{body, cursor, repeat};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -72,15 +72,15 @@ pub(crate) struct DeleteOptions {
     _key: Option<IgnoredAny>,
 }
 
-/// How far the delete of a range has come.
+/// How far the delete of a range or key has come.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct DeletedItems {
-    /// Number of items that were deleted.
-    deleted: u64,
+    /// Number of items that were deleted. For a key, its value and each element count too.
+    pub(crate) deleted: u64,
     /// The start of the rest of the range, for `cursor`; missing if all of it is deleted. Opaque.
     #[serde(skip_serializing_if = "Option::is_none")]
-    cursor: Option<String>,
+    pub(crate) cursor: Option<String>,
 }
 
 /// A page of items.
@@ -123,7 +123,6 @@ pub(crate) async fn range(
     backend: Backend,
     uri: Uri,
     options: Result<Query<RangeOptions>, QueryRejection>,
-    headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let options = query(options)?;
     let mut range = Range::default();
@@ -138,9 +137,6 @@ pub(crate) async fn range(
     request.mode = options.mode.into();
 
     let page: Items = backend.send(request).await?;
-    if page.degraded {
-        older_clients::check_degraded(&uri, &headers)?;
-    }
 
     let notes = Notes {
         degraded: page.degraded,
@@ -186,7 +182,7 @@ pub(crate) async fn delete_range(
     uri: Uri,
     headers: HeaderMap,
     options: Result<Query<DeleteOptions>, QueryRejection>,
-) -> Result<Json<DeletedItems>, Problem> {
+) -> Result<Response, Problem> {
     let options = query(options)?;
     let of_one_item = [CONTEXT_HEADER, "if-match", "if-none-match"];
     if let Some(name) = of_one_item.iter().find(|name| headers.contains_key(**name)) {
@@ -198,12 +194,25 @@ pub(crate) async fn delete_range(
     let bounds = (bound(&uri, "from")?, bound(&uri, "to")?);
     (range.from, range.to) = cursor::rest_of_range(bounds, false, &options.cursor)?;
     range.read_quorum = options.r;
-    let request = KeyPath::of(&uri)?.request(range, options.w, options.timeout_ms);
+    let mut request = KeyPath::of(&uri)?.request(range, options.w, options.timeout_ms);
+    repeat::limit_removal(&mut request, &headers)?;
+
     let deleted: Deleted = backend.send(request).await?;
-    Ok(Json(DeletedItems {
-        deleted: deleted.count,
-        cursor: deleted.next.map(|next| cursor::of_range(&next, false)),
-    }))
+    Ok(DeletedItems::response(&deleted))
+}
+
+impl DeletedItems {
+    pub(crate) fn of(deleted: &Deleted) -> Self {
+        let next = deleted.next.as_ref();
+        Self {
+            deleted: deleted.count,
+            cursor: next.map(|next| cursor::of_range(next, false)),
+        }
+    }
+
+    pub(crate) fn response(deleted: &Deleted) -> Response {
+        Notes::of_deleted(deleted).add_to(Json(Self::of(deleted)).into_response())
+    }
 }
 
 /// Returns a bound of a delete. An empty one is refused, because a variable without a value would

@@ -10,8 +10,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use dynamokv_api::{
-    Action, Delete, ErrorKind, Failure, Get, Mutation, Put, QuorumMode, Reason, Request, Value,
-    Values,
+    Action, Delete, DeleteKey, Deleted, ErrorKind, Failure, Get, Mutation, Operation, Put,
+    QuorumMode, Reason, Request, Value, Values,
 };
 use dynamokv_serve::Purpose;
 use serde::de::IgnoredAny;
@@ -21,12 +21,13 @@ use tokio::time::Instant;
 use crate::accept::{Format, preferred};
 use crate::backend::Backend;
 use crate::condition::Conditions;
+use crate::items::DeletedItems;
 use crate::notes::Notes;
 use crate::path::KeyPath;
 use crate::problem::Problem;
 use crate::repeat::{self, Failed};
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
-use crate::{body, context, etag, older_clients};
+use crate::{body, context, cursor, etag};
 
 /// Which replicas count towards the quorum.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -80,6 +81,11 @@ pub(crate) struct WriteOptions {
     /// For a `PUT`: whether the new value expires when the present one does.
     #[serde(default, deserialize_with = "crate::flag::parse")]
     keep_ttl: bool,
+    /// For a `DELETE`: whether the items and the counter, set or map of the key are deleted too.
+    #[serde(default, deserialize_with = "crate::flag::parse_bare")]
+    all: bool,
+    /// With `all`: the `cursor` of the last response.
+    cursor: Option<String>,
     /// See [`KeyPath`].
     #[serde(rename = "key")]
     _key: Option<IgnoredAny>,
@@ -111,9 +117,6 @@ pub(crate) async fn get_key(
     let mut request = path.request(get, options.r, options.timeout_ms);
     request.mode = options.mode.into();
     let mut reply: Values = backend.send(request).await?;
-    if reply.degraded && reply.last_writer {
-        older_clients::check_degraded(&uri, &headers)?;
-    }
 
     let notes = Notes::of(&reply);
     let response = match reply.values.len() {
@@ -197,8 +200,8 @@ pub(crate) async fn put_key(
     put.ttl = options.ttl();
     put.replace = options.replace;
     put.keep_ttl = options.keep_ttl;
+    let conditions = Conditions::of_write(&headers)?.with_context(&put.context, &path);
     let mut mutation = options.mutation(Action::Put(put), &headers)?;
-    let conditions = Conditions::of_write(&headers)?;
 
     // The body comes last, so that a request with a wrong header is refused before its upload.
     let bytes_max = backend.limits().value_bytes_max;
@@ -234,7 +237,7 @@ pub(crate) async fn touch_key(
 
     let context = context::of_request(&headers)?;
     let mutation = options.mutation(Action::Touch { ttl: options.ttl() }, &headers)?;
-    let conditions = Conditions::of_write(&headers)?;
+    let conditions = Conditions::of_write(&headers)?.with_context(&context, &path);
     mutation.action.check_unused(&[
         ("context", !context.is_empty() && conditions.is_empty()),
         ("replace", options.replace),
@@ -264,10 +267,14 @@ pub(crate) async fn delete_key(
     }
     let path = KeyPath::of_object(&uri)?;
     let conditions = Conditions::of_write(&headers)?;
+    if options.all {
+        return delete_all(&backend, path, &options, &conditions, &headers).await;
+    }
 
     let mut delete = Delete::default();
     delete.context = context::of_request(&headers)?;
     delete.replace = options.replace;
+    let conditions = conditions.with_context(&delete.context, &path);
     let is_blind = delete.context.is_empty() && conditions.is_empty() && !delete.replace;
 
     let mutation = options.mutation(Action::Delete(delete), &headers)?;
@@ -286,6 +293,38 @@ pub(crate) async fn delete_key(
     }
 }
 
+/// Deletes all that reads find under a key.
+async fn delete_all(
+    backend: &Backend,
+    path: KeyPath,
+    options: &WriteOptions,
+    conditions: &Conditions,
+    headers: &HeaderMap,
+) -> Result<Response, Problem> {
+    let unused = [
+        ("sort", path.sort.is_some()),
+        ("age_ms", options.age_ms.is_some()),
+        (
+            context::CONTEXT_HEADER,
+            headers.contains_key(context::CONTEXT_HEADER),
+        ),
+        (conditions.header(), !conditions.is_empty()),
+    ];
+    if let Some((name, _)) = unused.iter().find(|(_, is_given)| *is_given) {
+        let detail = format!("{name}: `all` deletes whatever the key has; leave one of them out");
+        return Err(Problem::bad_request(detail));
+    }
+
+    let mut delete = DeleteKey::default();
+    delete.from = cursor::next_name(options.cursor.as_deref().unwrap_or_default())?;
+    delete.attempt = repeat::attempt(repeat::idempotency_key(headers)?, options.repeated)?;
+    let mut request = options.request(path, delete);
+    repeat::limit_removal(&mut request, headers)?;
+
+    let deleted: Deleted = backend.send(request).await?;
+    Ok(DeletedItems::response(&deleted))
+}
+
 /// The failure of a delete without a context, in the terms of HTTP.
 pub(crate) fn context_required() -> Failure {
     let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read, or `?replace=true` to delete all";
@@ -298,11 +337,12 @@ impl WriteOptions {
     }
 
     fn mutation(&self, action: Action, headers: &HeaderMap) -> Result<Mutation, Failure> {
+        action.check_unused(&[("all", self.all), ("cursor", self.cursor.is_some())])?;
         repeat::identify(action, headers, self.repeated, self.age_ms)
     }
 
-    fn request(&self, path: KeyPath, mutation: Mutation) -> Request {
-        let mut request = path.request(mutation, self.w, self.timeout_ms);
+    fn request(&self, path: KeyPath, write: impl Into<Operation>) -> Request {
+        let mut request = path.request(write, self.w, self.timeout_ms);
         request.mode = self.mode.into();
         request
     }

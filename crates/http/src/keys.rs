@@ -5,7 +5,7 @@ use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::Uri;
 use bytes::Bytes;
-use dynamokv_api::{Failure, Keys, ListKeys, Reason};
+use dynamokv_api::{DataType, Failure, Keys, ListKeys, Reason};
 use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
@@ -29,6 +29,9 @@ pub(crate) struct ListOptions {
     r: Option<u32>,
     /// Longest wait in milliseconds; by default that of the nodes.
     timeout_ms: Option<u32>,
+    /// Whether every key is listed, with its types.
+    #[serde(default, deserialize_with = "crate::flag::parse_bare")]
+    types: bool,
 }
 
 /// A page of keys.
@@ -46,6 +49,9 @@ pub(crate) struct Page {
     /// The same as `cursor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
+    /// With `types`: for each key, some of `value`, `items`, `counter`, `set` and `map`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    types: Option<Vec<Vec<&'static str>>>,
 }
 
 /// List keys.
@@ -66,6 +72,8 @@ pub(crate) async fn list_partition_keys(
     uri: Uri,
     options: Result<Query<ListOptions>, QueryRejection>,
 ) -> Result<Json<Page>, Problem> {
+    let known = ["prefix", "limit", "cursor", "after", "r", "timeout_ms"];
+    path::check_parameters(&uri, &known)?;
     page(backend, &uri, query(options)?, true).await
 }
 
@@ -102,15 +110,25 @@ async fn page(
     };
     list.limit = Some(limit);
     list.partition_keys = partition_keys;
+    list.with_types = options.types;
     let page: Keys = backend
         .send(path.request(list, options.r, options.timeout_ms))
         .await?;
+    // A store of another program may not know the option.
+    if options.types && page.types.len() != page.keys.len() {
+        return Err(Failure::mismatch().into());
+    }
+
+    let names = |types: &Vec<DataType>| types.iter().map(|kind| kind.name()).collect();
     let cursor = page.cursor.map(|cursor| cursor::text(&cursor));
     Ok(Json(Page {
         keys: page.keys.iter().map(|key| path::encoded(key)).collect(),
         keys_text: page.keys.iter().map(|key| path::as_text(key)).collect(),
         next: cursor.clone(),
         cursor,
+        types: options
+            .types
+            .then(|| page.types.iter().map(names).collect()),
     }))
 }
 

@@ -4,11 +4,11 @@ use std::ops::Not;
 
 use axum::http::HeaderValue;
 use axum::response::Response;
-use dynamokv_api::Values;
+use dynamokv_api::{Deleted, Values};
 use serde::Serialize;
 
 /// The fields of the same names in [`Values`].
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Notes {
     /// Present if too few replicas answered the read, so that the others may have later values.
@@ -17,10 +17,12 @@ pub(crate) struct Notes {
     /// Present if the last writer wins in the keyspace.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) last_writer: bool,
-    /// In a last-writer keyspace: the clock of the cluster in milliseconds since the Unix epoch,
-    /// for `dynamokv-deadline-ms`.
+    /// The clock of the cluster in milliseconds since the Unix epoch, for `dynamokv-deadline-ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) clock_ms: Option<u64>,
+    /// After a delete with `replace`: the types of the other data that stays under the key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) remains: Vec<&'static str>,
 }
 
 impl Notes {
@@ -29,6 +31,15 @@ impl Notes {
             degraded: reply.degraded,
             last_writer: reply.last_writer,
             clock_ms: reply.clock_ms,
+            remains: reply.remains.iter().map(|kind| kind.name()).collect(),
+        }
+    }
+
+    pub(crate) fn of_deleted(deleted: &Deleted) -> Self {
+        Self {
+            degraded: deleted.degraded,
+            clock_ms: deleted.clock_ms,
+            ..Self::default()
         }
     }
 
@@ -42,6 +53,11 @@ impl Notes {
         }
         if let Some(clock_ms) = self.clock_ms {
             headers.insert("dynamokv-clock-ms", clock_ms.into());
+        }
+        if !self.remains.is_empty()
+            && let Ok(names) = self.remains.join(", ").try_into()
+        {
+            headers.insert("dynamokv-remains", names);
         }
         response
     }

@@ -1,26 +1,88 @@
-//! Keeps degraded reads from the clients for Python and TypeScript that do not know their mark.
+//! Keeps degraded results from the clients for Python and TypeScript that do not know their mark.
 //!
-//! Their `update` would overwrite a last-writer value that the read has missed, and they cannot ask
-//! for a strict range. They send no version, so they are recognised by the form of their requests.
+//! Their programs would take a value that the read has missed for absent, and overwrite it. These
+//! clients send no version, so they are recognised by the form of their requests.
 
-use axum::http::{HeaderMap, Uri, header};
-use dynamokv_api::{ErrorKind, Failure, Reason};
+use axum::http::header::{ACCEPT, PRAGMA, USER_AGENT};
+use axum::http::{HeaderMap, Uri};
+use dynamokv_api::{ErrorKind, Failure, Method, Reason, Response};
 
-use crate::path;
+use crate::path::query_value;
+use crate::repeat::DEADLINE_HEADER;
 
-/// Fails if this request, whose result is degraded, has the form of an older client's.
-pub(crate) fn check_degraded(uri: &Uri, headers: &HeaderMap) -> Result<(), Failure> {
-    let accept = headers.get(header::ACCEPT);
-    let accepts_only_json = accept.is_some_and(|accept| accept == "application/json");
-    if !accepts_only_json || path::query_value(uri, "key").is_none() {
-        return Ok(());
+/// The degraded results that a caller does not get.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Withheld {
+    Nothing,
+    /// Ranges and last-writer values. The caller may be an older client whose headers a proxy has
+    /// changed.
+    Destructive,
+    All,
+}
+
+impl Withheld {
+    /// Judges a request for one key or range.
+    pub(crate) fn of_request(uri: &Uri, headers: &HeaderMap) -> Self {
+        let accept = headers.get(ACCEPT);
+        let accepts_only_json = accept.is_some_and(|accept| accept == "application/json");
+        if !accepts_only_json || query_value(uri, "key").is_none() {
+            Self::Nothing
+        } else if is_from_a_client(uri, headers) {
+            Self::All
+        } else {
+            Self::Destructive
+        }
     }
 
-    let message = "too few replicas have answered; retry later. To get a degraded result, upgrade \
-                   the client, or send `Accept: application/json, application/problem+json`";
-    Err(Failure::new(
-        ErrorKind::NotApplied,
-        Reason::Unreadable,
-        message,
-    ))
+    /// Judges a batch of so many operations. Without a put or delete, the clients of 1502b5c send
+    /// the same bytes as the older ones, but they [split](crate::batch::outcome) it.
+    pub(crate) fn of_batch(uri: &Uri, headers: &HeaderMap, body: &[u8], count: usize) -> Self {
+        let start = &body[..body.len().min(FIRST_KEY_BYTES)];
+        let is_older = headers.get(ACCEPT).is_none_or(|accept| accept == "*/*")
+            && !headers.contains_key(DEADLINE_HEADER)
+            && is_from_a_client(uri, headers)
+            && String::from_utf8_lossy(start).contains("key_base64")
+            && (count > 1 || body.len() > SINGLE_BYTES_MIN);
+        if is_older { Self::All } else { Self::Nothing }
+    }
+
+    /// Fails if the caller must not get this response.
+    pub(crate) fn check(self, method: Method, response: &Response) -> Result<(), Failure> {
+        let is_withheld = match response {
+            _ if self == Self::Nothing => false,
+            Response::Items(page) => page.degraded,
+            Response::Values(reply) if self == Self::All => reply.degraded,
+            Response::Values(reply) => reply.degraded && reply.last_writer && !method.is_write(),
+            _ => false,
+        };
+        if !is_withheld {
+            return Ok(());
+        }
+
+        // A write has replaced the values that it found, and perhaps not all.
+        let kind = match method.is_write() {
+            true => ErrorKind::Unknown,
+            false => ErrorKind::NotApplied,
+        };
+        Err(Failure::new(kind, Reason::Unreadable, WITHHELD))
+    }
 }
+
+/// Both clients always send a timeout. That for Python names no agent, and that for TypeScript turns
+/// the cache of `fetch` off.
+fn is_from_a_client(uri: &Uri, headers: &HeaderMap) -> bool {
+    let has_their_headers = !headers.contains_key(USER_AGENT) || headers.contains_key(PRAGMA);
+    has_their_headers && query_value(uri, "timeout_ms").is_some()
+}
+
+/// Returns whether a read has failed only because its result was withheld.
+pub(crate) fn is_withheld_read(failure: &Failure) -> bool {
+    failure.kind == ErrorKind::NotApplied && failure.message == WITHHELD
+}
+
+const WITHHELD: &str = "too few replicas have answered; retry later. To get a degraded result, \
+    upgrade the client, or send `Accept: application/json, application/problem+json`";
+/// The clients name the first key of a batch within these.
+const FIRST_KEY_BYTES: usize = 64;
+/// The older clients make a batch of one operation only if its key does not fit a URL.
+const SINGLE_BYTES_MIN: usize = 28_000;

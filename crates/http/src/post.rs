@@ -53,8 +53,11 @@ pub(crate) async fn post_key(
 ) -> Result<Response, Problem> {
     let options = query(options)?;
     let path = KeyPath::of(&uri)?;
-    let conditions = Conditions::of_write(&headers)?;
+    let context = context::of_request(&headers)?;
+    let conditions = Conditions::of_write(&headers)?.with_context(&context, &path);
     let mutation = options.mutation(&headers, &conditions)?;
+    let is_unused = !context.is_empty() && conditions.is_empty();
+    mutation.action.check_unused(&[("context", is_unused)])?;
 
     if !body.is_end_stream() {
         let detail = "body: must be empty in a POST to a key; use PUT to write a value";
@@ -103,8 +106,6 @@ impl PostOptions {
             }
         };
 
-        let context = context::of_request(headers)?;
-        action.check_unused(&[("context", !context.is_empty() && conditions.is_empty())])?;
         Ok(repeat::identify(
             action,
             headers,

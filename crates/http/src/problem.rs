@@ -31,8 +31,7 @@ pub(crate) struct Problem {
     /// The version of a linearizable key that has refused the write; 0 if it does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     present_version: Option<u64>,
-    /// In a last-writer keyspace: the clock of the cluster in milliseconds since the Unix epoch,
-    /// for `dynamokv-deadline-ms`.
+    /// The clock of the cluster in milliseconds since the Unix epoch, for `dynamokv-deadline-ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_ms: Option<u64>,
     /// The idempotency key that the server has chosen for an increment or a write with a condition,

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Uri};
 use bytes::Bytes;
-use dynamokv_api::{Action, Failure, Mutation};
+use dynamokv_api::{Action, Attempt, Failure, Mutation, Request};
 
 use crate::path::query_value;
+
+pub(crate) const DEADLINE_HEADER: &str = "dynamokv-deadline-ms";
 
 /// A write that has failed.
 #[derive(Debug)]
@@ -43,6 +45,28 @@ pub(crate) fn identify(
     Ok(mutation)
 }
 
+/// Returns the attempt of a write that has no receipt, and so no age.
+pub(crate) fn attempt(idempotency_key: Bytes, repeated: bool) -> Result<Attempt, Failure> {
+    if repeated && idempotency_key.is_empty() {
+        return Err(Failure::malformed(
+            "idempotency-key: missing; a retry needs the idempotency key of its first attempt",
+        ));
+    }
+
+    let mut attempt = Attempt::default();
+    attempt.idempotency_key = idempotency_key;
+    attempt.repeated = repeated;
+    Ok(attempt)
+}
+
+/// Gives an operation that removes what it reads the deadline of the headers.
+pub(crate) fn limit_removal(request: &mut Request, headers: &HeaderMap) -> Result<(), Failure> {
+    if let Some(deadline) = request.operation.deadline_of_removal() {
+        *deadline = deadline_ms(headers)?;
+    }
+    Ok(())
+}
+
 /// Returns the idempotency key of a request; empty if it has none.
 pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Bytes, Failure> {
     match headers.get("idempotency-key") {
@@ -54,7 +78,7 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Bytes, Failure> {
 
 /// Returns the deadline of the writes of a request.
 pub(crate) fn deadline_ms(headers: &HeaderMap) -> Result<Option<u64>, Failure> {
-    let Some(header) = headers.get("dynamokv-deadline-ms") else {
+    let Some(header) = headers.get(DEADLINE_HEADER) else {
         return Ok(None);
     };
 

@@ -3,7 +3,7 @@
 pub(crate) mod operation;
 pub(crate) mod outcome;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use axum::Json;
@@ -14,16 +14,17 @@ use axum::http::header::{CONTENT_TYPE, ORIGIN};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, Method, Reason, Values};
+use dynamokv_api::{self as api, Deleted, ErrorKind, Failure, Method, Reason, Values};
 use dynamokv_serve::{Charge, Purpose};
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use self::operation::{Operation, Shown};
-use self::outcome::{Outcome, Outcomes};
+use self::outcome::Outcomes;
 use crate::backend::Backend;
 use crate::key::{Mode, query};
+use crate::older_clients::Withheld;
 use crate::problem::Problem;
 use crate::repeat::{self, Failed};
 use crate::{body, path};
@@ -43,7 +44,7 @@ pub(crate) struct BatchOptions {
 /// Runs the operations: those of one key in their order, different keys at the same time. Each
 /// succeeds or fails on its own, but none runs if the body is malformed.
 pub(crate) async fn batch(
-    backend: Backend,
+    mut backend: Backend,
     uri: Uri,
     options: Result<Query<BatchOptions>, QueryRejection>,
     headers: HeaderMap,
@@ -58,9 +59,12 @@ pub(crate) async fn batch(
 
     let mut charge = backend.charge(Purpose::Request);
     let body = read_json(&backend, &uri, body, "a batch", &mut charge).await?;
-    let bytes = body.len();
-    let parse = move || operation::parse_all(&body, &keyspace, &options);
-    let operations = body::decode(bytes, parse).await??;
+    let json = body.clone();
+    let parse = move || operation::parse_all(&json, &keyspace, &options);
+    let operations = body::decode(body.len(), parse).await??;
+    backend.withheld = Withheld::of_batch(&uri, &headers, &body, operations.len());
+    drop(body);
+
     let run = Run {
         backend,
         received,
@@ -69,8 +73,7 @@ pub(crate) async fn batch(
     };
     let finished = run.all(operations).await;
     body::encode(&run.backend, &uri, run.bytes_read.into_inner(), || {
-        let outcomes = finished.into_iter().map(Outcome::from);
-        Json(outcomes.collect::<Outcomes>()).into_response()
+        Json(Outcomes::new(finished)).into_response()
     })
     .await
 }
@@ -126,7 +129,7 @@ fn check_unused(headers: &HeaderMap) -> Result<(), Problem> {
 /// What the store has answered to an operation.
 struct Finished {
     shown: Shown,
-    reply: Result<Values, Failed>,
+    reply: Result<api::Response, Failed>,
 }
 
 /// A batch in progress.
@@ -141,12 +144,18 @@ struct Run {
 impl Run {
     /// Returns the answers in the order of the operations.
     async fn all(&self, operations: Vec<Operation>) -> Vec<Finished> {
+        // The items of a key that is deleted whole share its order.
+        let deletes = operations.iter().filter(|one| one.deletes_all());
+        let whole = BTreeSet::from_iter(deletes.map(|one| one.request.key.clone()));
+
         let mut by_key = BTreeMap::<_, Vec<_>>::new();
         for (index, operation) in operations.into_iter().enumerate() {
-            let key = (&operation.request.key, &operation.request.sort);
-            let of_key = by_key.entry((key.0.clone(), key.1.clone())).or_default();
+            let api::Request { key, sort, .. } = &operation.request;
+            let sort = sort.clone().filter(|_| !whole.contains(key));
+            let of_key = by_key.entry((key.clone(), sort)).or_default();
             of_key.push((index, operation));
         }
+
         let keys = stream::iter(by_key.into_values()).map(|of_key| self.in_order(of_key));
         let mut finished = keys.buffer_unordered(KEYS_AT_ONCE).concat().await;
         finished.sort_by_key(|(index, _)| *index);
@@ -165,7 +174,7 @@ impl Run {
         finished
     }
 
-    async fn send(&self, operation: Operation) -> Result<Values, Failed> {
+    async fn send(&self, operation: Operation) -> Result<api::Response, Failed> {
         let mut request = operation.request;
         let waited = self.received.elapsed();
         if waited > Method::TIMEOUT_MAX {
@@ -177,9 +186,14 @@ impl Run {
         }
         request.charge(waited)?;
 
-        if let dynamokv_api::Operation::Mutation(mutation) = &mut request.operation {
+        if let api::Operation::Mutation(mutation) = &mut request.operation {
             mutation.attempt.deadline_ms = self.deadline_ms;
-            return operation.conditions.write(&self.backend, request).await;
+            let written = operation.conditions.write(&self.backend, request).await?;
+            return Ok(written.into());
+        }
+        if let Some(deadline_ms) = request.operation.deadline_of_removal() {
+            *deadline_ms = self.deadline_ms;
+            return Ok(self.backend.send::<Deleted>(request).await?.into());
         }
 
         let affordable = self.backend.response_bytes_max() / body::ENCODING_COPIES;
@@ -193,7 +207,7 @@ impl Run {
             bytes += value.bytes.len() + self.charge_escapes(&mut value.bytes)?;
         }
         self.bytes_read.fetch_add(bytes, Relaxed);
-        Ok(reply)
+        Ok(reply.into())
     }
 
     /// Charges the five further bytes that JSON takes for each control character of a text, if the

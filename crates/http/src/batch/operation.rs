@@ -6,14 +6,16 @@ use axum::Json;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use dynamokv_api::{self as api, Action, Delete, Failure, Get, Increment, Mutation, Put, Request};
+use dynamokv_api::{
+    self as api, Action, Delete, DeleteKey, Failure, Get, Increment, Mutation, Put, Request,
+};
 use serde::Deserialize;
 
 use super::{BatchOptions, OPERATIONS_MAX};
 use crate::condition::Conditions;
 use crate::listed::Listed;
 use crate::path::KeyPath;
-use crate::{context, repeat};
+use crate::{context, cursor, repeat};
 
 /// A well-formed operation.
 pub(super) struct Operation {
@@ -32,6 +34,8 @@ pub(super) enum Shown {
     Number,
     /// Whether an earlier write was applied.
     Settlement,
+    /// How far the delete of all data of the key has come.
+    Progress,
 }
 
 impl Operation {
@@ -43,7 +47,12 @@ impl Operation {
             Op::Put | Op::Delete | Op::Touch => Shown::Context,
             Op::Increment => Shown::Number,
             Op::Settle => Shown::Settlement,
+            Op::DeleteAll => Shown::Progress,
         }
+    }
+
+    pub(super) fn deletes_all(&self) -> bool {
+        self.op == Op::DeleteAll
     }
 
     fn is_page(&self) -> bool {
@@ -79,7 +88,7 @@ pub(crate) struct Batch {
 /// What an operation does.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 enum Op {
     Get,
     Put,
@@ -87,6 +96,7 @@ enum Op {
     Touch,
     Increment,
     Settle,
+    DeleteAll,
 }
 
 /// One operation of a batch. It needs `key` or `key_base64`, and a put needs `text` or `base64`.
@@ -120,7 +130,7 @@ struct Fields {
     ttl_ms: Option<u64>,
     /// For a put: as the parameter `keep_ttl`.
     keep_ttl: Option<bool>,
-    /// For a put or delete: the context of the last result for this key.
+    /// For a write: as the header `dynamokv-context`.
     #[cfg_attr(test, schemars(pattern(crate::schemas::CONTEXT_PATTERN)))]
     context: Option<String>,
     /// For a put or delete: as the parameter `replace`.
@@ -142,6 +152,8 @@ struct Fields {
     min: Option<i64>,
     /// For an increment: as the parameter `max`.
     max: Option<i64>,
+    /// For a delete_all: the `cursor` of the last result.
+    cursor: Option<String>,
 }
 
 impl Fields {
@@ -157,12 +169,23 @@ impl Fields {
             key: key.ok_or_else(|| Failure::malformed("key: missing"))?,
             sort: bytes(self.sort.take(), ("sort_base64", self.sort_base64.take()))?,
         };
+
+        let context = context::parse(
+            "context",
+            self.context.take().unwrap_or_default().as_bytes(),
+        )?;
         let conditions =
-            Conditions::parse(self.if_match.as_deref(), self.if_none_match.as_deref())?;
+            Conditions::parse(self.if_match.as_deref(), self.if_none_match.as_deref())?
+                .with_context(&context, &path);
+        let replaces = matches!(self.op, Op::Put | Op::Delete);
+        if !replaces && !context.is_empty() && conditions.is_empty() {
+            let message = "context: not allowed with this `op`, unless the key is linearizable";
+            return Err(Failure::malformed(message));
+        }
 
         let op = self.op;
         let quorum = if op == Op::Get { options.r } else { options.w };
-        let mut request = path.request(self.into_typed()?, quorum, options.timeout_ms);
+        let mut request = path.request(self.into_typed(context)?, quorum, options.timeout_ms);
         request.mode = options.mode.into();
         Ok(Operation {
             op,
@@ -176,33 +199,28 @@ impl Fields {
         let [get, put, delete, touch] =
             [Op::Get, Op::Put, Op::Delete, Op::Touch].map(|op| self.op == op);
         let [increment, settle] = [Op::Increment, Op::Settle].map(|op| self.op == op);
+        let takes_item = get || put || delete || touch;
+        let mutates = put || delete || touch || increment;
         let fields = [
-            ("sort", self.sort.is_some(), !increment && !settle),
-            (
-                "sort_base64",
-                self.sort_base64.is_some(),
-                !increment && !settle,
-            ),
+            ("sort", self.sort.is_some(), takes_item),
+            ("sort_base64", self.sort_base64.is_some(), takes_item),
             ("after", self.after.is_some(), get),
             ("text", self.text.is_some(), put),
             ("base64", self.base64.is_some(), put),
             ("content_type", self.content_type.is_some(), put),
             ("ttl_ms", self.ttl_ms.is_some(), put || touch || increment),
             ("keep_ttl", self.keep_ttl.is_some(), put),
-            ("context", self.context.is_some(), put || delete),
+            ("context", self.context.is_some(), mutates),
             ("replace", self.replace.is_some(), put || delete),
-            ("if_match", self.if_match.is_some(), !get && !settle),
-            (
-                "if_none_match",
-                self.if_none_match.is_some(),
-                !get && !settle,
-            ),
+            ("if_match", self.if_match.is_some(), mutates),
+            ("if_none_match", self.if_none_match.is_some(), mutates),
             ("idempotency_key", self.idempotency_key.is_some(), !get),
             ("repeated", self.repeated.is_some(), !get),
-            ("age_ms", self.age_ms.is_some(), !get),
+            ("age_ms", self.age_ms.is_some(), mutates || settle),
             ("by", self.by.is_some(), increment),
             ("min", self.min.is_some(), increment),
             ("max", self.max.is_some(), increment),
+            ("cursor", self.cursor.is_some(), self.op == Op::DeleteAll),
         ];
         match fields.iter().find(|(_, given, used)| *given && !used) {
             Some((name, ..)) => Err(Failure::malformed(format!(
@@ -212,15 +230,26 @@ impl Fields {
         }
     }
 
-    fn into_typed(self) -> Result<api::Operation, Failure> {
+    fn into_typed(self, context: Bytes) -> Result<api::Operation, Failure> {
         let ttl = self.ttl_ms.map(Duration::from_millis);
-        let context = context::parse("context", self.context.unwrap_or_default().as_bytes())?;
+
+        if self.idempotency_key.as_deref() == Some("") {
+            return Err(Failure::malformed("idempotency_key: empty"));
+        }
+        let idempotency_key = self.idempotency_key.unwrap_or_default().into();
+        let repeated = self.repeated.unwrap_or_default();
 
         let mut mutation = Mutation::new(match self.op {
             Op::Get => {
                 let mut get = Get::default();
                 get.after = context::parse("after", self.after.unwrap_or_default().as_bytes())?;
                 return Ok(get.into());
+            }
+            Op::DeleteAll => {
+                let mut delete = DeleteKey::default();
+                delete.from = cursor::next_name(&self.cursor.unwrap_or_default())?;
+                delete.attempt = repeat::attempt(idempotency_key, repeated)?;
+                return Ok(delete.into());
             }
             Op::Put => {
                 let Some(value) = bytes(self.text, ("base64", self.base64))? else {
@@ -252,11 +281,8 @@ impl Fields {
             Op::Settle => Action::Settle,
         });
 
-        if self.idempotency_key.as_deref() == Some("") {
-            return Err(Failure::malformed("idempotency_key: empty"));
-        }
-        mutation.attempt.idempotency_key = self.idempotency_key.unwrap_or_default().into();
-        mutation.attempt.repeated = self.repeated.unwrap_or_default();
+        mutation.attempt.idempotency_key = idempotency_key;
+        mutation.attempt.repeated = repeated;
         mutation.attempt.age = self.age_ms.map(Duration::from_millis);
         repeat::check_key("idempotency_key", &mutation)?;
 

@@ -3,16 +3,17 @@
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use dynamokv_api::{Failure, Value, Values};
+use dynamokv_api::{Deleted, Failure, Response, Value, Values};
 use serde::Serialize;
 
 use super::Finished;
 use super::operation::Shown;
+use crate::items::DeletedItems;
 use crate::notes::Notes;
 use crate::post::{Settled, number};
 use crate::problem::Problem;
 use crate::repeat::Failed;
-use crate::{context, etag};
+use crate::{context, etag, older_clients};
 
 /// The response to a batch.
 #[derive(Serialize)]
@@ -25,9 +26,21 @@ pub(crate) struct Outcomes {
     results: Vec<Outcome>,
 }
 
-impl FromIterator<Outcome> for Outcomes {
-    fn from_iter<I: IntoIterator<Item = Outcome>>(outcomes: I) -> Self {
-        let results = Vec::from_iter(outcomes);
+impl Outcomes {
+    /// Several reads that are [withheld](older_clients) get the status 413. A client of 1502b5c then
+    /// splits them down to single requests, whose form shows that it knows degraded results.
+    pub(super) fn new(finished: Vec<Finished>) -> Self {
+        let is_withheld = |failed: &Failed| older_clients::is_withheld_read(&failed.failure);
+        let failures = finished.iter().filter_map(|one| one.reply.as_ref().err());
+        let must_split = failures.filter(|failed| is_withheld(failed)).count() > 1;
+
+        let outcome = |one: Finished| match one.reply {
+            Err(failed) if must_split && is_withheld(&failed) => {
+                Outcome::refused(Problem::of(StatusCode::PAYLOAD_TOO_LARGE, failed.failure))
+            }
+            _ => one.into(),
+        };
+        let results = Vec::from_iter(finished.into_iter().map(outcome));
         let failed = results.iter().filter(|one| one.problem.is_some()).count();
         Self { failed, results }
     }
@@ -38,8 +51,8 @@ impl FromIterator<Outcome> for Outcomes {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[cfg_attr(test, schemars(rename = "OperationResult"))]
 pub(crate) struct Outcome {
-    /// 200, 300 or 404 for a get, 200 for an increment or settle, 204 for another write, or the
-    /// status of the `problem`.
+    /// 200, 300 or 404 for a get, 200 for an increment, settle or delete_all, 204 for another
+    /// write, or the status of the `problem`.
     status: u16,
     /// For a get: the concurrent values; none if the key does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,6 +74,12 @@ pub(crate) struct Outcome {
     etag: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<Problem>,
+    /// For a delete_all: the number of values, items and elements that were deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<u64>,
+    /// For a delete_all that has more to do: send it again with this `cursor`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
     #[serde(flatten)]
     notes: Notes,
 }
@@ -69,13 +88,21 @@ impl From<Finished> for Outcome {
     fn from(finished: Finished) -> Self {
         let reply = finished.reply;
         let outcome = match finished.shown {
-            Shown::Values { is_page } => reply.map(|reply| Self::read(reply, is_page)),
-            Shown::Context => reply.map(|reply| Self::written(&reply)),
-            Shown::Number => reply.and_then(|reply| Self::number(&reply)),
-            Shown::Settlement => Settled::of(reply).map(Self::settled),
+            Shown::Values { is_page } => typed(reply).map(|reply| Self::read(reply, is_page)),
+            Shown::Context => typed(reply).map(|reply| Self::written(&reply)),
+            Shown::Number => typed(reply).and_then(|reply| Self::number(&reply)),
+            Shown::Settlement => Settled::of(typed(reply)).map(Self::settled),
+            Shown::Progress => typed(reply).map(|reply| Self::deleted(&reply)),
         };
         outcome.unwrap_or_else(Self::failed)
     }
+}
+
+fn typed<R>(reply: Result<Response, Failed>) -> Result<R, Failed>
+where
+    R: TryFrom<Response, Error = Failure>,
+{
+    Ok(reply?.try_into()?)
 }
 
 impl Outcome {
@@ -126,12 +153,26 @@ impl Outcome {
         }
     }
 
+    fn deleted(reply: &Deleted) -> Self {
+        let DeletedItems { deleted, cursor } = DeletedItems::of(reply);
+        Self {
+            deleted: Some(deleted),
+            cursor,
+            notes: Notes::of_deleted(reply),
+            ..Self::new(StatusCode::OK, None)
+        }
+    }
+
     fn failed(failed: Failed) -> Self {
-        let etag = etag::of(failed.failure.present_version);
-        let problem = Problem::from(failed);
+        Self {
+            etag: etag::of(failed.failure.present_version),
+            ..Self::refused(failed.into())
+        }
+    }
+
+    fn refused(problem: Problem) -> Self {
         Self {
             status: problem.status(),
-            etag,
             problem: Some(problem),
             ..Self::default()
         }

@@ -29,7 +29,7 @@ use crate::{batch, body, post};
 )]
 pub(crate) struct CrdtRequest {
     op: Op,
-    /// `counter`, `set` or `map`; left out for `types`.
+    /// `counter`, `set` or `map`; left out for `types` and `ttl`.
     #[serde(rename = "type")]
     kind: Option<String>,
     /// The key as plain text.
@@ -50,7 +50,7 @@ pub(crate) struct CrdtRequest {
     /// For a list: the greatest number of elements; 1,000 by default.
     #[cfg_attr(test, schemars(with = "Option<i32>", range(min = 1, max = ELEMENTS_MAX)))]
     limit: Option<u32>,
-    /// For a put: as the parameter `ttl_ms`.
+    /// For a put or expire: as the parameter `ttl_ms`.
     ttl_ms: Option<u64>,
 }
 
@@ -93,8 +93,13 @@ fn parse(body: &[u8], keyspace: String) -> Result<Call, Failure> {
 
     let key = bytes(request.key, ("key_base64", request.key_base64))?;
     let kind = request.kind.as_deref().and_then(Kind::named);
-    if kind.is_none() && request.op != Op::Types {
+    if kind.is_none() && request.op.has_type() {
         return Err(Failure::malformed("type: must be counter, set or map"));
+    }
+    if request.kind.is_some() && !request.op.has_type() {
+        return Err(Failure::malformed(
+            "type: not allowed in this request; see /openapi.json",
+        ));
     }
 
     let needs_value = request.op == Op::Put && kind == Some(Kind::Map);

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use dynamokv_api::Failure;
-use dynamokv_api::crdt::{Action, Crdt, Elements, Entry, Kind};
+use dynamokv_api::crdt::{Action, Crdt, Elements, Entry, Expiry, Kind};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -38,6 +38,15 @@ enum Op {
     Put,
     Remove,
     Delete,
+    Expire,
+    Persist,
+    Ttl,
+}
+
+impl Op {
+    fn has_type(self) -> bool {
+        !matches!(self, Self::Types | Self::Ttl)
+    }
 }
 
 /// The query parameters of both spellings. Each route refuses those that it does not take.
@@ -76,26 +85,22 @@ impl Call {
     ) -> Result<Response, Problem> {
         self.check_unused(headers)?;
         let mut crdt = Crdt::new(self.kind, self.take_action()?);
-        crdt.attempt.idempotency_key = repeat::idempotency_key(headers)?;
-        crdt.attempt.repeated = options.repeated;
+        crdt.attempt = repeat::attempt(repeat::idempotency_key(headers)?, options.repeated)?;
         crdt.check()?;
-        if options.repeated && crdt.attempt.idempotency_key.is_empty() {
-            let detail = "idempotency-key: missing; a retry needs the idempotency key of its \
-                first attempt";
-            return Err(Problem::bad_request(detail));
-        }
 
-        let quorum = match self.op {
-            Op::Types | Op::Get | Op::List | Op::Size => options.r,
-            Op::Add | Op::Put | Op::Remove | Op::Delete => options.w,
+        let quorum = match crdt.action.method().is_write() {
+            true => options.w,
+            false => options.r,
         };
         let mut request = self.path.request(crdt, quorum, options.timeout_ms);
         request.mode = options.mode.into();
+        repeat::limit_removal(&mut request, headers)?;
         request.charge(received.elapsed())?;
         let found: Elements = backend.send(request).await?;
 
         let notes = Notes {
             degraded: found.degraded,
+            clock_ms: found.clock_ms,
             ..Notes::default()
         };
         body::encode(backend, uri, result::bytes_of(&found), move || {
@@ -107,15 +112,15 @@ impl Call {
     /// Refuses a field that the request would ignore.
     fn check_unused(&self, headers: &HeaderMap) -> Result<(), Failure> {
         let is_range = matches!(self.op, Op::List | Op::Size | Op::Delete);
-        let takes_names = !is_range && self.op != Op::Types;
+        let takes_names = matches!(self.op, Op::Get | Op::Add | Op::Put | Op::Remove);
+        let takes_ttl = matches!(self.op, Op::Put | Op::Expire);
         let fields = [
             ("members or fields", !self.entries.is_empty(), takes_names),
-            ("type", self.kind.is_some(), self.op != Op::Types),
             ("amount", self.amount.is_some(), self.op == Op::Add),
             ("from", self.from.is_some(), is_range),
             ("cursor", self.cursor.is_some(), is_range),
             ("limit", self.limit.is_some(), self.op == Op::List),
-            ("ttl_ms", self.ttl_ms.is_some(), self.op == Op::Put),
+            ("ttl_ms", self.ttl_ms.is_some(), takes_ttl),
             (CONTEXT_HEADER, headers.contains_key(CONTEXT_HEADER), false),
         ];
 
@@ -136,8 +141,9 @@ impl Call {
             names.push(Bytes::new());
         }
 
+        let ttl = self.ttl_ms.map(Duration::from_millis);
         Ok(match self.op {
-            Op::Types => Action::Kinds,
+            Op::Types | Op::Ttl => Action::Kinds,
             Op::Get => Action::Get(names),
             Op::List => Action::List {
                 from,
@@ -150,10 +156,15 @@ impl Call {
             },
             Op::Put => Action::Put {
                 entries: std::mem::take(&mut self.entries),
-                ttl: self.ttl_ms.map(Duration::from_millis),
+                ttl,
             },
             Op::Remove => Action::Remove(names),
             Op::Delete => Action::Delete { from },
+            Op::Expire => {
+                let ttl = ttl.ok_or_else(|| Failure::malformed(NO_TTL))?;
+                Action::Expire(Expiry::After(ttl))
+            }
+            Op::Persist => Action::Expire(Expiry::Never),
         })
     }
 }
@@ -168,4 +179,5 @@ fn only_field(names: &[Bytes]) -> Result<Bytes, Failure> {
     }
 }
 
+const NO_TTL: &str = "ttl_ms: missing; give the time until the key expires, or use `persist`";
 const NO_AMOUNT: &str = "amount: missing; write `?add=1`, or `\"amount\": \"1\"` in JSON";

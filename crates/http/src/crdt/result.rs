@@ -21,6 +21,7 @@ pub(crate) struct CrdtResult {
     #[serde(skip_serializing_if = "Option::is_none")]
     elements: Option<Vec<CrdtElement>>,
     /// Number of members or fields that this request has counted, newly added, or removed.
+    /// After an expire or persist: 1 if the key exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<u64>,
     /// The types of the key: several only if they were written concurrently.
@@ -35,6 +36,12 @@ pub(crate) struct CrdtResult {
     /// Present if too few replicas answered a read, so that the others may have later writes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     degraded: bool,
+    /// Milliseconds since the Unix epoch at which the whole key expires; missing if it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+    /// Milliseconds until then, by the clock of the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
 }
 
 /// A member or field. A field has both bytes and a number only after concurrent writes.
@@ -68,6 +75,7 @@ impl CrdtResult {
     }
 
     pub(super) fn new(kind: Option<Kind>, op: Op, found: Elements) -> Self {
+        let times = found.expires_ms.zip(found.clock_ms);
         let mut result = Self {
             cursor: found
                 .next
@@ -75,11 +83,13 @@ impl CrdtResult {
                 .map(|next| cursor::of_range(next, false)),
             next_base64: found.next.map(|next| BASE64.encode(next)),
             degraded: found.degraded,
+            expires_ms: found.expires_ms,
+            ttl_ms: times.map(|(expires_ms, clock_ms)| expires_ms.saturating_sub(clock_ms)),
             ..Self::default()
         };
 
         match (op, kind) {
-            (Op::Types, _) => {
+            (Op::Types | Op::Ttl, _) => {
                 result.types = Some(found.kinds.into_iter().map(Kind::name).collect());
             }
             (Op::Add, _) | (Op::Get, Some(Kind::Counter)) => {
@@ -89,7 +99,9 @@ impl CrdtResult {
             (Op::Get | Op::List, _) => {
                 result.elements = Some(found.elements.iter().map(CrdtElement::from).collect());
             }
-            (Op::Size | Op::Put | Op::Remove | Op::Delete, _) => result.count = Some(found.count),
+            (Op::Size | Op::Put | Op::Remove | Op::Delete | Op::Expire | Op::Persist, _) => {
+                result.count = Some(found.count);
+            }
         }
         result
     }

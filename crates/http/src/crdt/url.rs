@@ -24,6 +24,7 @@ use crate::{batch, body, post};
 struct Route(Option<Kind>, MethodFilter, &'static [&'static str]);
 
 const COMMON: &[&str] = &["key", "mode", "timeout_ms"];
+const EXPIRY: &[&str] = &["ttl_ms", "persist", "repeated", "w"];
 
 /// An addition is a `POST`, since proxies and libraries repeat the other methods.
 #[rustfmt::skip]
@@ -31,13 +32,16 @@ const ROUTES: &[Route] = &[
     Route(None, MethodFilter::GET, &["r"]),
     Route(Some(Kind::Counter), MethodFilter::GET, &["r"]),
     Route(Some(Kind::Counter), MethodFilter::POST, &["add", "w"]),
+    Route(Some(Kind::Counter), MethodFilter::PATCH, EXPIRY),
     Route(Some(Kind::Counter), MethodFilter::DELETE, &["repeated", "w"]),
     Route(Some(Kind::Set), MethodFilter::GET, &["member", "size", "from", "cursor", "limit", "r"]),
     Route(Some(Kind::Set), MethodFilter::PUT, &["member", "ttl_ms", "repeated", "w"]),
+    Route(Some(Kind::Set), MethodFilter::PATCH, EXPIRY),
     Route(Some(Kind::Set), MethodFilter::DELETE, &["member", "all", "cursor", "repeated", "w"]),
     Route(Some(Kind::Map), MethodFilter::GET, &["field", "size", "from", "cursor", "limit", "r"]),
     Route(Some(Kind::Map), MethodFilter::PUT, &["field", "ttl_ms", "repeated", "w"]),
     Route(Some(Kind::Map), MethodFilter::POST, &["field", "add", "w"]),
+    Route(Some(Kind::Map), MethodFilter::PATCH, EXPIRY),
     Route(Some(Kind::Map), MethodFilter::DELETE, &["field", "all", "cursor", "repeated", "w"]),
 ];
 
@@ -49,6 +53,8 @@ struct Parameters {
     size: bool,
     #[serde(default, deserialize_with = "crate::flag::parse_bare")]
     all: bool,
+    #[serde(default, deserialize_with = "crate::flag::parse_bare")]
+    persist: bool,
     cursor: Option<String>,
     limit: Option<u32>,
     ttl_ms: Option<u64>,
@@ -95,6 +101,8 @@ async fn serve(
         _ if kind.is_none() => Op::Types,
         Method::POST => Op::Add,
         Method::PUT => Op::Put,
+        Method::PATCH if parameters.persist => Op::Persist,
+        Method::PATCH => Op::Expire,
         Method::DELETE if parameters.all || kind == Some(Kind::Counter) => Op::Delete,
         // An empty list of names must not delete everything.
         Method::DELETE if names.is_empty() => {

@@ -24,12 +24,17 @@ pub(crate) struct WatchResult {
     range: Option<ItemPage>,
     #[serde(skip_serializing_if = "Option::is_none")]
     crdt: Option<CrdtResult>,
+    /// Present if the nodes that answer lack a write that the token has seen. No change is reported
+    /// until they have it. A watch without a token follows what they have.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    behind: bool,
 }
 
 impl WatchResult {
     pub(super) fn new(watched: Watched, kind: WatchType, reverse: bool) -> Result<Self, Problem> {
         let mut result = Self {
             changed: watched.changed.is_some(),
+            behind: watched.behind,
             token: context::text(&watched.token),
             ..Self::default()
         };

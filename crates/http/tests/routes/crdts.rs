@@ -1,49 +1,13 @@
 //! Both spellings of the requests for counters, sets and maps, and their results.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::Extension;
 use bytes::Bytes;
-use dynamokv_api::crdt::{Action, Crdt, Element, Elements, Entry, Kind};
-use dynamokv_api::{Caller, Operation, Outcomes, QuorumMode, Request, Store};
-use dynamokv_http::{Limits, key_routes};
-use dynamokv_security::Access;
-use futures_util::stream::{self, StreamExt};
+use dynamokv_api::crdt::{Action, Crdt, Element, Elements, Entry, Expiry, Kind};
+use dynamokv_api::{Operation, QuorumMode};
 use serde_json::json;
 
-use crate::{Answer, call};
-
-/// A store that has one response, and keeps the last request.
-#[derive(Default)]
-struct Fixed {
-    response: Elements,
-    last: Mutex<Option<Request>>,
-}
-
-impl Store for Fixed {
-    fn call<'a>(&'a self, _: &'a dyn Caller, mut requests: Vec<Request>) -> Outcomes<'a> {
-        *self.last.lock().unwrap() = requests.pop();
-        stream::iter([(0, Ok(self.response.clone().into()))]).boxed()
-    }
-}
-
-impl Fixed {
-    /// `line` has the method, the path after the keyspace, and the body if there is one.
-    async fn ask(self: &Arc<Self>, line: &str, headers: &[(&str, &str)]) -> Answer {
-        let (method, rest) = line.split_once(' ').unwrap();
-        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
-
-        let routes = key_routes(self.clone(), Limits::default());
-        let routes = routes.layer(Extension(Access::current()));
-        let path = format!("/v1/keyspaces/default/{path}");
-        call(&routes, method, &path, headers, body.to_owned()).await
-    }
-
-    fn take(&self) -> Option<Request> {
-        self.last.lock().unwrap().take()
-    }
-}
+use crate::fixed::Fixed;
 
 #[tokio::test]
 async fn a_url_and_its_json_make_the_same_request() {
@@ -111,9 +75,22 @@ async fn a_url_and_its_json_make_the_same_request() {
             r#""op": "delete", "type": "set", "cursor": "Pg""#,
             Crdt::new(Kind::Set, Action::Delete { from: Bytes::new() }),
         ),
+        (
+            "PATCH maps/a/b?ttl_ms=1000",
+            r#""op": "expire", "type": "map", "ttl_ms": 1000"#,
+            Crdt::new(
+                Kind::Map,
+                Action::Expire(Expiry::After(Duration::from_secs(1))),
+            ),
+        ),
+        (
+            "PATCH counters/a/b?persist",
+            r#""op": "persist", "type": "counter""#,
+            Crdt::new(Kind::Counter, Action::Expire(Expiry::Never)),
+        ),
     ];
 
-    let store = Arc::new(Fixed::default());
+    let store = Fixed::new(Elements::default());
     for (url, fields, crdt) in table {
         for line in [url, &format!(r#"POST crdts {{"key": "a/b", {fields}}}"#)] {
             assert_eq!(store.ask(line, &[]).await.status, 200, "{line}");
@@ -126,7 +103,7 @@ async fn a_url_and_its_json_make_the_same_request() {
 
 #[tokio::test]
 async fn a_write_has_its_quorum_and_its_attempt() {
-    let store = Arc::new(Fixed::default());
+    let store = Fixed::new(Elements::default());
     let line = "PUT sets/a?member=m&w=3&mode=strict&repeated=true";
     store.ask(line, &[("idempotency-key", "7f")]).await;
 
@@ -146,11 +123,11 @@ async fn a_page_has_any_bytes_and_all_digits() {
     field.bytes = Some("text".into());
     field.number = Some(i64::MAX);
 
-    let mut store = Fixed::default();
-    store.response.next = Some(field.name.clone());
-    store.response.elements = vec![field];
-    store.response.degraded = true;
-    let answer = Arc::new(store).ask("GET maps/a", &[]).await;
+    let mut page = Elements::default();
+    page.next = Some(field.name.clone());
+    page.elements = vec![field];
+    page.degraded = true;
+    let answer = Fixed::new(page).ask("GET maps/a", &[]).await;
 
     let expected = json!({
         "elements": [{"name_base64": "/w==", "text": "text", "number": "9223372036854775807"}],
@@ -164,12 +141,19 @@ async fn a_page_has_any_bytes_and_all_digits() {
 
 #[tokio::test]
 async fn an_unclear_request_does_not_reach_the_store() {
-    let store = Arc::new(Fixed::default());
+    let store = Fixed::new(Elements::default());
     let many = json!({"op": "put", "type": "set", "key": "a", "elements": vec![json!({}); 1001]});
     for (line, cause) in [
         ("DELETE sets/a", "?all"),
         ("DELETE sets/a?all&member=m", "not allowed in this request"),
         ("DELETE maps/a?member=m", "unknown parameter"),
+        ("PATCH sets/a", "ttl_ms: missing"),
+        ("PATCH sets/a?ttl_ms=0", "at least 1"),
+        ("PATCH sets/a?ttl_ms=1&persist", "ttl_ms: not allowed"),
+        (
+            r#"POST crdts {"op": "types", "type": "?", "key": "a"}"#,
+            "type: not allowed",
+        ),
         ("PUT sets/a", "1 to 1000"),
         ("PUT sets/a?member=m body", "body"),
         ("PUT sets/a?member=m&repeated=true", "idempotency-key"),

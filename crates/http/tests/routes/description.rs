@@ -46,8 +46,14 @@ pub(crate) fn check(method: &str, path: &str, answer: &Answer) {
 }
 
 fn check_fields(at: &str, schema: &Json, value: &Json) {
-    // Of alternatives, only the first is an object.
-    let schema = resolved(schema["oneOf"].get(0).unwrap_or(schema));
+    // Alternatives differ in their first required field.
+    let fits = |schema: &&Json| {
+        let name = resolved(schema)["required"][0].as_str();
+        name.is_some_and(|name| value.get(name).is_some())
+    };
+    let mut alternatives = schema["oneOf"].as_array().into_iter().flatten();
+    let schema = resolved(alternatives.find(fits).unwrap_or(schema));
+
     for name in schema["required"].as_array().into_iter().flatten() {
         assert!(value.get(name.as_str().unwrap()).is_some(), "{at}: {name}");
     }
@@ -95,7 +101,8 @@ async fn each_method_and_parameter_of_a_route_is_described() {
             };
             // The writes of a key share their parser, and refuse these later.
             let refused: &[_] = match method {
-                "PATCH" => &["replace", "keep_ttl"],
+                "PUT" => &["all", "cursor"],
+                "PATCH" => &["replace", "keep_ttl", "all", "cursor"],
                 "DELETE" => &["ttl_ms", "keep_ttl"],
                 _ => &[],
             };

@@ -11,12 +11,14 @@ mod connections;
 mod contexts;
 mod crdts;
 mod description;
+mod fixed;
 mod limits;
 mod linearizable;
 mod older_clients;
 mod register;
 mod store;
 mod watches;
+mod whole_keys;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};

@@ -19,6 +19,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::connections::{connect, exchange};
+use crate::fixed::Fixed;
 use crate::{Answer, call};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -184,4 +185,12 @@ async fn a_waiter_leaves_room_for_others_and_ends_with_its_connection_or_server(
     timeout(PATIENCE, server.stop(2 * PATIENCE)).await.unwrap();
     let ended = exchange(&mut second, "", 0).await;
     assert!(ended.starts_with("HTTP/1.1 503"), "{ended}");
+}
+
+#[tokio::test]
+async fn a_watcher_is_told_that_the_nodes_are_behind() {
+    let mut watched = Watched::new("seen".into(), None);
+    watched.behind = true;
+    let answer = Fixed::new(watched).ask("GET watch/a", &[]).await;
+    assert_eq!(answer.json()["behind"], true);
 }
