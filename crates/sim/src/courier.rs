@@ -7,7 +7,7 @@ use dynamokv::rpc::Freshness;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::network::Place;
+use crate::network::{Network, Place};
 use crate::size::{Reply, TooLarge};
 use crate::transport::Wires;
 use crate::world::World;
@@ -24,6 +24,8 @@ pub(crate) struct Request {
     pub(crate) repeatable: bool,
     /// Whether it is begun in spite of its cancellation, if its connection has held it.
     pub(crate) outlives_caller: bool,
+    /// Whether it passes a proxy, which may stall it, and never cancels it.
+    pub(crate) has_proxy: bool,
 }
 
 impl Request {
@@ -34,6 +36,7 @@ impl Request {
             bytes,
             repeatable: true,
             outlives_caller: false,
+            has_proxy: false,
         }
     }
 }
@@ -72,6 +75,7 @@ pub(crate) async fn carry<R, F>(
         bytes,
         repeatable,
         outlives_caller,
+        has_proxy,
     }: Request,
     serve: impl Fn(Arc<Parts<Wires>>) -> F + Send + Sync + 'static,
 ) -> Result<R, Failure>
@@ -84,17 +88,20 @@ where
     let fate = world.fate(from, Place::Node(place));
     let is_blocked = world.network(|network| network.blocks_calls(from, Place::Node(place)));
 
-    let Some(arrives) = fate.arrives.filter(|_| !is_blocked) else {
+    let Some(mut arrives) = fate.arrives.filter(|_| !is_blocked) else {
         world.note(from, format_args!("-> n{place} {what}: lost"));
         return std::future::pending().await;
     };
+    if has_proxy {
+        arrives += world.network(Network::stall);
+    }
     world.note(from, format_args!("-> n{place} {what}: takes {arrives:?}"));
 
     let (answer, answered) = oneshot::channel();
     let world = Arc::clone(world);
     tokio::spawn(async move {
         sleep(arrives).await;
-        if !repeatable && answer.is_closed() {
+        if !repeatable && !has_proxy && answer.is_closed() {
             if !(fate.is_held && outlives_caller) {
                 world.note(from, format_args!("has cancelled {what} at n{place}"));
                 return;

@@ -519,6 +519,11 @@ pub(crate) fn config(plan: &Plan, place: usize) -> NodeConfig {
     config
 }
 
+/// Returns what a right wall clock shows at a moment of the run.
+pub(crate) fn true_ms(at: Duration) -> u64 {
+    EPOCH_MS as u64 + at.as_millis() as u64
+}
+
 /// A wall clock that is off by `skew` milliseconds; `now` is the time since the run began.
 pub(crate) fn wall_clock(
     now: impl Fn() -> Duration + Send + Sync + 'static,

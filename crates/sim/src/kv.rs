@@ -33,12 +33,12 @@ pub trait Kv: Send + Sync + 'static {
 
 /// The way to the service `Store`, which has the operations that [`Kv`] lacks.
 pub(crate) trait Store {
-    /// Sends one operation to the node at `place`. The trace may name it by `what`.
+    /// Sends one call to the node at `place`. The trace may name it by `what`.
     async fn send(
         &self,
         place: usize,
         what: String,
-        operation: pb::call::Operation,
+        call: pb::Call,
     ) -> Result<pb::Reply, Unanswered>;
 }
 

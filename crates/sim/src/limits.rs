@@ -118,6 +118,10 @@ limits! {
     OrderByClocks: "reference/data-model.md",
         "If the clocks disagree, an earlier write can win";
 
+    /// What the late attempt of a removal takes, if clocks move.
+    LateRemoval: "reference/idempotency.md",
+        "As long as the clocks are correct, a delayed attempt of an acknowledged write never undoes";
+
     /// A lease that ends early, if a node has started around a jump of most clocks.
     EarlyLease: "internals/registers.md",
         "A lease can end early if most clocks jump forward while the node that granted it is \

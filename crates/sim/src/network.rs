@@ -50,6 +50,8 @@ pub struct Weather {
     pub delay: (u32, Duration),
     /// Added to every message at random, so that they overtake each other.
     pub jitter: Duration,
+    /// Requests that a proxy [stalls](Network::stall).
+    pub stalls: u32,
 }
 
 /// The links between all places, and their faults.
@@ -118,6 +120,14 @@ impl Network {
             arrives: Some(arrives),
             again: twice.then_some(again),
             is_held,
+        }
+    }
+
+    /// Draws for how long a proxy keeps a request before it passes it on.
+    pub fn stall(&mut self) -> Duration {
+        match self.dice.chance(self.weather.stalls) {
+            true => self.dice.duration(Duration::ZERO, STALL_MAX),
+            false => Duration::ZERO,
         }
     }
 
@@ -273,4 +283,5 @@ impl Network {
 
 const SHORTEST: Duration = Duration::from_micros(50);
 const SHORT: Duration = Duration::from_millis(1);
+const STALL_MAX: Duration = Duration::from_secs(2);
 const SLOW: Duration = Duration::from_millis(400);

@@ -9,9 +9,8 @@ use dynamokv::api::Trusted;
 use dynamokv::rpc::pb::items_server::Items as _;
 use dynamokv::rpc::pb::kv_server::Kv as _;
 use dynamokv::rpc::pb::{
-    self, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, GetRequest,
-    GetResponse, ItemKey, ListKeysRequest, ListKeysResponse, PutRequest, PutResponse, RangeRequest,
-    RangeResponse,
+    self, DeleteRequest, DeleteResponse, GetRequest, GetResponse, ItemKey, ListKeysRequest,
+    ListKeysResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use dynamokv::rpc::{KvFrontEnd, status_of};
 use prost::Message;
@@ -42,7 +41,9 @@ impl Phone {
         request: RangeRequest,
     ) -> Result<(RangeResponse, bool), Unanswered> {
         let operation = pb::call::Operation::Range(request);
-        let reply = self.send(place, "range".to_owned(), operation).await?;
+        let reply = self
+            .send(place, "range".to_owned(), operation.into())
+            .await?;
         match reply.outcome {
             Some(pb::reply::Outcome::Range(page)) => Ok((page, reply.degraded)),
             Some(pb::reply::Outcome::Failure(failure)) => {
@@ -52,10 +53,23 @@ impl Phone {
         }
     }
 
+    pub(crate) async fn list_partition_keys(
+        &self,
+        place: usize,
+        request: ListKeysRequest,
+    ) -> Result<Response<ListKeysResponse>, Unanswered> {
+        let what = courier::Request::new("list_partition_keys".to_owned(), request.encoded_len());
+        self.call(place, what, move |kv| {
+            let request = request.clone();
+            async move { kv.list_partition_keys(Request::new(request)).await }
+        })
+        .await
+    }
+
     async fn call<R, F>(
         &self,
         place: usize,
-        (what, bytes): (String, usize),
+        request: courier::Request,
         call: impl Fn(KvFrontEnd) -> F + Send + Sync + 'static,
     ) -> Result<Response<R>, Unanswered>
     where
@@ -70,7 +84,7 @@ impl Phone {
         let request = courier::Request {
             // Over one connection it arrives once.
             repeatable: false,
-            ..courier::Request::new(what, bytes)
+            ..request
         };
         let carried = courier::carry(&self.world, from, (place, address), request, serve);
         match tokio::time::timeout(PATIENCE, carried).await {
@@ -83,40 +97,19 @@ impl Phone {
     }
 }
 
-/// The calls for items, which only this way has.
-macro_rules! item_calls {
-    ($($call:ident($request:ty) -> $response:ty;)*) => {
-        impl Phone {$(
-            pub(crate) async fn $call(
-                &self,
-                place: usize,
-                request: $request,
-            ) -> Result<Response<$response>, Unanswered> {
-                let what = (stringify!($call).to_owned(), request.encoded_len());
-                self.call(place, what, move |kv| {
-                    let request = request.clone();
-                    async move { kv.$call(Request::new(request)).await }
-                })
-                .await
-            }
-        )*}
-    };
-}
-
-item_calls! {
-    delete_range(DeleteRangeRequest) -> DeleteRangeResponse;
-    list_partition_keys(ListKeysRequest) -> ListKeysResponse;
-}
-
 impl Store for Phone {
     async fn send(
         &self,
         place: usize,
         what: String,
-        operation: pb::call::Operation,
+        call: pb::Call,
     ) -> Result<pb::Reply, Unanswered> {
-        let calls = pb::Calls::from(vec![operation.into()]);
-        let replies = self.call(place, (what, calls.encoded_len()), move |kv| {
+        let request = courier::Request {
+            has_proxy: call.deadline_ms.is_some(),
+            ..courier::Request::new(what, call.encoded_len())
+        };
+        let calls = pb::Calls::from(vec![call]);
+        let replies = self.call(place, request, move |kv| {
             let calls = Request::new(calls.clone());
             async move { pb::store_server::Store::batch(&kv, calls).await }
         });
@@ -127,7 +120,7 @@ impl Store for Phone {
 impl Kv for Phone {
     async fn get(&self, place: usize, request: GetRequest) -> Result<GetResponse, Unanswered> {
         let what = format!("get {}", shown(&request.key, request.item.as_ref()));
-        let what = (what, request.encoded_len());
+        let what = courier::Request::new(what, request.encoded_len());
         self.call(place, what, move |kv| {
             let request = request.clone();
             async move { kv.get(Request::new(request)).await }
@@ -138,7 +131,7 @@ impl Kv for Phone {
 
     async fn put(&self, place: usize, request: PutRequest) -> Result<PutResponse, Unanswered> {
         let what = format!("put {}", shown(&request.key, request.item.as_ref()));
-        let what = (what, request.encoded_len());
+        let what = courier::Request::new(what, request.encoded_len());
         self.call(place, what, move |kv| {
             let request = request.clone();
             async move { kv.put(Request::new(request)).await }
@@ -153,7 +146,7 @@ impl Kv for Phone {
         request: DeleteRequest,
     ) -> Result<DeleteResponse, Unanswered> {
         let what = format!("delete {}", shown(&request.key, request.item.as_ref()));
-        let what = (what, request.encoded_len());
+        let what = courier::Request::new(what, request.encoded_len());
         self.call(place, what, move |kv| {
             let request = request.clone();
             async move { kv.delete(Request::new(request)).await }

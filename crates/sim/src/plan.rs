@@ -17,7 +17,7 @@ use crate::limits::Limit;
 pub enum Fault {
     /// Messages and answers are lost.
     Loss,
-    /// Messages take long.
+    /// Messages take long, and some removals arrive after their deadline.
     Delay,
     /// Messages arrive twice.
     Duplication,
@@ -499,6 +499,19 @@ impl Plan {
     /// Whether all wall clocks are right.
     pub fn has_right_clocks(&self) -> bool {
         !self.has(Fault::ClockJump) && !self.has(Fault::ClockLeap)
+    }
+
+    /// Returns whether the clients of leases move all clocks back and forth.
+    pub(crate) fn sways_clocks(&self) -> bool {
+        let need_exact_clocks = [Fault::Expiry, Fault::LastWriter, Fault::Applications];
+        self.has(Fault::Registers)
+            && self.grace.is_none()
+            && !need_exact_clocks.iter().any(|fault| self.has(*fault))
+    }
+
+    /// Returns whether all wall clocks show the true time while the clients work.
+    pub(crate) fn has_steady_clocks(&self) -> bool {
+        self.has_right_clocks() && !self.sways_clocks()
     }
 
     /// Returns [`think_max`](Self::think_max), or more if the work must last through an absence.

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::rpc::pb::{
-    DeleteRangeRequest, ItemKey, ListKeysRequest, PutRequest, QuorumMode, RangeRequest,
+    self, DeleteRangeRequest, ItemKey, ListKeysRequest, PutRequest, QuorumMode, RangeRequest,
 };
+use dynamokv::rpc::status_of;
 use dynamokv::storage::ItemRange;
 use tokio::time::sleep;
 use tonic::Code;
 
+use crate::deadline::Deadline;
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
@@ -291,12 +293,9 @@ impl Ranges {
             }
         }
 
-        let reply = self.kv.delete_range(place, request).await;
-        if matches!(reply, Err(Unanswered::Silence)) {
-            // The request may still arrive, and delete what is written from now on.
-            self.queues.push(Queue::new());
-        }
-        let from = reply?.into_inner().next;
+        let from = self
+            .send_delete(place, pb::call::Operation::DeleteRange(request))
+            .await?;
         let rest = (!from.is_empty()).then_some(ItemRange { from, ..range });
 
         self.world
@@ -310,6 +309,35 @@ impl Ranges {
             }
         }
         Ok(rest)
+    }
+
+    /// Returns where the delete goes on. What is written after this has returned must stay.
+    async fn send_delete(
+        &mut self,
+        place: usize,
+        operation: pb::call::Operation,
+    ) -> Result<Bytes, Unanswered> {
+        let world = &self.world;
+        let deadline = Deadline::draw(world, &mut self.dice);
+        let what = "delete of items".to_owned();
+        let reply = deadline
+            .send(world, &self.kv, place, what, operation.into())
+            .await;
+
+        if matches!(reply, Err(Unanswered::Silence)) {
+            deadline.pass(world).await;
+            if world.excuses(Limit::LateRemoval, !world.plan().has_steady_clocks()) {
+                self.queues.push(Queue::new());
+            }
+        }
+
+        match reply?.outcome {
+            Some(pb::reply::Outcome::DeleteRange(deleted)) => Ok(deleted.next),
+            Some(pb::reply::Outcome::Failure(failure)) => {
+                Err(Unanswered::Status(status_of(failure)))
+            }
+            other => unreachable!("a delete is answered by {other:?}"),
+        }
     }
 
     /// Returns whether a majority has had every acknowledged write during the present operation.

@@ -169,6 +169,10 @@ pub(crate) async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
 /// The safety phase: clients work while things go wrong.
 async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
     let plan = world.plan();
+    if plan.has(Fault::Delay) {
+        world.network(|network| network.weather().stalls = STALLS_PER_MILLE);
+    }
+
     let mut clients = JoinSet::new();
     for number in 0..plan.clients {
         let share = (plan.operations + number) / plan.clients;
@@ -435,6 +439,7 @@ fn fingerprint(end: &End) -> Vec<String> {
 
 /// The place of events that concern the whole cluster.
 const EVERYBODY: Place = Place::Everybody;
+const STALLS_PER_MILLE: u32 = 200;
 const FORMING_MAX: Duration = Duration::from_secs(120);
 /// The bound of virtual time within which everything must be at rest after the last fault.
 pub const SETTLING_MAX: Duration = Duration::from_secs(120);

@@ -260,7 +260,7 @@ impl Watcher {
         let message = pb::WatchRequest::try_from(request).map_err(|failure| failure.message)?;
         let operation = pb::call::Operation::Watch(Box::new(message));
         let what = format!("watch in {}", self.keyspace);
-        let reply = self.phone.send(place, what, operation).await;
+        let reply = self.phone.send(place, what, operation.into()).await;
         let reply = reply.map_err(|reason| format!("{reason:?}"))?;
         let watched = Watched::try_from(reply).map_err(|failure| failure.message)?;
 

@@ -32,6 +32,7 @@ pub(super) struct Line {
     client: u32,
     /// The place that gets all requests, as behind a proxy.
     pinned: Option<usize>,
+    has_proxy: bool,
 }
 
 impl Line {
@@ -40,6 +41,7 @@ impl Line {
             world: Arc::clone(world),
             client,
             pinned: None,
+            has_proxy: false,
         }
     }
 
@@ -48,6 +50,14 @@ impl Line {
         Self {
             pinned: Some(place),
             ..self.clone()
+        }
+    }
+
+    /// Returns a line whose requests [pass a proxy](courier::Request::has_proxy).
+    pub(super) fn with_proxy(self) -> Self {
+        Self {
+            has_proxy: true,
+            ..self
         }
     }
 
@@ -131,6 +141,7 @@ impl Line {
         let request = courier::Request {
             repeatable: false,
             outlives_caller: true,
+            has_proxy: self.has_proxy,
             ..courier::Request::new("request".to_owned(), 0)
         };
 

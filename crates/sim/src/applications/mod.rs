@@ -6,6 +6,7 @@
 
 mod call;
 mod line;
+mod removals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use tokio::time::sleep;
 
 use self::call::{Call, Route};
 use self::line::Line;
+use self::removals::Removals;
 use crate::admin::create;
 use crate::conditions::Period;
 use crate::dice::Dice;
@@ -48,7 +50,10 @@ const THINK_MAX: Duration = Duration::from_millis(300);
 
 /// All applications of a run.
 #[derive(Default)]
-pub(crate) struct Applications(Vec<Application>);
+pub(crate) struct Applications {
+    all: Vec<Application>,
+    removals: Option<Removals>,
+}
 
 struct Application {
     world: Arc<World>,
@@ -78,25 +83,39 @@ impl Applications {
             broken(world, available::NAME, format!("{SESSIONS} is not created"));
         }
 
-        let mut applications = Vec::new();
+        Self::connect(world).await.unwrap_or_else(|error| {
+            broken(world, available::NAME, error.to_string());
+            Self::default()
+        })
+    }
+
+    async fn connect(world: &Arc<World>) -> dynamokv_client::Result<Self> {
+        let mut all = Vec::new();
         for number in FIRST_CLIENT..FIRST_CLIENT + APPLICATIONS {
-            match Application::connect(world, number).await {
-                Ok(application) => applications.push(application),
-                Err(error) => broken(world, available::NAME, error.to_string()),
-            }
+            all.push(Application::connect(world, number).await?);
         }
-        Self(applications)
+
+        let removals = Some(Removals::connect(world).await?);
+        Ok(Self { all, removals })
     }
 
     /// Works for as long as the others do.
     pub(crate) async fn work(&mut self) {
-        join_all(self.0.iter_mut().map(Application::work)).await;
+        tokio::join!(
+            biased;
+            join_all(self.all.iter_mut().map(Application::work)),
+            join_all(self.removals.iter_mut().map(Removals::work)),
+        );
         std::future::pending().await
     }
 
     /// Checks all keys after the end of all faults, and closes the clients.
     pub(crate) async fn end(&mut self) {
-        for application in self.0.drain(..) {
+        if let Some((removals, first)) = self.removals.take().zip(self.all.first()) {
+            removals.end(&first.pinned[first.world.occupied()[0]]).await;
+        }
+
+        for application in self.all.drain(..) {
             let places = application.world.occupied().into_iter().cycle();
             for ((key, writes), place) in application.keys.iter().zip(places) {
                 application.check_end(key, writes, place).await;

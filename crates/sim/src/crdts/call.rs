@@ -53,7 +53,8 @@ pub(super) struct Call {
 pub(super) struct Attempt {
     pub(super) place: usize,
     pub(super) sent: Moment,
-    /// That of its node when it answered. Without an answer it may yet read anything.
+    /// That of its node when it answered, or else when its call was acknowledged. Without either,
+    /// it may yet read anything.
     pub(super) horizon: Option<Horizon>,
 }
 

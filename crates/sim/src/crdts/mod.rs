@@ -21,6 +21,7 @@ use tokio::time::sleep;
 
 use self::call::{Attempt, Call, Object};
 use self::oracle::{BASE, Oracle};
+use crate::deadline::Deadline;
 use crate::dice::Dice;
 use crate::history::Quorum;
 use crate::invariants::Violation;
@@ -77,21 +78,46 @@ impl Crdts {
             sleep(dice.duration(Duration::ZERO, THINK_MAX)).await;
             let object = self.present_object(Kind::ALL[dice.index(Kind::ALL.len())]);
             let action = self.draw_action(object, &mut dice);
-            let attempts = if action.is_repeatable() {
-                ATTEMPTS_MAX
-            } else {
-                1
-            };
-            let index = self.begin(object, Call::new(action, self.draw_quorum(&mut dice)));
+            let call = Call::new(action, self.draw_quorum(&mut dice));
+            let call = self.make(store, object, call, &mut dice).await;
 
-            for _ in 0..attempts {
-                let place = dice.index(self.record.places());
-                let outcome = self.attempt(store, object, index, place).await;
-                if !outcome.is_err_and(|failure| may_be_applied(&failure)) {
-                    break;
-                }
+            // An attempt that was given up may still be on its way.
+            let name = object.names().into_iter().find(|name| call.concerns(name));
+            if let Some(name) = name.filter(|_| call.is_repeated() && !call.is_read())
+                && self.present_object(object.kind) == object
+            {
+                let action = self.draw_write(object, name.clone(), vec![name], &mut dice);
+                let call = Call::new(action, self.draw_quorum(&mut dice));
+                self.make(store, object, call, &mut dice).await;
+                self.record.count("writes right after a retried removal", 1);
             }
         }
+    }
+
+    /// Makes a call through random nodes, with retries if it allows them. Returns it as it has ended.
+    async fn make(&self, store: &impl Store, object: Object, call: Call, dice: &mut Dice) -> Call {
+        let record = &self.record;
+        let is_repeatable = call.action.is_repeatable();
+        let has_deadline = is_repeatable && !call.is_read();
+        let index = self.begin(object, call);
+        let mut unknown: Vec<Deadline> = Vec::new();
+
+        for _ in 0..ATTEMPTS_MAX {
+            let place = dice.index(record.places());
+            let deadline = has_deadline.then(|| Deadline::draw(record, dice));
+            match self.attempt(store, object, index, place, deadline).await {
+                Ok(response) => {
+                    join_all(unknown.iter().map(|deadline| deadline.pass(record))).await;
+                    self.acknowledge(object, index, response);
+                    break;
+                }
+                Err(failure) if is_repeatable && may_be_applied(&failure) => {
+                    unknown.extend(deadline)
+                }
+                Err(_) => break,
+            }
+        }
+        self.with_call(object, index, |call| call.clone())
     }
 
     /// Returns the first object of a type that has room for a call.
@@ -110,8 +136,6 @@ impl Crdts {
         names.retain(|other| *other == name || dice.chance(150));
 
         let from = Bytes::new();
-        let takes_addition =
-            object.kind == Kind::Counter || name == "number" || name == "both" && dice.chance(700);
         let removes = if object.kind == Kind::Set { 30 } else { 10 };
 
         match dice.below(100) {
@@ -122,26 +146,47 @@ impl Crdts {
             },
             22..25 => Action::Delete { from },
             drawn if drawn < 25 + removes => Action::Remove(names),
-            _ if takes_addition => {
-                let is_earlier = |call: &&Call| call.amount().is_some() && call.concerns(&name);
-                let earlier = self.calls.lock()[&object].iter().filter(is_earlier).count();
-                let sign = if dice.chance(300) { -1 } else { 1 };
-                let amount = sign * BASE.pow(earlier as u32);
-                Action::Add { name, amount }
-            }
-            _ => {
-                let text = format!("value {:x}", dice.number());
-                let entry = |name| match object.kind {
-                    Kind::Set => Entry::member(name),
-                    _ => Entry::field(name, text.clone()),
-                };
-                let ttl = Duration::from_millis(dice.within(1, TTL_MAX_MS));
-                Action::Put {
-                    entries: names.into_iter().map(entry).collect(),
-                    ttl: dice.chance(150).then_some(ttl),
-                }
-            }
+            _ => self.draw_write(object, name, names, dice),
         }
+    }
+
+    /// Returns an addition to `name`, or a put of `names`.
+    fn draw_write(
+        &self,
+        object: Object,
+        name: Bytes,
+        names: Vec<Bytes>,
+        dice: &mut Dice,
+    ) -> Action {
+        if object.kind == Kind::Counter || name == "number" || name == "both" && dice.chance(700) {
+            return self.draw_addition(object, name, dice);
+        }
+
+        let text = format!("value {:x}", dice.number());
+        let entry = |name| match object.kind {
+            Kind::Set => Entry::member(name),
+            _ => Entry::field(name, text.clone()),
+        };
+        let ttl = Duration::from_millis(dice.within(1, TTL_MAX_MS));
+        Action::Put {
+            entries: names.into_iter().map(entry).collect(),
+            ttl: dice.chance(150).then_some(ttl),
+        }
+    }
+
+    fn draw_addition(&self, object: Object, name: Bytes, dice: &mut Dice) -> Action {
+        let is_earlier = |call: &&Call| call.amount().is_some() && call.concerns(&name);
+        let earlier = self
+            .calls
+            .lock()
+            .entry(object)
+            .or_default()
+            .iter()
+            .filter(is_earlier)
+            .count();
+        let sign = if dice.chance(300) { -1 } else { 1 };
+        let amount = sign * BASE.pow(earlier as u32);
+        Action::Add { name, amount }
     }
 
     fn draw_quorum(&self, dice: &mut Dice) -> Quorum {
@@ -179,6 +224,7 @@ impl Crdts {
         object: Object,
         index: usize,
         place: usize,
+        deadline: Option<Deadline>,
     ) -> Result<Elements, Failure> {
         let record = &self.record;
         let mut attempt = Attempt {
@@ -191,17 +237,20 @@ impl Crdts {
             request_of(object, index, call)
         });
 
-        let operation = pb::call::Operation::Crdt(request.try_into()?);
-        let reply = store.send(place, object.to_string(), operation).await;
+        let message = pb::call::Operation::Crdt(request.try_into()?).into();
+        let what = object.to_string();
+        let reply = match deadline {
+            Some(deadline) => deadline.send(record, store, place, what, message).await,
+            None => store.send(place, what, message).await,
+        };
         attempt.horizon = reply.is_ok().then(|| record.horizon(place));
         let outcome = outcome_of(reply);
 
         self.with_call(object, index, |call| {
             call.attempts.pop();
             let verdict = match &outcome {
-                Ok(response) => {
+                Ok(_) => {
                     call.attempts.push(attempt);
-                    call.answer = Some((record.now(), response.clone()));
                     "acknowledged"
                 }
                 Err(failure) if may_be_applied(failure) => {
@@ -221,6 +270,21 @@ impl Crdts {
             );
         });
         outcome
+    }
+
+    /// Notes the success of a call. From now on, none of its attempts may read anything.
+    fn acknowledge(&self, object: Object, index: usize, response: Elements) {
+        let record = &self.record;
+        let may_be_late = !record.plan().has_steady_clocks();
+
+        self.with_call(object, index, |call| {
+            call.answer = Some((record.now(), response));
+            for attempt in &mut call.attempts {
+                if attempt.horizon.is_none() && !record.excuses(Limit::LateRemoval, may_be_late) {
+                    attempt.horizon = Some(record.horizon(attempt.place));
+                }
+            }
+        });
     }
 
     /// Reads and deletes all objects of a cluster that is at rest, and judges the whole run.
@@ -294,8 +358,9 @@ impl Crdts {
                 is_at_rest: true,
                 ..Call::new(action, quorum)
             };
-            self.attempt(store, object, self.begin(object, call), place)
-                .await?;
+            let index = self.begin(object, call);
+            let response = self.attempt(store, object, index, place, None).await?;
+            self.acknowledge(object, index, response);
         }
         Ok(())
     }

@@ -200,9 +200,7 @@ impl Case<'_> {
 
     /// Returns whether all clocks have a put more than `by` before another call.
     fn is_older(&self, put: &Call, call: &Call, by: Duration) -> bool {
-        self.oracle.has_right_clocks
-            && put.is_over()
-            && put.acknowledged().saturating_add(by) < call.began()
+        self.oracle.has_right_clocks && put.acknowledged().saturating_add(by) < call.began()
     }
 }
 

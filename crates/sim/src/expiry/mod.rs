@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use self::lifetimes::Lifetimes;
 use crate::dice::Dice;
-use crate::host::EPOCH_MS;
+use crate::host::true_ms;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::limits::Limit;
@@ -218,7 +218,7 @@ impl Renewing {
     }
 
     fn now_ms(&self) -> u64 {
-        EPOCH_MS as u64 + self.world.now().as_millis() as u64
+        true_ms(self.world.now())
     }
 
     fn broken(&self, at: usize, story: String) {

@@ -14,7 +14,7 @@ use crate::dice::Dice;
 use crate::invariants::leases_last::{Lease, NAME, check};
 use crate::kv::Kv;
 use crate::limits::Limit;
-use crate::plan::{Fault, Plan};
+use crate::plan::Fault;
 
 /// The leases that were granted.
 #[derive(Default)]
@@ -135,7 +135,8 @@ impl Leases {
     /// Moves all clocks ahead or back again, by less than leases allow for. Other checks need exact
     /// clocks, so some runs have none of this.
     fn sway(&self, cluster: &Cluster<'_, impl Kv>, ahead: bool) {
-        if may_sway(cluster.record.plan()) && self.is_swayed.swap(ahead, Ordering::Relaxed) != ahead
+        if cluster.record.plan().sways_clocks()
+            && self.is_swayed.swap(ahead, Ordering::Relaxed) != ahead
         {
             let by_ms = if ahead { SWAY_MS } else { -SWAY_MS };
             cluster.machines.jump_clocks(by_ms);
@@ -211,11 +212,6 @@ impl Leases {
             }
         }
     }
-}
-
-fn may_sway(plan: &Plan) -> bool {
-    let need_exact_clocks = [Fault::Expiry, Fault::LastWriter, Fault::Applications];
-    plan.grace.is_none() && !need_exact_clocks.iter().any(|fault| plan.has(*fault))
 }
 
 fn name(key: usize) -> Bytes {

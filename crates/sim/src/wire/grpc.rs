@@ -76,14 +76,9 @@ impl Grpc {
 }
 
 impl Store for Grpc {
-    async fn send(
-        &self,
-        place: usize,
-        _: String,
-        operation: pb::call::Operation,
-    ) -> Result<pb::Reply, Unanswered> {
+    async fn send(&self, place: usize, _: String, call: pb::Call) -> Result<pb::Reply, Unanswered> {
         let channel = self.nodes.get(place).ok_or(Unanswered::NotSent)?;
-        let calls = pb::Calls::from(vec![operation.into()]);
+        let calls = pb::Calls::from(vec![call]);
         let mut answer = answered(StoreClient::new(channel.clone()).batch(calls)).await?;
         Ok(answer.replies.remove(0))
     }
