@@ -13,6 +13,8 @@ mod request;
 mod response;
 mod slots;
 mod store;
+#[doc(hidden)]
+pub mod versions;
 mod watch;
 
 pub use adapter::{adapt_caller, adapt_store};

@@ -49,8 +49,8 @@ pub struct Values {
     /// If the last writer wins: the clock of the cluster, for the
     /// [deadlines](crate::Attempt::deadline_ms) of later writes.
     pub clock_ms: Option<u64>,
-    /// After a delete of [all values](crate::Delete::replace): the other data that the node has seen
-    /// under the key. A [`DeleteKey`](crate::DeleteKey) deletes that too.
+    /// After a delete: the other data that the node has seen under the key. A
+    /// [`DeleteKey`](crate::DeleteKey) deletes that too.
     pub remains: Vec<DataType>,
 }
 

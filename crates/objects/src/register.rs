@@ -3,13 +3,11 @@
 //! Such a key has a version, and no version vector. But each response has a context, and each value
 //! a clock, so a dot is made up for them when a reply leaves the node.
 
+use dynamokv_api::versions::{ABSENT, REGISTER};
 use dynamokv_coordinator::{Answer, GetReply, PutReply};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{State, Value};
-use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch};
-
-/// No node writes under this name.
-const REGISTER: ActorId = ActorId::new(0, Epoch(0));
+use dynamokv_vclock::{CausalContext, Dot};
 
 /// Returns the dot that stands for a version in replies for a linearizable keyspace.
 pub fn version_dot(version: u64) -> Dot {
@@ -29,7 +27,11 @@ pub struct Versioned {
 impl Versioned {
     /// Returns the content in the form in which an ordinary key is shown.
     pub fn into_state(self) -> State {
-        State::delta(version_dot(self.version), self.value, &CausalContext::new())
+        let marks = match self.value.is_tombstone() {
+            true => ABSENT.into(),
+            false => CausalContext::new(),
+        };
+        State::delta(version_dot(self.version), self.value, &marks)
     }
 }
 

@@ -83,7 +83,7 @@ impl From<pb::Reply> for pb::OperationResult {
     #[inline]
     fn from(reply: pb::Reply) -> Self {
         let result = match reply.outcome {
-            Some(Outcome::Get(_)) if reply.degraded && reply.last_writer => {
+            Some(Outcome::Get(_)) if reply.degraded => {
                 KvResult::Failure(too_degraded_for_kv().into())
             }
             Some(Outcome::Get(get)) => KvResult::Get(get),
