@@ -84,6 +84,7 @@ impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
             keyspace: request.keyspace,
             prefix: Default::default(),
             partition_keys: false,
+            with_types: false,
             after: request.after,
             limit: Some(request.limit.max(1)),
             options: Default::default(),
@@ -115,6 +116,7 @@ impl Services {
         let reply = reply.map(|reply| match reply {
             Reply::RegisterGet(reply) => Reply::Get(reply.into_get()),
             Reply::RegisterPut { reply, shows_value } => Reply::Put(reply.into_put(shows_value)),
+            Reply::Leaving(reply, _) => *reply,
             other => other,
         });
 

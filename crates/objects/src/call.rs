@@ -1,6 +1,6 @@
 //! The request that a node runs.
 
-use dynamokv_api::Method;
+use dynamokv_api::{DeleteKey, Method};
 use dynamokv_coordinator::{GetRequest, Options};
 use dynamokv_storage::{Keyspace, ObjectKey};
 
@@ -25,11 +25,26 @@ pub enum Call {
         read: ItemsRequest,
         /// The options of the deletes.
         options: Options,
+        /// No read may end after this time.
+        deadline_ms: Option<u64>,
     },
     /// Runs commands of Redis on a key.
     Run(Run),
     /// Reads or changes a counter, set or map.
     Crdt(Box<CrdtCall>),
+    /// Deletes all data of a key.
+    DeleteKey(Box<DeleteKeyCall>),
+}
+
+/// A well-formed delete of all data of a key.
+#[derive(Debug)]
+pub struct DeleteKeyCall {
+    /// The key, without a sort key.
+    pub key: ObjectKey,
+    /// What to delete.
+    pub delete: DeleteKey,
+    /// W, mode and timeout.
+    pub options: Options,
 }
 
 impl Call {
@@ -41,7 +56,7 @@ impl Call {
             Self::Write(_) => Method::Delete,
             Self::Range(_) => Method::Range,
             Self::List(_) => Method::ListKeys,
-            Self::DeleteRange { .. } => Method::DeleteRange,
+            Self::DeleteRange { .. } | Self::DeleteKey(_) => Method::DeleteRange,
             Self::Run(run) if run.write.is_some() => Method::Put,
             Self::Run(_) => Method::Get,
             Self::Crdt(call) => call.crdt.action.method(),
@@ -55,6 +70,7 @@ impl Call {
             Self::Write(write) => Some(&write.request.key),
             Self::Run(run) => Some(&run.key),
             Self::Crdt(call) => Some(&call.key),
+            Self::DeleteKey(call) => Some(&call.key),
             Self::Range(read) | Self::DeleteRange { read, .. } => Some(&read.key),
             Self::List(_) => None,
         }
@@ -67,6 +83,7 @@ impl Call {
             Self::Write(write) => write.request.key.keyspace(),
             Self::Run(run) => run.key.keyspace(),
             Self::Crdt(call) => call.key.keyspace(),
+            Self::DeleteKey(call) => call.key.keyspace(),
             Self::Range(read) | Self::DeleteRange { read, .. } => read.key.keyspace(),
             Self::List(listing) => &listing.keyspace,
         }
@@ -79,6 +96,7 @@ impl Call {
             Self::Write(write) => &mut write.request.key,
             Self::Run(run) => &mut run.key,
             Self::Crdt(call) => &mut call.key,
+            Self::DeleteKey(call) => &mut call.key,
             Self::Range(read) | Self::DeleteRange { read, .. } => &mut read.key,
             Self::List(listing) => {
                 let named = std::mem::replace(&mut listing.keyspace, keyspace.clone());
@@ -98,7 +116,19 @@ impl Call {
         match self {
             Self::Write(write) => write.deadline_ms,
             Self::Run(run) => run.write.as_ref()?.deadline_ms,
+            Self::Crdt(call) => call.crdt.attempt.deadline_ms,
+            Self::DeleteRange { deadline_ms, .. } => *deadline_ms,
+            Self::DeleteKey(call) => call.delete.attempt.deadline_ms,
             _ => None,
+        }
+    }
+
+    /// Returns whether the deadline holds in every keyspace.
+    #[inline]
+    pub fn removes_what_it_reads(&self) -> bool {
+        match self {
+            Self::Crdt(call) => call.crdt.action.has_deadline(),
+            _ => matches!(self, Self::DeleteRange { .. } | Self::DeleteKey(_)),
         }
     }
 
@@ -109,6 +139,7 @@ impl Call {
             Self::Write(write) => &mut write.request.options,
             Self::Run(run) => &mut run.options,
             Self::Crdt(call) => &mut call.options,
+            Self::DeleteKey(call) => &mut call.options,
             Self::Range(read) => &mut read.options,
             Self::DeleteRange { options, .. } => options,
             Self::List(listing) => &mut listing.options,

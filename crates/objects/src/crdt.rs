@@ -2,12 +2,16 @@
 //!
 //! The sort key of an element is [`SORT_PREFIX`], the first letter of its type, and its name.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Kind};
 use dynamokv_api::{Failure, Reason};
 use dynamokv_coordinator::Options;
-use dynamokv_storage::crdt::SORT_PREFIX;
+use dynamokv_storage::crdt::{LIFETIME_SORT, SORT_END, SORT_PREFIX};
 use dynamokv_storage::{Error as StorageError, ItemRange, KEY_BYTES_MAX, ObjectKey};
+
+use crate::TTL_MS_MAX;
 
 /// A well-formed request for a counter, set or map.
 #[derive(Debug)]
@@ -78,6 +82,34 @@ pub fn range_of(kind: Kind, from: &[u8]) -> ItemRange {
         to: [SORT_PREFIX, &[letter(kind) + 1]].concat().into(),
         reverse: false,
     }
+}
+
+/// Returns the range of all items that make up the counter, set or map of a key.
+pub fn lifetime_and_elements() -> ItemRange {
+    ItemRange {
+        from: Bytes::from_static(SORT_PREFIX),
+        to: Bytes::from_static(SORT_END),
+        reverse: false,
+    }
+}
+
+/// Returns the range of the elements of all types.
+pub fn all_elements() -> ItemRange {
+    lifetime_and_elements().behind(&Bytes::from_static(LIFETIME_SORT))
+}
+
+/// Checks the time until a whole key expires.
+///
+/// # Errors
+/// It is beyond the limit.
+pub fn check_ttl(ttl: Duration) -> Result<(), Failure> {
+    let ms = ttl.as_millis();
+    if ms <= TTL_MS_MAX.into() {
+        return Ok(());
+    }
+
+    let message = format!("ttl_ms: {ms}, but must be 1 to {TTL_MS_MAX} (10 years)");
+    Err(Failure::beyond(Reason::Ttl, TTL_MS_MAX, message))
 }
 
 fn letter(kind: Kind) -> u8 {

@@ -17,7 +17,7 @@ pub use pages::{ItemPage, ItemsRequest, KeyPage, KeysRequest};
 pub use register::version_dot;
 #[doc(hidden)]
 pub use {
-    call::Call,
+    call::{Call, DeleteKeyCall},
     cursor::resume_after,
     listing::Listing,
     parse::{TTL_MS_MAX, parse},

@@ -20,6 +20,8 @@ pub struct Listing {
     pub prefix: Bytes,
     /// Whether the keys that have items are listed. Each is then represented by an item.
     pub partition_keys: bool,
+    /// Whether both kinds of keys are listed, for a response with their types.
+    pub with_types: bool,
     /// Where the last page ended.
     pub after: Option<ObjectKey>,
     /// Whether the caller has chosen that place by a token, as each `SCAN` of Redis does.

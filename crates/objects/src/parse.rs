@@ -13,7 +13,9 @@ use dynamokv_storage::{Error as StorageError, ItemRange, Keyspace, ObjectKey};
 use dynamokv_vclock::{CausalContext, ContextToken};
 
 use crate::crdt::CrdtCall;
-use crate::{Call, ItemsRequest, Listing, Responder, Run, WriteCall, WriteKind, cursor};
+use crate::{
+    Call, DeleteKeyCall, ItemsRequest, Listing, Responder, Run, WriteCall, WriteKind, cursor,
+};
 
 /// Returns the call of a request, and what turns its reply into the response.
 ///
@@ -56,6 +58,20 @@ pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responde
             let key = ObjectKey::within(keyspace, key)?;
             Call::Crdt(Box::new(CrdtCall::new(key, crdt, options)?))
         }
+        Operation::DeleteKey(_) if sort.is_some() => {
+            return Err(Failure::malformed(
+                "sort: the delete of a whole key has none",
+            ));
+        }
+        Operation::DeleteKey(delete) => {
+            check_idempotency_key(&delete.attempt)?;
+            let key = ObjectKey::within(keyspace, key)?;
+            Call::DeleteKey(Box::new(DeleteKeyCall {
+                key,
+                delete,
+                options,
+            }))
+        }
         Operation::Range(_) | Operation::ListKeys(_) | Operation::DeleteRange(_)
             if sort.is_some() =>
         {
@@ -68,6 +84,11 @@ pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responde
         Operation::DeleteRange(range) => {
             delete_range(ObjectKey::within(keyspace, key)?, range, options)
         }
+        Operation::ListKeys(list) if list.with_types && list.partition_keys => {
+            return Err(Failure::malformed(
+                "items: a listing with types has all keys; leave it out",
+            ));
+        }
         Operation::ListKeys(list) if list.limit == Some(0) => {
             let message = "limit: 0, but must be at least 1; leave it unset to list all keys";
             return Err(Failure::beyond(Reason::Count, 1, message));
@@ -78,6 +99,7 @@ pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responde
             is_from_token: list.cursor.starts_with(ListKeys::TOKEN_PREFIX),
             prefix: key,
             partition_keys: list.partition_keys,
+            with_types: list.with_types,
             limit: list.limit.map(|limit| limit as usize),
             options,
         }),
@@ -252,7 +274,11 @@ fn delete_range(key: ObjectKey, range: DeleteRange, mut options: Options) -> Cal
             ..options
         },
     };
-    Call::DeleteRange { read, options }
+    Call::DeleteRange {
+        read,
+        options,
+        deadline_ms: range.deadline_ms,
+    }
 }
 
 fn object_key(keyspace: Keyspace, key: Bytes, sort: Option<Bytes>) -> Result<ObjectKey, Failure> {

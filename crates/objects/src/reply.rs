@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dynamokv_api::crdt::Elements;
-use dynamokv_api::{Deleted, Item, Items, Keys, Response, Values};
+use dynamokv_api::{DataType, Deleted, Item, Items, Keys, Response, Values};
 use dynamokv_coordinator::{GetReply, PutReply};
 use dynamokv_storage::{ItemRange, ObjectKey, Part, State};
 use dynamokv_vclock::CausalContext;
@@ -29,6 +29,10 @@ pub enum Reply {
     Range(ItemPage),
     /// The keys.
     List(KeyPage),
+    /// The keys, and the types of each.
+    TypedList(KeyPage, Vec<Vec<DataType>>),
+    /// The delete of a value, and the other data of its key.
+    Leaving(Box<Reply>, Vec<DataType>),
     /// How far the delete has come.
     DeleteRange(Deleted),
     /// The replies to the commands.
@@ -84,9 +88,14 @@ impl Responder {
             Reply::Degraded(reply) => as_degraded(self.respond(*reply)),
             Reply::Run(ran) => ran.into(),
             Reply::Crdt(elements) => elements.into(),
-            Reply::List(page) => {
-                let keys = page.keys.iter().map(|key| key.key().clone()).collect();
-                Keys::new(keys, page.next.map(|next| as_named(next).encode())).into()
+            Reply::List(page) => listed(page, Vec::new()),
+            Reply::TypedList(page, types) => listed(page, types),
+            Reply::Leaving(reply, remains) => {
+                let mut response = self.respond(*reply);
+                if let Response::Values(values) = &mut response {
+                    values.remains = remains;
+                }
+                response
             }
         }
     }
@@ -121,6 +130,13 @@ impl Responder {
         let sealed = self.key.as_ref().map(|key| seal(seen, key));
         sealed.unwrap_or_default()
     }
+}
+
+fn listed(page: KeyPage, types: Vec<Vec<DataType>>) -> Response {
+    let names = page.keys.iter().map(|key| key.key().clone()).collect();
+    let mut keys = Keys::new(names, page.next.map(|next| as_named(next).encode()));
+    keys.types = types;
+    keys.into()
 }
 
 fn as_degraded(mut response: Response) -> Response {

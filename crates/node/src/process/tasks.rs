@@ -23,6 +23,7 @@ use crate::recovery::{incomplete_keys, quarantine};
 use crate::registers::{catch_up, sweep};
 use crate::repair::anti_entropy::{self, hash_trees};
 use crate::repair::{expiry, hint_delivery, tombstone_gc};
+use crate::requests::crdt;
 use crate::services::grpc::Services;
 use crate::services::{activity, health};
 
@@ -132,6 +133,7 @@ pub(super) fn spawn(
             keyspace_drops::run(&n.core, &n.core.metadata, &n.core.registers, &w);
         "expiry", MEMBER:
             expiry::deletion::run(&n.core, &n.expired, &w);
+        "key expiry", MEMBER: crdt::sweep::run(&n.core, &n.tombstone_gc, &n.expired, &w);
         "tombstone collection", MEMBER: tombstone_gc::run(&n.tombstone_gc, &w);
         "keyspace creation", MEMBER:
             keyspace_creation::run(&n.core, &n.core.metadata, &n.core.registers, &w);

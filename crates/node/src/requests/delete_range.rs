@@ -11,7 +11,7 @@ use dynamokv_storage::{ObjectKey, State};
 use futures_util::stream::{self, StreamExt};
 
 use super::items::{self, OnLoss, Scope};
-use super::time_left::TimeLeft;
+use super::time_left::{TimeLeft, check_after_read};
 use crate::base::{keyspaces, lost};
 use crate::requests::data_path::DataPath;
 
@@ -28,6 +28,7 @@ pub(super) async fn run(
     keyspace: &KeyspaceSettings,
     mut read: ItemsRequest,
     options: Options,
+    deadline_ms: Option<u64>,
 ) -> Result<Deleted, Error> {
     let time = TimeLeft::of(core, &options);
     let deletion = Deletion {
@@ -45,6 +46,7 @@ pub(super) async fn run(
             }
             Err(late) => Err(late),
         };
+        let page = page.and_then(|page| check_after_read(core, deadline_ms).map(|()| page));
         let page = match page {
             Ok(read) => read.page,
             Err(error) if count == 0 => return Err(error),

@@ -4,20 +4,21 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_api::{Deleted, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
     Terms, View,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_objects::{Call, Reply, WriteCall, WriteKind};
+use dynamokv_objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
 use dynamokv_storage::{Error as StorageError, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
 
+use super::items::{Filling, OnLoss, Scope};
 use super::time_left::TimeLeft;
-use super::{Gate, amend, crdt, delete_range, items, keys, programs, room};
+use super::{Gate, amend, crdt, delete_key, delete_range, items, keys, programs, room, typed_keys};
 use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::cluster::quotas::Charge;
@@ -75,7 +76,7 @@ impl Gate {
 
         self.quorum(view, &keyspace, &mut call)?;
         call.options().timeout = call.method().timeout(call.options().timeout)?;
-        if keyspace.last_writer {
+        if keyspace.last_writer || call.removes_what_it_reads() {
             core.coordinator.check_deadline(call.deadline_ms())?;
         }
 
@@ -152,7 +153,7 @@ impl Gate {
         if of_items.is_some() && !metadata.is_on(Feature::Items) {
             return Err(Error::ItemsOff);
         }
-        if matches!(call, Call::List(listing) if listing.partition_keys)
+        if matches!(call, Call::List(listing) if listing.partition_keys || listing.with_types)
             && !metadata.is_on(items::LIVE_ITEMS)
         {
             return Err(Error::WriteOrderOff { field: "items" });
@@ -167,6 +168,9 @@ impl Gate {
         match call {
             Call::Run(run) => programs::admit(&self.core, keyspace, run.key.keyspace()),
             Call::Crdt(call) => crdt::admit(&self.core, keyspace, call.key.keyspace()),
+            Call::DeleteKey(_) if !metadata.is_on(Feature::WriteOrder) => {
+                Err(Error::WriteOrderOff { field: "all" })
+            }
             Call::Write(write) => self.check_write(keyspace, write),
             _ => Ok(()),
         }
@@ -264,15 +268,27 @@ impl<'a> Admitted<'a> {
         self.call.key()
     }
 
-    /// Runs a read. If that is of one ordinary key, item or element, also returns its visible state.
+    /// Runs a read for a watch, whose page is complete. If the read is of one ordinary key, item or
+    /// element, also returns its visible state.
     pub(super) async fn observe(self) -> Result<(Reply, Option<State>), Error> {
-        if let Call::Crdt(call) = self.call {
-            let ran = crdt::run(self.core, &self.keyspace, *call, self.asked_quorum);
-            let ran = Box::pin(ran).await?;
-            return Ok((Reply::Crdt(ran.response), ran.only_state));
-        }
+        let core = self.core;
+        let degrade = Degrade::IfInformed;
+        let filling = Filling {
+            is_complete: true,
+            ..Filling::default()
+        };
 
-        let reply = self.run(Degrade::IfInformed).await?;
+        let reply = match self.call {
+            Call::Crdt(call) => {
+                let ran = crdt::run(core, &self.keyspace, *call, self.asked_quorum, filling);
+                let ran = Box::pin(ran).await?;
+                return Ok((Reply::Crdt(ran.response), ran.only_state));
+            }
+            Call::Range(request) => {
+                Box::pin(range(core, &self.keyspace, request, degrade, filling)).await?
+            }
+            _ => self.run(degrade).await?,
+        };
         let state = match &reply {
             Reply::Get(read) => Some(read.state.clone()),
             _ => None,
@@ -288,7 +304,9 @@ impl<'a> Admitted<'a> {
             _ if keyspace.linearizable => Way::Alone(self),
             Call::Get(request) => Way::Get(request, keyspace),
             Call::Write(write)
-                if is_blind(core, &keyspace, &write.kind) && !room::is_limited(&keyspace) =>
+                if is_blind(core, &keyspace, &write.kind)
+                    && !room::is_limited(&keyspace)
+                    && !may_leave_data(&keyspace, &write) =>
             {
                 let terms = terms(core, &keyspace, write.repeated, write.deadline_ms);
                 Way::Put(write.request, terms, keyspace)
@@ -336,22 +354,49 @@ impl<'a> Admitted<'a> {
                 Reply::RegisterGet(Box::pin(read).await?)
             }
             Call::Get(request) => Reply::Get(read_visible(core, keyspace, request, degrade).await?),
+            Call::Write(call) if may_leave_data(keyspace, &call) => {
+                Box::pin(delete_key::value_only(
+                    core,
+                    keyspace,
+                    call,
+                    self.asked_quorum,
+                ))
+                .await?
+            }
             Call::Write(call) => write(core, keyspace, call, self.asked_quorum).await?,
             Call::Run(run) => Reply::Run(Box::pin(programs::run(core, *keyspace, run)).await?),
             Call::Crdt(call) => {
-                let ran = Box::pin(crdt::run(core, keyspace, *call, self.asked_quorum)).await?;
+                let ran = Box::pin(crdt::run(
+                    core,
+                    keyspace,
+                    *call,
+                    self.asked_quorum,
+                    Filling::default(),
+                ))
+                .await?;
                 Reply::Crdt(ran.response)
             }
             Call::Range(request) => {
-                let read = Box::pin(items::range(core, request, keyspace, degrade)).await?;
-                Reply::Range(read.page).degraded_if(read.is_degraded)
+                Box::pin(range(core, keyspace, request, degrade, Filling::default())).await?
             }
-            Call::DeleteRange { read, options } => {
-                let deleted = delete_range::run(core, keyspace, read, options);
-                Reply::DeleteRange(Box::pin(deleted).await?)
+            Call::DeleteRange {
+                read,
+                options,
+                deadline_ms,
+            } => {
+                let deleted = delete_range::run(core, keyspace, read, options, deadline_ms);
+                with_clock(core, Box::pin(deleted).await?)
+            }
+            Call::DeleteKey(call) => {
+                let deleted = delete_key::run(core, keyspace, *call, self.asked_quorum);
+                with_clock(core, Box::pin(deleted).await?)
             }
             Call::List(mut listing) => {
                 listing.options.timeout = Some(core.timeout(&listing.options));
+                if listing.with_types {
+                    return Box::pin(typed_keys::list(core, keyspace, listing)).await;
+                }
+
                 let scan = |scan| keys::list(core, scan, keyspace, &listing);
                 Reply::List(Box::pin(listing.page(scan)).await?)
             }
@@ -359,8 +404,30 @@ impl<'a> Admitted<'a> {
     }
 }
 
+async fn range(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    request: ItemsRequest,
+    degrade: Degrade,
+    filling: Filling,
+) -> Result<Reply, Error> {
+    let scope = Scope::Items(OnLoss::Fail);
+    let read = items::fill_page(core, request, keyspace, degrade, scope, filling).await?;
+    Ok(Reply::Range(read.page).degraded_if(read.is_degraded))
+}
+
+fn with_clock(core: &DataPath, mut deleted: Deleted) -> Reply {
+    deleted.clock_ms = Some(core.clock.now_ms());
+    Reply::DeleteRange(deleted)
+}
+
+/// Returns whether a write deletes the value of a key that may hold other data too.
+fn may_leave_data(keyspace: &KeyspaceSettings, write: &WriteCall) -> bool {
+    write.request.value.is_none() && write.request.key.sort().is_none() && !keyspace.linearizable
+}
+
 /// Returns whether a write needs no read before it.
-fn is_blind(core: &DataPath, keyspace: &KeyspaceSettings, kind: &WriteKind) -> bool {
+pub(super) fn is_blind(core: &DataPath, keyspace: &KeyspaceSettings, kind: &WriteKind) -> bool {
     match kind {
         WriteKind::Plain => true,
         WriteKind::Replace => terms(core, keyspace, false, None).last_writer,
@@ -369,7 +436,7 @@ fn is_blind(core: &DataPath, keyspace: &KeyspaceSettings, kind: &WriteKind) -> b
 }
 
 /// Writes a key in the way of its keyspace. `r` is the quorum of a read before the write.
-async fn write(
+pub(super) async fn write(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut call: WriteCall,

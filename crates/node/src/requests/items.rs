@@ -10,22 +10,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::{Failure, Reason};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Degrade, Error, ErrorKind, Fence, GetRequest, Membership, Refusal,
     ReplicaError, Scan, ScanAsk, View,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
-use dynamokv_storage::crdt::{SORT_END, SORT_PREFIX};
+use dynamokv_storage::crdt::{Lifetime, SORT_END, SORT_PREFIX};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{
-    ItemRange, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
-};
+use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, StateHash, Value, lives_until};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use crate::base::merged_page::MergedPage;
+use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::local::problems::redaction::KeyName;
 use crate::repair::{anti_entropy, expiry};
@@ -39,20 +39,6 @@ pub(super) struct PageRead {
     pub(super) page: ItemPage,
     /// Whether fewer than R owners have answered for a part of it.
     pub(super) is_degraded: bool,
-}
-
-/// Returns a page of the items that have a value. It is empty only at the end, or after half of the
-/// timeout.
-///
-/// # Errors
-/// As for a read.
-pub(super) async fn range(
-    core: &DataPath,
-    request: ItemsRequest,
-    settings: &KeyspaceSettings,
-    degrade: Degrade,
-) -> Result<PageRead, Error> {
-    page(core, request, settings, degrade, Scope::Items(OnLoss::Fail)).await
 }
 
 /// What a page does with a [lost](crate::base::lost) item.
@@ -72,13 +58,38 @@ pub(super) enum Scope {
     Elements(OnLoss),
 }
 
-/// As [`range`], with a choice of items.
+/// How a page is filled.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Filling {
+    /// Elements that this hides as a whole take no place in the page. Others keep all siblings.
+    pub(super) lifetime: Lifetime,
+    /// Whether only its count or bytes end the page. It fails at the timeout then.
+    pub(super) is_complete: bool,
+}
+
+/// Returns a page of the items that have a value. It is empty only at the end, or after half of the
+/// timeout.
+///
+/// # Errors
+/// As for a read.
 pub(super) async fn page(
     core: &DataPath,
     request: ItemsRequest,
     settings: &KeyspaceSettings,
     degrade: Degrade,
     scope: Scope,
+) -> Result<PageRead, Error> {
+    fill_page(core, request, settings, degrade, scope, Filling::default()).await
+}
+
+/// As [`page`], by further rules.
+pub(super) async fn fill_page(
+    core: &DataPath,
+    request: ItemsRequest,
+    settings: &KeyspaceSettings,
+    degrade: Degrade,
+    scope: Scope,
+    filling: Filling,
 ) -> Result<PageRead, Error> {
     let (Scope::Items(on_loss) | Scope::Elements(on_loss)) = scope;
     let options = request.options;
@@ -90,7 +101,14 @@ pub(super) async fn page(
         rest: Some(request.range),
     };
     let mut bytes = 0;
-    let time_max = core.timeout(&options) / 2;
+    let timeout = core.timeout(&options);
+    let ends_after = |time_max: Duration| match began.elapsed() {
+        elapsed if !filling.is_complete => Ok(elapsed >= time_max),
+        elapsed if elapsed < timeout => Ok(false),
+        _ => Err(incomplete(core, timeout)),
+    };
+    let is_shown = |value: &Value| !value.is_tombstone() && !filling.lifetime.hides(value);
+
     while let Some(range) = page.rest.take() {
         let missing = request.limit.saturating_sub(page.items.len());
         let reading = Reading {
@@ -153,25 +171,40 @@ pub(super) async fn page(
             let is_lost = state.is_none();
             let state = state.unwrap_or_default();
             let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
-            if is_lost || !visible_values(&state).is_empty() {
+            if is_lost || state.values().any(|(_, value)| is_shown(value)) {
                 bytes += state_bytes(&state);
                 page.items.push((key, state));
             }
             let is_full = page.items.len() >= request.limit || bytes >= PAGE_BYTES_MAX;
             // Each read of a single item takes time, and an owner that was away lists many.
-            if is_full || began.elapsed() >= time_max && was_read {
+            if is_full || was_read && ends_after(timeout / 2)? {
                 if unread > 0 {
                     page.rest = Some(range.behind(&sort));
                 }
                 return Ok(PageRead { page, is_degraded });
             }
         }
-        let is_due = !page.items.is_empty() && began.elapsed() >= PAGE_TIME_MAX;
-        if is_due || began.elapsed() >= time_max {
+
+        let time_max = match page.items.is_empty() {
+            true => timeout / 2,
+            false => PAGE_TIME_MAX.min(timeout / 2),
+        };
+        if page.rest.is_some() && ends_after(time_max)? {
             break;
         }
     }
     Ok(PageRead { page, is_degraded })
+}
+
+fn incomplete(core: &DataPath, timeout: Duration) -> Error {
+    let message = format!(
+        "the page was not complete within {} ms; retry, raise the timeout, or lower the limit",
+        timeout.as_millis()
+    );
+    reported(
+        core.me,
+        Failure::new(ErrorKind::NotApplied, Reason::Unavailable, message),
+    )
 }
 
 fn owners_among(answers: &[Answer]) -> usize {
@@ -458,7 +491,6 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
 mod tests {
     use std::collections::BTreeMap;
 
-    use dynamokv_storage::Value;
     use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;

@@ -1,7 +1,7 @@
 //! Lists the keys of a keyspace. Each partition is listed by as many owners as a read asks.
 //!
 //! Beside its keys, an owner lists one [representative] item for each partition key, with the hash
-//! of its first live item. A listing takes either these or the ordinary keys.
+//! of its first live item. A listing takes these, the ordinary keys, or both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
@@ -11,19 +11,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_antientropy::Ranges;
 use dynamokv_coordinator::{
-    Degrade, Error, GetRequest, Membership, Options, QuorumMode, Refusal, ReplicaError, Scan,
-    ScanAsk, View,
+    Error, GetRequest, Membership, Options, QuorumMode, Refusal, ReplicaError, Scan, ScanAsk, View,
 };
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
-use dynamokv_rpc::{ItemsRequest, KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
+use dynamokv_rpc::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
+use dynamokv_storage::crdt::{Lifetime, is_element, is_lifetime};
 use dynamokv_storage::{
-    ItemRange, Keyspace, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
+    ItemRange, Keyspace, ObjectKey, ScannedRecord, State, StateHash, Value, visible_values,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::items;
+use super::{data_types, items};
 use crate::base::merged_page::MergedPage;
 use crate::base::{keyspaces, lost};
 use crate::membership::rebalance::stream_out;
@@ -63,6 +63,7 @@ pub(super) async fn list(
         settings,
         options,
         partition_keys: asked.partition_keys,
+        with_types: asked.with_types,
     };
     let mut page = KeyPage::default();
     // Doubled from step to step while the partitions hold few keys.
@@ -104,6 +105,7 @@ pub(crate) async fn finds_any(core: &DataPath, keyspace: Keyspace) -> bool {
             keyspace: keyspace.clone(),
             prefix: Bytes::new(),
             partition_keys,
+            with_types: false,
             after: None,
             is_from_token: false,
             limit: None,
@@ -269,12 +271,32 @@ fn key_state(
     if !core.metadata.is_on(items::LIVE_ITEMS) {
         return Ok(None);
     }
+
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
-    let mut first = Some(record).filter(|record| lives_until(&record.state) > now_ms);
+    let mut lifetime = Lifetime::default();
+    let mut lifetime_hash = 0;
+    let mut is_shown = |record: &ScannedRecord| {
+        if is_lifetime(&record.key) {
+            lifetime = Lifetime::of(&record.state).at(now_ms);
+            lifetime_hash = record.hash.0;
+            return false;
+        }
+
+        let is_hidden = |value: &Value| is_element(&record.key) && lifetime.hides(value);
+        let lives = |value: &Value| !value.is_tombstone() && !value.is_expired(now_ms);
+        record
+            .state
+            .values()
+            .any(|(_, value)| lives(value) && !is_hidden(value))
+    };
+
+    let mut is_found = is_shown(&record);
+    let mut first = Some(record).filter(|_| is_found);
     if first.is_none() {
         let look = |record: ScannedRecord| {
             read.add(&record);
-            if lives_until(&record.state) <= now_ms && !read.exceeds(SCAN_ITEMS_MAX) {
+            is_found = is_shown(&record);
+            if !is_found && !read.exceeds(SCAN_ITEMS_MAX) {
                 return ControlFlow::Continue(());
             }
             first = Some(record);
@@ -283,11 +305,13 @@ fn key_state(
         let all = ItemRange::default();
         core.store.walk_live_items(&key, &all, now_ms, look)?;
     }
+
+    let can_tell = now_ms > 0 || lifetime.expires_ms().is_none();
     Ok(first.map(|first| KeyState {
         key,
-        hash: first.hash,
+        hash: StateHash(first.hash.0 ^ lifetime_hash),
         // Otherwise the coordinator reads the range, and only a listing of partition keys fails.
-        live: is_live(core, settings, first.state).unwrap_or(false),
+        live: is_found && can_tell && is_live(core, settings, first.state).unwrap_or(false),
     }))
 }
 
@@ -321,6 +345,7 @@ struct Listing<'a> {
     settings: &'a KeyspaceSettings,
     options: Options,
     partition_keys: bool,
+    with_types: bool,
 }
 
 /// Keys of consecutive partitions.
@@ -386,7 +411,9 @@ impl Listing<'_> {
             .await?;
         let end = PartitionId(partitions.start + scanned.partitions as u32);
         let told = scanned.answers.into_iter().map(|(ask, mut states)| {
-            let is_wanted = |state: &KeyState| state.key.sort().is_some() == self.partition_keys;
+            let is_wanted = |state: &KeyState| {
+                self.with_types || state.key.sort().is_some() == self.partition_keys
+            };
             states.keys.retain(is_wanted);
             let partitions = ask.partitions;
             Told { partitions, states }
@@ -410,7 +437,7 @@ impl Listing<'_> {
     }
 
     async fn read(&self, key: ObjectKey) -> Result<(ObjectKey, bool), Error> {
-        if self.partition_keys {
+        if key.sort().is_some() {
             return Ok((key.clone(), Box::pin(self.has_items(key)).await?));
         }
         let request = GetRequest {
@@ -429,27 +456,12 @@ impl Listing<'_> {
     }
 
     async fn has_items(&self, key: ObjectKey) -> Result<bool, Error> {
-        let mut rest = Some(ItemRange::default());
-        while let Some(range) = rest {
-            let request = ItemsRequest {
-                key: key.clone(),
-                range,
-                limit: 1,
-                options: Options {
-                    mode: QuorumMode::Strict,
-                    ..self.options
-                },
-            };
-            // Owners that agree list a counter, set or map, so its elements must count here too.
-            let scope = items::Scope::Elements(items::OnLoss::Fail);
-            let read = items::page(self.core, request, self.settings, Degrade::Never, scope);
-            let page = read.await?.page;
-            if !page.items.is_empty() {
-                return Ok(true);
-            }
-            rest = page.rest;
-        }
-        Ok(false)
+        let options = Options {
+            mode: QuorumMode::Strict,
+            ..self.options
+        };
+        let types = data_types::beside_value(self.core, self.settings, &key, options).await?;
+        Ok(!types.is_empty())
     }
 }
 

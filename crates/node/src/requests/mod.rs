@@ -10,7 +10,7 @@
 //! | start | all, while the node is in quarantine, no member, or without a catalog | [`gate`] |
 //! | keyspace | what its state, its kind or the cluster's features do not allow | [`gate`] |
 //! | quorum | R or W above N | [`gate`] |
-//! | deadline | a timeout of zero or above the limit; a late attempt, if the last writer wins | [`gate`] |
+//! | deadline | a timeout of zero or above the limit; a late removal or last-writer write | [`gate`] |
 //! | ttl | a value that would outlive the limit of its keyspace | [`gate`] |
 //! | quota | requests, keys or bytes above those of the keyspace | [`gate`], [`room`] |
 //! | admission | a request beyond `in-flight-max` | the coordinator's permit |
@@ -25,8 +25,10 @@
 
 mod amend;
 mod batch;
-mod crdt;
+pub(crate) mod crdt;
 pub(crate) mod data_path;
+mod data_types;
+mod delete_key;
 mod delete_range;
 mod gate;
 mod group;
@@ -40,6 +42,7 @@ pub(crate) mod refusals;
 mod room;
 mod sizes;
 mod time_left;
+mod typed_keys;
 mod watch;
 
 use std::sync::Arc;

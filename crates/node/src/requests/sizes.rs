@@ -60,6 +60,7 @@ async fn count(core: &DataPath, keyspace: Keyspace, partition_keys: bool) -> Res
         keyspace,
         prefix: Bytes::new(),
         partition_keys,
+        with_types: false,
         after: None,
         is_from_token: false,
         limit: Some(LISTED_KEYS_MAX),

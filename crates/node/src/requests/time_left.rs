@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_coordinator::{Error, Options, PauseDetector, RunPeriod};
+use dynamokv_storage::planted::{self, Bug};
 use tokio::time::Instant;
 
 use crate::requests::data_path::DataPath;
@@ -51,4 +52,14 @@ impl<'a> TimeLeft<'a> {
             ..options
         })
     }
+}
+
+/// Checks that a read has ended before the deadline of its attempt. It has then seen nothing that
+/// was written after the call was acknowledged, so what it has seen may be removed at any time.
+///
+/// # Errors
+/// [`Error::DeadlinePassed`].
+pub(super) fn check_after_read(core: &DataPath, deadline_ms: Option<u64>) -> Result<(), Error> {
+    let deadline_ms = deadline_ms.filter(|_| !planted::is(Bug::LateReadRemoved));
+    core.coordinator.check_deadline(deadline_ms)
 }

@@ -3,130 +3,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Kind};
+use dynamokv::api::crdt::{Action, Entry, Kind};
 use dynamokv::api::{
-    DeleteRange, Deleted, Failure, Items, Range, Reason, Request, Store, Trusted, Values, Write,
+    DeleteRange, Deleted, Items, Range, Reason, Request, Store, Trusted, Values, Write,
 };
-use dynamokv::storage::ObjectKey;
 use dynamokv_objects::crdt::sort_key;
 use tokio::time::Instant;
 
-use crate::cluster::{Network, Node, members, set_keyspace, until};
-
-/// The nodes by their places in [`Shop::nodes`].
-const OWNER: usize = 0;
-const OTHER_OWNER: usize = 1;
-const STAND_INS: [usize; 2] = [3, 4];
-const STAND_IN: usize = STAND_INS[1];
-
-const QUORUMS: &str = "read-quorum=2 write-quorum=2";
-
-/// A cluster that is used for one key.
-struct Shop {
-    network: Network,
-    /// The three owners, then the two stand-ins.
-    nodes: [Node; 5],
-}
-
-fn key() -> ObjectKey {
-    ObjectKey::new("shop", "cart").unwrap()
-}
-
-fn add(name: &'static str, amount: i64) -> Action {
-    let name = name.into();
-    Action::Add { name, amount }
-}
-
-fn put(name: &'static str, bytes: &'static str, ttl_s: u64) -> Action {
-    Action::Put {
-        entries: vec![Entry::field(name, bytes)],
-        ttl: Some(Duration::from_secs(ttl_s)),
-    }
-}
-
-fn remove(name: &'static str) -> Action {
-    Action::Remove(vec![name.into()])
-}
-
-fn delete() -> Action {
-    Action::Delete { from: Bytes::new() }
-}
-
-impl Shop {
-    async fn open() -> Self {
-        let network = Network::default();
-        let mut nodes = members(3, &network).await;
-        set_keyspace(&nodes, "shop", QUORUMS).await;
-
-        let view = nodes[0].view();
-        nodes.sort_by_key(|node| !view.stores(node.id(), key().token()));
-        Self { network, nodes }
-    }
-
-    /// Lets these nodes reach only each other, and waits until all have noticed.
-    async fn cut(&self, apart: &[usize]) {
-        *self.network.apart.lock() = apart.iter().map(|at| self.nodes[*at].id()).collect();
-
-        for (at, node) in self.nodes.iter().enumerate() {
-            let side = if apart.contains(&at) {
-                apart.len()
-            } else {
-                5 - apart.len()
-            };
-            until(async || node.view().live.len() == side).await;
-        }
-    }
-
-    async fn send(&self, at: usize, kind: Kind, action: Action) -> Result<Elements, Failure> {
-        let request = Request::new("shop", "cart", Crdt::new(kind, action));
-        self.nodes[at].service().send(&Trusted, request).await
-    }
-
-    async fn map(&self, at: usize, action: Action) -> Elements {
-        self.send(at, Kind::Map, action).await.unwrap()
-    }
-
-    async fn refusal(&self, kind: Kind, action: Action) -> Reason {
-        self.send(STAND_IN, kind, action).await.unwrap_err().reason
-    }
-
-    /// Waits until all nodes list these elements: names, with `=bytes` and `#number`.
-    async fn agrees_on(&self, kind: Kind, expected: &str) {
-        for at in 0..5 {
-            until(async || self.list(at, kind).await.is_ok_and(|list| list == expected)).await;
-        }
-    }
-
-    async fn list(&self, at: usize, kind: Kind) -> Result<String, Failure> {
-        let mut words = Vec::new();
-        let mut next = Some(Bytes::new());
-
-        while let Some(from) = next {
-            let page = self
-                .send(
-                    at,
-                    kind,
-                    Action::List {
-                        from,
-                        limit: Some(2),
-                    },
-                )
-                .await?;
-            for element in page.elements {
-                let mut word = element.name.escape_ascii().to_string();
-                word.extend(
-                    element
-                        .bytes
-                        .map(|bytes| format!("={}", bytes.escape_ascii())),
-                );
-                word.extend(element.number.map(|number| format!("#{number}")));
-                words.push(word);
-            }
-            next = page.next;
-        }
-        Ok(words.join(" "))
-    }
-}
+use crate::cluster::{set_keyspace, until};
+use crate::shop::{
+    OTHER_OWNER, OWNER, QUORUMS, STAND_IN, STAND_INS, Shop, add, delete, key, put, remove,
+};
 
 #[tokio::test(start_paused = true)]
 async fn both_sides_change_a_cart_and_a_remove_takes_only_what_it_has_seen() {

@@ -114,11 +114,13 @@ async fn run(service: &impl KvService, call: Call) -> Result<Reply, Error> {
             range.options.mode = dynamokv_api::QuorumMode::Strict;
             service.range(range).await.map(Reply::Range)
         }
-        Call::List(list) if !list.partition_keys => {
+        Call::List(list) if !list.partition_keys && !list.with_types => {
             let page = list.page(|scan| service.list_keys(scan)).await;
             page.map(Reply::List)
         }
-        Call::List(_) | Call::DeleteRange { .. } | Call::Crdt(_) => Err(Error::ItemsOff),
+        Call::List(_) | Call::DeleteRange { .. } | Call::DeleteKey(_) | Call::Crdt(_) => {
+            Err(Error::ItemsOff)
+        }
     }
 }
 

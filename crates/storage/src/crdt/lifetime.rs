@@ -189,3 +189,81 @@ impl Lifetime {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn merged(concurrent: &[Lifetime]) -> Lifetime {
+        let mut state = State::new();
+        for (node, lifetime) in (0..).zip(concurrent) {
+            let value = Value {
+                content_type: Some(lifetime.content_type()),
+                ..Value::new(HybridTime(0), "")
+            };
+            let dot = Dot::new(ActorId::new(node, Epoch(1)), 1);
+            state.join(State::delta(dot, value, &CausalContext::new()));
+        }
+        Lifetime::of(&state)
+    }
+
+    fn any_lifetime() -> impl Strategy<Value = Lifetime> {
+        (0..4_u64, 0..6_u64, any::<bool>()).prop_map(|(start_ms, length_ms, is_swept)| {
+            let end = match length_ms {
+                0 => End::Unset,
+                5 => End::Never,
+                _ => End::At(start_ms + length_ms),
+            };
+            Lifetime {
+                start_ms,
+                end,
+                is_swept,
+            }
+        })
+    }
+
+    #[test]
+    fn the_format_is_stable() {
+        let texts = [End::Unset, End::At(9), End::Never]
+            .map(|end| Lifetime::default().ending(end).content_type().to_string());
+        assert_eq!(
+            texts,
+            [
+                "crdt/lifetime;0;unset;false",
+                "crdt/lifetime;0;9;false",
+                "crdt/lifetime;0;never;false"
+            ]
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn a_write_is_shown_until_the_end_that_it_has_read(
+            all in vec(any_lifetime(), 1..5),
+            written_ms in 0..9_u64,
+            now_ms in 3..9_u64,
+        ) {
+            let read = all[0];
+            let time = read.time_of_write(written_ms).unwrap_or(HybridTime::new(written_ms, 0));
+            let write = Value::new(time, "");
+
+            if read.end > End::At(now_ms) {
+                prop_assert!(!merged(&all).at(now_ms).hides(&write));
+            }
+            let has_ended = read.expires_ms().is_some_and(|end_ms| end_ms <= now_ms);
+            prop_assert_eq!(merged(&[read]).at(now_ms).hides(&write), has_ended);
+        }
+
+        #[test]
+        fn a_sibling_that_another_includes_changes_no_merge(all in vec(any_lifetime(), 2..8)) {
+            let (first, others) = all.split_first().unwrap();
+            if others.iter().any(|other| other.includes(*first)) {
+                prop_assert_eq!(merged(&all), merged(others));
+            }
+        }
+    }
+}

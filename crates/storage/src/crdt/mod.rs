@@ -13,6 +13,8 @@
 //! A part of one may not, so an actor keeps its epoch only while its record has its totals.
 
 mod lifetime;
+#[doc(hidden)]
+pub mod records;
 mod sibling;
 #[cfg(test)]
 mod tests;
@@ -200,6 +202,7 @@ pub(crate) fn count(record: &State, actor: ActorId, addition: &mut Value) -> Res
     };
 
     let mut totals = totals_of(siblings(record))?;
+    totals.begin(actor, addition.time.millis());
     totals.add(actor, amount);
 
     // The totals must not expire with an earlier lifetime than the additions that they carry on.

@@ -30,6 +30,29 @@ impl Totals {
         self.0.is_empty()
     }
 
+    /// Notes when an actor first adds, for [restores](super::records::overlap). The time is the
+    /// high half of increments that are both added and removed, so it changes no sum.
+    pub(super) fn begin(&mut self, actor: ActorId, now_ms: u64) {
+        let origin = Sums {
+            increments: u128::from(now_ms) << 64,
+            decrements: 0,
+        };
+        self.0.entry(actor).or_insert(Entry {
+            added: origin,
+            removed: origin,
+        });
+    }
+
+    /// Returns when the first actor began that has live additions which `known` lacks. An actor of
+    /// an earlier release has the time 0.
+    pub(super) fn first_ms_beyond(&self, known: &Self) -> Option<u64> {
+        let beyond = self.0.iter().filter(|(actor, entry)| {
+            entry.added != entry.removed && self.progress(**actor) > known.progress(**actor)
+        });
+        let began_ms = beyond.map(|(_, entry)| (entry.removed.increments >> 64) as u64);
+        began_ms.min()
+    }
+
     pub(super) fn add(&mut self, actor: ActorId, amount: i64) {
         // Zero raises both sums by one, so that it creates the counter like any other amount.
         let step = u128::from(amount.unsigned_abs().max(1));

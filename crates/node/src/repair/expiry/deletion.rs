@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Membership, Options, PutRequest, View};
+use dynamokv_coordinator::{Error, Membership, Options, PutRequest, View};
 use dynamokv_ring::Token;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Cursor, ObjectKey, State, Value, crdt};
@@ -98,34 +98,45 @@ async fn delete(base: &Base, key: ObjectKey, now_ms: u64, worker: &Worker) -> bo
     if age.is_ne() {
         return false;
     }
-    let mut request = PutRequest {
-        value: None,
-        content_type: None,
-        context: context_of_expired(&state, now_ms, keyspace.last_writer),
-        return_values: false,
-        idempotency_key: None,
-        options: Options::default(),
-        key,
-    };
-    if request.context.is_empty() {
+    let context = context_of_expired(&state, now_ms, keyspace.last_writer);
+    if context.is_empty() {
         return false;
     }
-
-    // The additions that an expired field has replaced stay removed.
-    if crdt::is_element(&request.key) {
-        let gone = state
-            .values()
-            .filter(|(dot, _)| request.context.covers(dot));
-        let kept = crdt::replacing(None, gone.map(|(_, value)| value));
-        let Ok(content_type) = kept.inspect_err(|error| worker.note(error)) else {
-            return false;
-        };
-        request.content_type = content_type;
-    }
+    let Ok(request) = tombstone(key, &state, context).inspect_err(|error| worker.note(error))
+    else {
+        return false;
+    };
 
     let terms = keyspaces::in_place(&state, &request.context);
     let deleted = base.coordinator.write(request, terms).await;
     deleted.inspect_err(|error| worker.note(error)).is_ok()
+}
+
+/// Returns the delete of those siblings of a state that a context covers.
+///
+/// # Errors
+/// The totals of a counter are unreadable.
+pub(crate) fn tombstone(
+    key: ObjectKey,
+    state: &State,
+    context: CausalContext,
+) -> Result<PutRequest, Error> {
+    // The additions that an expired element has counted or replaced stay removed.
+    let gone = state.values().filter(|(dot, _)| context.covers(dot));
+    let content_type = match crdt::is_element(&key) {
+        true => crdt::replacing(None, gone.map(|(_, value)| value))?,
+        false => None,
+    };
+
+    Ok(PutRequest {
+        key,
+        value: None,
+        content_type,
+        context,
+        return_values: false,
+        idempotency_key: None,
+        options: Options::default(),
+    })
 }
 
 /// Returns the context of a client that has seen everything but the values that stay. Empty if
@@ -137,13 +148,19 @@ fn context_of_expired(state: &State, now_ms: u64, last_writer: bool) -> CausalCo
     let Some(newest) = expired.map(|value| value.time).max() else {
         return CausalContext::new();
     };
-    let stays = |value: &Value| {
+    context_of(state, |value| {
         let is_hidden = last_writer && value.time < newest;
-        !value.is_tombstone() && !value.is_expired(now_ms) && !is_hidden
-    };
-    if planted::is(Bug::RenewalDeleted) || !values().any(stays) {
+        value.is_expired(now_ms) || is_hidden || planted::is(Bug::RenewalDeleted)
+    })
+}
+
+/// Returns a context that covers the tombstones of a state, and the values that `goes` accepts.
+pub(crate) fn context_of(state: &State, goes: impl Fn(&Value) -> bool) -> CausalContext {
+    let stays = |value: &Value| !value.is_tombstone() && !goes(value);
+    if !state.values().any(|(_, value)| stays(value)) {
         return state.context().clone();
     }
+
     let gone = state.values().filter(|(_, value)| !stays(value));
     state.context().only(gone.map(|(dot, _)| *dot))
 }

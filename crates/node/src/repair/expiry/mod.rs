@@ -7,6 +7,7 @@ pub(crate) mod deletion;
 
 use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_gossip::Feature;
+use dynamokv_storage::crdt::Lifetime;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{State, Value, hide_expired, next_expiry};
 
@@ -55,6 +56,17 @@ pub(crate) fn visible(clock: &Clock, state: State) -> Result<State, Error> {
         return Ok(state);
     }
     Ok(hide_expired(state, hidden_until_ms(clock)?))
+}
+
+/// Returns the lifetime that holds now for a counter, set or map.
+///
+/// # Errors
+/// As for [`visible`].
+pub(crate) fn current(clock: &Clock, stored: Lifetime) -> Result<Lifetime, Error> {
+    match stored.expires_ms() {
+        Some(_) => Ok(stored.at(hidden_until_ms(clock)?)),
+        None => Ok(stored),
+    }
 }
 
 /// Returns whether a client gets this value: it is no tombstone, and has not expired.

@@ -1,7 +1,11 @@
 //! The side of the members that a collector asks.
 
+use std::ops::ControlFlow;
+
 use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
 use dynamokv_handoff::{CollectRequest, CollectStep};
+use dynamokv_objects::crdt::lifetime_and_elements;
+use dynamokv_storage::crdt::is_lifetime;
 use dynamokv_storage::{Error, ObjectKey, State, StateHash, WriteSeq, lives_until};
 use tokio::time::Instant;
 
@@ -9,7 +13,8 @@ use super::{PAUSED, TombstoneGc};
 
 /// Answers the collector of a partition. Agrees only under the same ring and open change, and not
 /// within a minute after a pause of this process. An owner must have exactly the tombstone, any
-/// other node that, an obsolete record or nothing.
+/// other node that, an obsolete record or nothing. Asked about the lifetime of a counter, set or
+/// map, such a node must have nothing of that key.
 ///
 /// # Errors
 /// A refusal, with nothing done, or a failure of the store.
@@ -51,6 +56,7 @@ pub(crate) async fn answer(
 
         let answer = match request.step {
             CollectStep::Confirm if owned => gc.store.is_tombstone(key, *hash),
+            CollectStep::Confirm if is_lifetime(key) => has_no_element(gc, key),
             CollectStep::Confirm => has_nothing_older(gc, key, may_go),
             CollectStep::Drop => delete(gc, key, may_go),
         };
@@ -117,4 +123,18 @@ fn has_nothing_older(
         gc.hints.unowned_found();
     }
     Ok((settled.output, settled.seq))
+}
+
+/// As [`has_nothing_older`], for a lifetime and all elements of its key, none of which may be here.
+fn has_no_element(gc: &TombstoneGc, lifetime: &ObjectKey) -> Result<(bool, WriteSeq), Error> {
+    let mut first = None;
+    gc.store
+        .snapshot()
+        .walk_items(lifetime, &lifetime_and_elements(), |record| {
+            first = Some(record.key);
+            ControlFlow::Break(())
+        })?;
+
+    let (is_absent, seq) = has_nothing_older(gc, first.as_ref().unwrap_or(lifetime), |_, _| false)?;
+    Ok((is_absent && first.is_none(), seq))
 }

@@ -23,6 +23,7 @@
 //! durably, under one ring and with no membership change open. `docs/internals/deletes.md` shows for each
 //! place of an old value why that is enough.
 
+pub(crate) mod holders;
 mod member;
 mod obsolete;
 mod presence;
@@ -34,17 +35,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, PauseDetector, ReplicaError, View};
-use dynamokv_handoff::{CollectRequest, CollectStep};
+use dynamokv_handoff::CollectStep;
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation};
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::holders::Vote;
 pub(crate) use self::member::answer;
-pub(crate) use self::presence::is_in_minority;
-use self::presence::{Presence, has_majorities, is_collector};
+use self::presence::{Presence, has_majorities};
+pub(crate) use self::presence::{is_collector, is_in_minority};
 use self::schedule::{Needs, Schedule};
 use self::search::Search;
 use crate::NodeConfig;
@@ -53,16 +54,12 @@ use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::settings::Metadata;
 use crate::repair::agenda::Agenda;
-use crate::repair::recipients::{accepted_by_all, by_recipient};
+use crate::repair::recipients::accepted_by_all;
 
 /// Greatest number of tombstones in one message.
 const PAGE_ITEMS: usize = 256;
 /// Greatest size of their keys together.
 const PAGE_BYTES: usize = 1 << 20;
-/// Greatest number of members that are asked at the same time.
-const ASKED_AT_ONCE: usize = 32;
-/// Longest time for a member to look the tombstones up and to sync.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time between two looks at the agenda.
 const EVERY: Duration = Duration::from_secs(1);
 /// Longest pause after a member has not answered.
@@ -70,7 +67,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// Answer of a node in the minute after a pause of its process.
 const PAUSED: &str = "this process was paused in the last minute; earlier operations may still run";
 
-/// A tombstone as [`CollectRequest`] names it: its key, and the hash of its exact state.
+/// A tombstone as a request names it: its key, and the hash of its exact state.
 type Found = (ObjectKey, StateHash);
 
 /// What the collection of tombstones uses, and what it waits for.
@@ -85,6 +82,12 @@ pub(crate) struct TombstoneGc {
 deref_to_base!(TombstoneGc);
 
 impl TombstoneGc {
+    fn presence(&self, view: &View) -> Presence {
+        self.cluster
+            .gossip()
+            .with(|gossip| Presence::of(view, gossip))
+    }
+
     /// Returns the present rules, or `None` if the clock is too uncertain to measure ages.
     fn schedule(&self, view: &View) -> Option<Schedule<'_>> {
         Some(Schedule {
@@ -201,8 +204,7 @@ impl Collector<'_> {
     async fn step(&mut self, search: &mut Search) -> Result<Option<Duration>, crate::Error> {
         let gc = self.gc;
         self.view = gc.cluster.view();
-        let gossip = gc.cluster.gossip();
-        let presence = gossip.with(|gossip| Presence::of(&self.view, gossip));
+        let presence = gc.presence(&self.view);
         if presence != self.presence {
             search.request_pass();
             self.awaits_members &= !presence.is_complete();
@@ -212,6 +214,11 @@ impl Collector<'_> {
         let Some(schedule) = gc.schedule(&self.view) else {
             return Ok(None);
         };
+
+        let counted = gc.store.count_tombstones(PAGE_ITEMS);
+        let is_counting = counted
+            .inspect_err(|error| self.worker.note(error))
+            .unwrap_or(false);
 
         // Fill the agenda, and advance the tombstones that are due.
         let has_searched = search.step(gc, &self.view, &schedule, self.worker);
@@ -228,7 +235,9 @@ impl Collector<'_> {
         }
 
         confirmed.and(removed)?;
-        Ok(due.overdue.or(has_searched.then_some(Duration::ZERO)))
+        Ok(due
+            .overdue
+            .or((has_searched || is_counting).then_some(Duration::ZERO)))
     }
 
     /// Takes a page of due tombstones from the agenda, and sorts them by their next step. Drops
@@ -355,38 +364,19 @@ impl Collector<'_> {
             return Ok(tombstones);
         }
 
-        // Find the nodes to ask, each with the indices of its tombstones.
         let gc = self.gc;
-        let tokens = tombstones.iter().map(|(key, _)| key.token());
-        let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token));
-        let by_recipient: Vec<(NodeId, Vec<usize>)> = by_recipient.into_iter().collect();
-
-        // Ask them, a limited number at a time.
-        let mut answers = Vec::with_capacity(by_recipient.len());
-        for some in by_recipient.chunks(ASKED_AT_ONCE) {
-            let asked = some.iter().map(|(to, indices)| {
-                let found = indices.iter().filter_map(|nth| tombstones.get(*nth));
-                let request = CollectRequest {
-                    step,
-                    tombstones: found.cloned().collect(),
-                };
-                let fence = self.view.fence;
-                async move {
-                    let transport = &gc.transport;
-                    let answer = transport
-                        .collect_tombstones(*to, fence, &request, ANSWER_TIMEOUT)
-                        .await;
-                    gc.coordinator.report(*to, &answer);
-                    (*to, answer)
-                }
-            });
-            answers.extend(join_all(asked).await);
-        }
+        let needed = |token| self.needed(step, token);
+        let votes = holders::ask(gc, self.view.fence, step, &tombstones, needed).await;
 
         // Collect the votes, and note for operators which members delay the collection.
         let mut failure = None;
-        let mut agreed = Vec::with_capacity(answers.len());
-        for ((_, indices), (from, answer)) in by_recipient.into_iter().zip(answers) {
+        let mut agreed = Vec::with_capacity(votes.len());
+        for Vote {
+            from,
+            indices,
+            answer,
+        } in votes
+        {
             match answer {
                 Ok(flags) => {
                     let refused = flags.iter().filter(|agrees| !**agrees).count();

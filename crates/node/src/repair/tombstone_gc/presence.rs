@@ -44,7 +44,7 @@ impl Presence {
 }
 
 /// Returns whether this node is the first live owner in the ring that reads go to.
-pub(super) fn is_collector(view: &View, token: Token) -> bool {
+pub(crate) fn is_collector(view: &View, token: Token) -> bool {
     let mut owners = view.read_ring().owners(token).iter();
     owners.find(|owner| is_live(view, **owner)) == Some(&view.me)
 }

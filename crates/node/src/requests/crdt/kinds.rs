@@ -3,29 +3,46 @@
 //! The check takes no lock, so concurrent writes can give a key several types. Each of them then
 //! works as if it were alone.
 
-use bytes::Bytes;
 use dynamokv_api::crdt::Kind;
-use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_api::{DataType, ErrorKind, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership};
-use dynamokv_objects::ItemsRequest;
-use dynamokv_objects::crdt::{element_of, range_of};
-use dynamokv_storage::crdt::{SORT_END, SORT_PREFIX};
+use dynamokv_objects::crdt::{all_elements, element_of, lifetime_and_elements, range_of};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 
 use super::Run;
 use super::read::Purpose;
 use crate::repair::expiry;
-use crate::requests::gate;
-use crate::requests::items::{self, OnLoss};
+use crate::requests::data_types::Search;
+use crate::requests::{gate, items};
 
 /// A read for a check leaves most of the time to the write after it.
 const CHECK_SHARES: u32 = 4;
 
 impl Run<'_> {
     pub(super) async fn kinds(&mut self) -> Result<(), Error> {
-        self.response.kinds = self.find_kinds(None).await?;
-        self.response.kinds.sort();
+        self.response.kinds = self.find_kinds(lifetime_and_elements(), None, 1).await?;
         Ok(())
+    }
+
+    /// Returns whether the key has elements of the type that the request names, or else of any.
+    ///
+    /// # Errors
+    /// Those of a read; or the key has another type, or only a plain value.
+    pub(super) async fn exists(&mut self) -> Result<bool, Error> {
+        let found = self
+            .find_kinds(all_elements(), self.kind, Purpose::Remove.shares())
+            .await?;
+
+        match (found.first(), self.kind) {
+            (Some(other), Some(kind)) if !found.contains(&kind) => {
+                Err(self.wrong_type(other.name(), kind))
+            }
+            (None, _) if self.has_plain_value().await? => {
+                let message = "not applied: the key is a plain value; give it a ttl by `touch`";
+                Err(self.refusal(ErrorKind::Precondition, Reason::WrongType, message))
+            }
+            (first, _) => Ok(first.is_some()),
+        }
     }
 
     /// Checks once in a request that the key has this type, or none. `is_found` says whether the
@@ -36,13 +53,17 @@ impl Run<'_> {
         purpose: Purpose,
         is_found: bool,
     ) -> Result<(), Error> {
-        if std::mem::replace(&mut self.has_checked_kind, true) || is_found {
+        if std::mem::replace(&mut self.has_checked_kind, true)
+            || is_found
+            || self.lifetime.has_ended
+        {
             return Ok(());
         }
 
         let core = self.core;
         let view = core.cluster.view();
-        if view.answers(self.key.token()) {
+        let needs_quorum = purpose == Purpose::Write && self.may_inherit_end();
+        if view.answers(self.key.token()) && !needs_quorum {
             let own = async { items::has_live(core, &self.key, &range_of(kind, b"")) };
             if core.blocking.run(own).await {
                 return Ok(());
@@ -50,7 +71,8 @@ impl Run<'_> {
         }
 
         // Only a type that is seen is refused: a failure here must not make the key unwritable.
-        let Ok(found) = Box::pin(self.find_kinds(Some(kind))).await else {
+        let Ok(found) = Box::pin(self.find_kinds(all_elements(), Some(kind), CHECK_SHARES)).await
+        else {
             return Ok(());
         };
         let other = match found.first() {
@@ -61,12 +83,15 @@ impl Run<'_> {
             }
             _ => return Ok(()),
         };
+        Err(self.wrong_type(other, kind))
+    }
 
+    fn wrong_type(&self, other: &str, kind: Kind) -> Error {
         let message = format!(
             "not applied: the key is a {other}, not a {kind}; use another key, or delete the \
              {other} first"
         );
-        Err(self.refusal(ErrorKind::Precondition, Reason::WrongType, message))
+        self.refusal(ErrorKind::Precondition, Reason::WrongType, message)
     }
 
     /// Returns the [witness](super::witnesses) that a read should take along.
@@ -84,6 +109,7 @@ impl Run<'_> {
     /// Takes the type as checked if the witness exists.
     pub(super) fn hear_witness(&mut self, witness: &ObjectKey, state: State) {
         let state = expiry::visible_after_write(&self.core.clock, state);
+        let state = self.lifetime.current.hide(state).unwrap_or_default();
         self.core.witnesses.remember(witness, &state);
         self.has_checked_kind |= lives_until(&state) > 0;
     }
@@ -98,39 +124,31 @@ impl Run<'_> {
         Ok(read.is_ok_and(|found| lives_until(&found.state) > 0))
     }
 
-    /// Reads the first element of each type, until it meets the `wanted` one.
-    async fn find_kinds(&mut self, wanted: Option<Kind>) -> Result<Vec<Kind>, Error> {
-        let mut kinds = Vec::new();
-        let mut from = Bytes::from_static(SORT_PREFIX);
+    /// Returns the types of the key, in one of `shares` of the time. It may end at the `wanted` one.
+    async fn find_kinds(
+        &mut self,
+        range: ItemRange,
+        wanted: Option<Kind>,
+        shares: u32,
+    ) -> Result<Vec<Kind>, Error> {
+        let search = Search {
+            wanted: wanted.map(DataType::Crdt),
+            lifetime: self.lifetime.current,
+            ..Search::default()
+        };
+        let options = self.read_options(shares)?;
+        let found = search
+            .run(self.core, self.keyspace, &self.key, range, options)
+            .await?;
 
-        loop {
-            let request = ItemsRequest {
-                key: self.key.clone(),
-                range: ItemRange {
-                    from,
-                    to: Bytes::from_static(SORT_END),
-                    reverse: false,
-                },
-                limit: 1,
-                options: self.read_options(if wanted.is_some() { CHECK_SHARES } else { 1 })?,
-            };
-            let page = self.read_page(request, OnLoss::List).await?;
-
-            let first = page.items.first();
-            if let Some((element, state)) = first {
-                self.core.witnesses.remember(element, state);
-            }
-
-            let kind = first
-                .and_then(|(key, _)| element_of(key.sort()?))
-                .map(|(kind, _)| kind);
-            kinds.extend(kind);
-            from = match (kind, page.rest) {
-                (Some(kind), Some(_)) if Some(kind) != wanted => range_of(kind, b"").to,
-                (None, Some(rest)) if wanted.is_none() => rest.from,
-                (None, Some(_)) => return Err(Error::TooLate),
-                _ => return Ok(kinds),
-            };
+        if let Some((element, state)) = &found.example {
+            self.core.witnesses.remember(element, state);
         }
+        self.response.degraded |= found.is_degraded;
+        self.lifetime.current = found.lifetime;
+        self.lifetime.is_vacant = found.types.is_empty() && !found.is_degraded;
+
+        let is_found = |kind: &Kind| found.types.contains(&DataType::Crdt(*kind));
+        Ok(Kind::ALL.iter().copied().filter(is_found).collect())
     }
 }

@@ -2,23 +2,29 @@
 //! rules of one element.
 //!
 //! Each write [reads](read) its elements first, and [replaces](write) what it has seen. No record
-//! names the type of a key: the key has the [`kinds`] of which it has elements.
+//! names the type of a key: the key has the [`kinds`] of which it has elements. Its [`lifetime`]
+//! hides the [`expired`] ones, which the next write or the [`sweep`] removes.
 
+mod expired;
 mod kinds;
+mod lifetime;
 mod read;
+pub(crate) mod sweep;
 pub(super) mod witnesses;
 mod write;
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
-use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
+use dynamokv_api::{Attempt, Deleted, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, Options};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_objects::DeleteKeyCall;
 use dynamokv_objects::crdt::{CrdtCall, sort_key};
-use dynamokv_storage::{Keyspace, ObjectKey, State};
+use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, State};
 
 use super::data_path::DataPath;
-use super::time_left::TimeLeft;
+use super::items::Filling;
+use super::time_left::{TimeLeft, check_after_read};
 use crate::base::relayed::reported;
 use crate::cluster::settings::added::CRDTS;
 use crate::cluster::settings::first_use;
@@ -75,6 +81,7 @@ pub(super) async fn run(
     keyspace: &KeyspaceSettings,
     call: CrdtCall,
     r: Option<usize>,
+    filling: Filling,
 ) -> Result<Ran, Error> {
     let of_keyspace = keyspace
         .value_bytes_max
@@ -84,54 +91,70 @@ pub(super) async fn run(
     let Crdt {
         kind,
         action,
-        attempt,
+        mut attempt,
         ..
     } = call.crdt;
-    let mut run = Run {
-        core,
-        keyspace,
-        key: call.key,
-        attempt,
-        time: TimeLeft::of(core, &call.options),
-        options: call.options,
-        r: r.or(keyspace.read_quorum.map(|r| r.get() as usize)),
-        has_checked_kind: false,
-        has_written: false,
-        response: Elements::default(),
-        only_state: None,
-    };
+    let is_addition = !action.is_repeatable();
+    attempt.deadline_ms = attempt.deadline_ms.filter(|_| action.has_deadline());
 
+    let mut run = Run::new(core, keyspace, call.key, attempt, call.options, r);
+    run.kind = kind;
+    run.filling = filling;
+
+    // An addition must not pay for moving the futures of the other actions.
     let ran = match (kind, action) {
-        (_, Action::Kinds) => run.kinds().await,
-        (Some(kind), Action::Get(names)) => run.get(kind, names).await,
-        (Some(kind), Action::List { from, limit }) => run.list(kind, from, limit).await,
-        (Some(kind), Action::Size { from }) => run.size(kind, from).await,
         (Some(kind), Action::Add { name, amount }) => run.add(kind, name, amount).await,
-        (Some(kind), Action::Put { entries, .. }) => run.put(kind, entries).await,
-        (Some(kind), Action::Remove(names)) => run.remove(kind, names).await,
-        (Some(kind), Action::Delete { from }) => run.delete(kind, from).await,
-        _ => Err(Error::Malformed {
-            field: "action",
-            rule: "unknown to this node",
-        }),
+        (_, action) => Box::pin(run.other(action)).await,
     };
+    ran.map_err(|error| run.failure(error))?;
 
-    match ran {
-        Ok(()) => Ok(Ran {
-            response: run.response,
-            only_state: run.only_state,
-        }),
-        Err(error) if run.has_written => Err(reported(core.me, partly_applied(error.into()))),
-        Err(error) => Err(error),
+    let mut response = run.response;
+    response.expires_ms = run
+        .lifetime
+        .current
+        .expires_ms()
+        .filter(|_| !run.lifetime.is_vacant);
+    if !is_addition || response.expires_ms.is_some() {
+        response.clock_ms = Some(core.clock.now_ms());
     }
+    Ok(Ran {
+        response,
+        only_state: run.only_state,
+    })
 }
 
-/// Once an element is written, no failure may say that nothing was done.
-fn partly_applied(mut failure: Failure) -> Failure {
-    let cause = failure.message.replace("not applied: ", "");
-    failure.message = format!("unknown: only some members or fields are changed: {cause}");
+/// Removes the elements in a range, of whatever type, for up to half of the timeout.
+pub(super) async fn delete_all(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    call: &DeleteKeyCall,
+    range: ItemRange,
+    r: Option<usize>,
+) -> Result<Deleted, Error> {
+    let attempt = call.delete.attempt.clone();
+    let mut run = Run::new(core, keyspace, call.key.clone(), attempt, call.options, r);
+    let rest = run
+        .delete_within(range)
+        .await
+        .map_err(|error| run.failure(error))?;
+
+    let mut deleted = Deleted::new(run.response.count, rest.map(|rest| rest.from));
+    deleted.degraded = run.response.degraded;
+    Ok(deleted)
+}
+
+/// Once a part of a key is written, no failure may say that nothing was done.
+pub(super) fn partly_applied(core: &DataPath, error: Error) -> Error {
+    const PARTLY: &str = "unknown: only some members or fields are changed: ";
+
+    let mut failure = Failure::from(error);
+    let cause = failure
+        .message
+        .replace("not applied: ", "")
+        .replace(PARTLY, "");
+    failure.message = [PARTLY, &cause].concat();
     failure.kind = ErrorKind::Unknown;
-    failure
+    reported(core.me, failure)
 }
 
 /// One request in progress.
@@ -139,18 +162,77 @@ struct Run<'a> {
     core: &'a DataPath,
     keyspace: &'a KeyspaceSettings,
     key: ObjectKey,
+    /// The type that the request names.
+    kind: Option<Kind>,
     attempt: Attempt,
     time: TimeLeft<'a>,
     /// Those of the request. For a write they have W and the ttl.
     options: Options,
     r: Option<usize>,
+    filling: Filling,
+    lifetime: lifetime::Known,
     has_checked_kind: bool,
     has_written: bool,
     response: Elements,
     only_state: Option<State>,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    fn new(
+        core: &'a DataPath,
+        keyspace: &'a KeyspaceSettings,
+        key: ObjectKey,
+        attempt: Attempt,
+        options: Options,
+        r: Option<usize>,
+    ) -> Self {
+        Self {
+            core,
+            keyspace,
+            key,
+            kind: None,
+            attempt,
+            time: TimeLeft::of(core, &options),
+            options,
+            r: r.or(keyspace.read_quorum.map(|r| r.get() as usize)),
+            filling: Filling::default(),
+            lifetime: lifetime::Known::default(),
+            has_checked_kind: false,
+            has_written: false,
+            response: Elements::default(),
+            only_state: None,
+        }
+    }
+
+    /// Runs any action but an addition.
+    async fn other(&mut self, action: Action) -> Result<(), Error> {
+        match (self.kind, action) {
+            (_, Action::Kinds) => self.kinds().await,
+            (_, Action::Expire(expiry)) => self.expire(expiry).await,
+            (Some(kind), Action::Get(names)) => self.get(kind, names).await,
+            (Some(kind), Action::List { from, limit }) => self.list(kind, from, limit).await,
+            (Some(kind), Action::Size { from }) => self.size(kind, from).await,
+            (Some(kind), Action::Put { entries, .. }) => self.put(kind, entries).await,
+            (Some(kind), Action::Remove(names)) => self.remove(kind, names).await,
+            (Some(kind), Action::Delete { from }) => self.delete(kind, from).await,
+            _ => Err(Error::Malformed {
+                field: "action",
+                rule: "unknown to this node",
+            }),
+        }
+    }
+
+    fn failure(&self, error: Error) -> Error {
+        match self.has_written {
+            true => partly_applied(self.core, error),
+            false => error,
+        }
+    }
+
+    fn check_deadline(&self) -> Result<(), Error> {
+        check_after_read(self.core, self.attempt.deadline_ms)
+    }
+
     fn key_of(&self, kind: Kind, name: &Bytes) -> Result<ObjectKey, Error> {
         Ok(self.key.with_sort(sort_key(kind, name))?)
     }

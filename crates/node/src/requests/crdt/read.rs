@@ -8,16 +8,16 @@ use dynamokv_coordinator::{
 };
 use dynamokv_objects::ItemsRequest;
 use dynamokv_objects::crdt::{element_of, range_of};
-use dynamokv_rpc::ItemPage;
-use dynamokv_storage::crdt::Content;
-use dynamokv_storage::{ObjectKey, State};
+use dynamokv_storage::crdt::{Content, Lifetime, siblings};
+use dynamokv_storage::{ItemRange, ObjectKey, State, Value};
 use futures_util::StreamExt;
+use futures_util::future::join;
 
 use super::{AT_ONCE, Run};
 use crate::base::lost;
 use crate::base::relayed::reported;
 use crate::repair::expiry;
-use crate::requests::items::{self, OnLoss, Scope};
+use crate::requests::items::{self, Filling, OnLoss, PageRead, Scope};
 
 /// Limit of the bytes of several fields that one request reads by their names.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -34,7 +34,10 @@ pub(super) enum Purpose {
 /// An element as a read has found it.
 pub(super) struct Seen {
     pub(super) key: ObjectKey,
+    /// As readers get it.
     pub(super) state: State,
+    /// The stored state, if the lifetime of the key hides some of it.
+    pub(super) expired: Option<Box<State>>,
     pub(super) content: Content,
     /// Whether no replica has a readable copy.
     pub(super) is_lost: bool,
@@ -42,12 +45,23 @@ pub(super) struct Seen {
     pub(super) owner: Option<NodeId>,
 }
 
+/// The beginning of a range of elements.
+pub(super) struct Page {
+    pub(super) seen: Vec<Seen>,
+    pub(super) rest: Option<ItemRange>,
+}
+
 impl Seen {
-    fn of(key: ObjectKey, state: State) -> Result<Self, Error> {
+    fn of(key: ObjectKey, stored: State, lifetime: Lifetime) -> Result<Self, Error> {
+        let has_expired = siblings(&stored).any(|sibling| lifetime.hides(sibling));
+        let expired = has_expired.then(|| Box::new(stored.clone()));
+        let state = lifetime.hide(stored)?;
+
         Ok(Self {
             key,
             content: Content::of(&state)?,
             state,
+            expired,
             is_lost: false,
             owner: None,
         })
@@ -102,85 +116,123 @@ impl Run<'_> {
         limit: Option<u32>,
     ) -> Result<(), Error> {
         let limit = limit.map_or(ELEMENTS_MAX, |limit| limit as usize);
-        let seen = self.page(kind, &from, limit, Purpose::Answer).await?;
+        let page = self
+            .page(range_of(kind, &from), limit, Purpose::Answer)
+            .await?;
 
-        self.response.elements = seen.iter().filter_map(Seen::element).collect();
+        self.response.elements = page.seen.iter().filter_map(Seen::element).collect();
+        self.leave(page.rest);
         Ok(())
     }
 
     pub(super) async fn size(&mut self, kind: Kind, from: Bytes) -> Result<(), Error> {
-        let mut next = Some(from);
-        while let Some(from) = next {
-            let seen = self
-                .page(kind, &from, ELEMENTS_MAX, Purpose::Answer)
-                .await?;
-            self.response.count += count_present(&seen);
-            next = self.next_in_time();
+        let mut range = range_of(kind, &from);
+        loop {
+            let page = self.page(range, ELEMENTS_MAX, Purpose::Answer).await?;
+            self.response.count += count_present(&page.seen);
+
+            match page.rest {
+                Some(rest) if !self.time.is_half_over() => range = rest,
+                rest => {
+                    self.leave(rest);
+                    return Ok(());
+                }
+            }
         }
-        Ok(())
     }
 
-    /// Returns where the next page begins, unless the client must ask for it.
-    pub(super) fn next_in_time(&self) -> Option<Bytes> {
-        self.response
-            .next
-            .clone()
-            .filter(|_| !self.time.is_half_over())
+    /// Tells the client where its next request begins.
+    pub(super) fn leave(&mut self, rest: Option<ItemRange>) {
+        let next = rest.and_then(|rest| element_of(&rest.from));
+        self.response.next = next.map(|(_, name)| name);
     }
 
-    /// Reads a page, and notes in the response where the next one begins.
+    /// Reads a page, and the lifetime beside the first one.
     pub(super) async fn page(
         &mut self,
-        kind: Kind,
-        from: &Bytes,
+        range: ItemRange,
         limit: usize,
         purpose: Purpose,
-    ) -> Result<Vec<Seen>, Error> {
-        let request = ItemsRequest {
-            key: self.key.clone(),
-            range: range_of(kind, from),
-            limit,
-            options: self.read_options(purpose.shares())?,
-        };
-        let on_loss = match purpose {
-            Purpose::Answer => OnLoss::Fail,
-            Purpose::Write | Purpose::Remove => OnLoss::List,
-        };
-        let page = self.read_page(request, on_loss).await?;
+    ) -> Result<Page, Error> {
+        let (reply, read) = join(
+            self.ask_lifetime(purpose),
+            self.read_page(&range, limit, purpose),
+        )
+        .await;
+        let mut read = read?;
 
-        let next = page.rest.and_then(|rest| element_of(&rest.from));
-        self.response.next = next.map(|(_, name)| name);
-        if from.is_empty() {
-            self.check_kind(kind, purpose, !page.items.is_empty())
+        if let Some(reply) = reply {
+            self.hear_lifetime(reply, purpose).await?;
+
+            // Expired elements must not take the places of others.
+            let hides = |sibling: &Value| self.lifetime.current.hides(sibling);
+            let is_short = read
+                .page
+                .items
+                .iter()
+                .any(|(_, state)| siblings(state).any(hides));
+            if is_short && read.page.rest.is_some() && purpose == Purpose::Answer {
+                read = self.read_page(&range, limit, purpose).await?;
+            }
+        }
+        self.response.degraded |= read.is_degraded;
+
+        if let Some(kind) = self.kind.filter(|kind| range == range_of(*kind, b"")) {
+            self.check_kind(kind, purpose, !read.page.items.is_empty())
                 .await?;
         }
+        self.check_deadline()?;
 
         let seen = |(key, state): (ObjectKey, State)| {
             Ok(Seen {
                 is_lost: state.is_unknown(),
-                ..Seen::of(key, state)?
+                ..Seen::of(key, state, self.lifetime.current)?
             })
         };
-        page.items.into_iter().map(seen).collect()
+        Ok(Page {
+            seen: read
+                .page
+                .items
+                .into_iter()
+                .map(seen)
+                .collect::<Result<_, Error>>()?,
+            rest: read.page.rest,
+        })
     }
 
-    pub(super) async fn read_page(
-        &mut self,
-        request: ItemsRequest,
-        on_loss: OnLoss,
-    ) -> Result<ItemPage, Error> {
+    async fn read_page(
+        &self,
+        range: &ItemRange,
+        limit: usize,
+        purpose: Purpose,
+    ) -> Result<PageRead, Error> {
+        let request = ItemsRequest {
+            key: self.key.clone(),
+            range: range.clone(),
+            limit,
+            options: self.read_options(purpose.shares())?,
+        };
+
+        // A delete takes the expired elements too, which an unseen extension would bring back.
+        let (on_loss, lifetime) = match purpose {
+            Purpose::Answer => (OnLoss::Fail, self.lifetime.current),
+            Purpose::Write | Purpose::Remove => (OnLoss::List, Lifetime::default()),
+        };
         let scope = Scope::Elements(on_loss);
-        let read = items::page(
+        let filling = Filling {
+            lifetime,
+            ..self.filling
+        };
+
+        let read = items::fill_page(
             self.core,
             request,
             self.keyspace,
             Degrade::IfInformed,
             scope,
+            filling,
         );
-        let read = Box::pin(read).await?;
-
-        self.response.degraded |= read.is_degraded;
-        Ok(read.page)
+        Box::pin(read).await
     }
 
     /// Reads elements as one batch, and returns them in the order of `names`.
@@ -193,7 +245,8 @@ impl Run<'_> {
         let core = self.core;
         let keys = names.iter().map(|name| self.key_of(kind, name));
         let keys: Vec<ObjectKey> = keys.collect::<Result<_, _>>()?;
-        core.prefetch(&keys).await;
+        let lifetime = self.unread_lifetime();
+        core.prefetch(keys.iter().chain(&lifetime)).await;
 
         let options = self.read_options(purpose.shares())?;
         let degrade = match self.goes_on_unread(purpose) {
@@ -203,7 +256,7 @@ impl Run<'_> {
         let witness = self
             .witness(kind, purpose)
             .filter(|key| !keys.contains(key));
-        let wanted = keys.iter().chain(&witness).cloned();
+        let wanted = keys.iter().chain(&witness).chain(&lifetime).cloned();
         let reads = Vec::from_iter(wanted.map(|key| GetRequest { key, options }));
         let mut replies: Vec<_> = core
             .coordinator
@@ -212,6 +265,11 @@ impl Run<'_> {
             .await;
         replies.sort_by_key(|(index, _)| *index);
 
+        if lifetime.is_some()
+            && let Some((_, reply)) = replies.pop()
+        {
+            self.hear_lifetime(reply, purpose).await?;
+        }
         if let Some(witness) = witness
             && let Some((_, Ok(reply))) = replies.pop()
         {
@@ -228,6 +286,8 @@ impl Run<'_> {
             self.check_kind(kind, purpose, count_present(&seen) > 0)
                 .await?;
         }
+
+        self.check_deadline()?;
         Ok(seen)
     }
 
@@ -238,17 +298,18 @@ impl Run<'_> {
         purpose: Purpose,
     ) -> Result<Seen, Error> {
         let core = self.core;
+        let lifetime = self.lifetime.current;
         let reply = match reply.map_err(|error| lost::explain(&core.cluster.view(), error)) {
             Ok(reply) => reply,
             Err(error) if error.kind() == ErrorKind::Damaged && purpose != Purpose::Answer => {
                 return Ok(Seen {
                     is_lost: true,
-                    ..Seen::of(key, State::new())?
+                    ..Seen::of(key, State::new(), lifetime)?
                 });
             }
             Err(Error::Unreadable { .. }) if self.goes_on_unread(purpose) => {
                 self.response.degraded = true;
-                return Seen::of(key, State::new());
+                return Seen::of(key, State::new(), lifetime);
             }
             Err(error) => return Err(error),
         };
@@ -267,7 +328,7 @@ impl Run<'_> {
             .filter(|answer| answer.kind == AnswerKind::Replica);
         Ok(Seen {
             owner: owners.next().map(|answer| answer.node),
-            ..Seen::of(key, state)?
+            ..Seen::of(key, state, lifetime)?
         })
     }
 
@@ -278,7 +339,7 @@ impl Run<'_> {
 
 impl Purpose {
     /// A read before a write leaves half of the time to that.
-    fn shares(self) -> u32 {
+    pub(super) fn shares(self) -> u32 {
         if self == Self::Answer { 1 } else { 2 }
     }
 }

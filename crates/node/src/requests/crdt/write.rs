@@ -8,9 +8,10 @@ use bytes::Bytes;
 use dynamokv_api::crdt::{Entry, Kind};
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
-use dynamokv_storage::Usage;
-use dynamokv_storage::crdt::{self, ADDITION};
+use dynamokv_objects::crdt::range_of;
+use dynamokv_storage::crdt::{self, ADDITION, Lifetime};
 use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ItemRange, Usage};
 use dynamokv_vclock::CausalContext;
 use futures_util::StreamExt;
 
@@ -50,6 +51,8 @@ impl Run<'_> {
                 expiry::admit(&self.core.clock, &self.core.metadata, &mut write)?;
                 writes.push(write);
             }
+
+            self.renew().await?;
             self.write_all(writes).await?;
         }
         Ok(())
@@ -61,6 +64,9 @@ impl Run<'_> {
 
         for names in names.chunks(AT_ONCE) {
             let seen = self.read(kind, names, Purpose::Remove).await?;
+            if count_present(&seen) > 0 {
+                self.renew().await?;
+            }
             self.remove_seen(&seen).await?;
         }
         Ok(())
@@ -68,24 +74,39 @@ impl Run<'_> {
 
     pub(super) async fn delete(&mut self, kind: Kind, from: Bytes) -> Result<(), Error> {
         if kind == Kind::Counter {
-            return self.remove(kind, vec![Bytes::new()]).await;
+            let seen = self.read(kind, &[Bytes::new()], Purpose::Remove).await?;
+            self.remove_seen(&seen).await?;
+            return self.vacate().await;
         }
 
-        let mut next = Some(from);
-        while let Some(from) = next {
-            let seen = self.page(kind, &from, AT_ONCE, Purpose::Remove).await?;
-            self.remove_seen(&seen).await?;
-            next = self.next_in_time();
-        }
+        let rest = self.delete_within(range_of(kind, &from)).await?;
+        self.leave(rest);
         Ok(())
+    }
+
+    /// Removes the elements in a range. Returns its rest once half of the time has passed.
+    pub(super) async fn delete_within(
+        &mut self,
+        mut range: ItemRange,
+    ) -> Result<Option<ItemRange>, Error> {
+        loop {
+            let page = self.page(range, AT_ONCE, Purpose::Remove).await?;
+            self.remove_seen(&page.seen).await?;
+
+            match page.rest {
+                None => return self.vacate().await.map(|()| None),
+                Some(rest) if self.time.is_half_over() => return Ok(Some(rest)),
+                Some(rest) => range = rest,
+            }
+        }
     }
 
     /// The read only checks the addition and gives its answer. The coordinator counts it.
     pub(super) async fn add(&mut self, kind: Kind, name: Bytes, amount: i64) -> Result<(), Error> {
         let ttl = keyspaces::ttl_or_default(self.keyspace, None);
         if ttl.unwrap_or_default() > Duration::ZERO {
-            let message = "keyspace: it has a ttl, but counters cannot expire; use a keyspace \
-                           without one, or `increment` in a linearizable keyspace";
+            let message = "keyspace: its ttl is for single members and fields, but numbers expire \
+                           only with their key; use a keyspace with `--crdt-ttl` instead";
             return Err(self.refusal(ErrorKind::Invalid, Reason::KeyspaceKind, message));
         }
 
@@ -96,6 +117,15 @@ impl Run<'_> {
 
         for mut seen in self.read(kind, &names, Purpose::Write).await? {
             self.foresee(&mut seen, amount)?;
+
+            // The coordinator would count on from the totals that have expired.
+            if let Some(stored) = seen.expired.take() {
+                let expired = vec![(seen.key.clone(), *stored)];
+                let removed = Box::pin(self.removal(2)?.remove(expired)).await;
+                removed.map_err(|error| self.before_the_write(error))?;
+            }
+            self.renew().await?;
+
             let write = PutRequest {
                 key: seen.key.clone(),
                 value: Some(body.clone()),
@@ -107,7 +137,7 @@ impl Run<'_> {
             };
 
             // A silent owner would leave the outcome unknown, so only one that has answered is asked.
-            let mut terms = Terms::default();
+            let mut terms = self.terms(&write);
             let view = self.core.cluster.view();
             if !view.takes_writes(view.me, self.key.token()) {
                 terms.coordinator = Some(seen.owner.unwrap_or(view.me));
@@ -147,8 +177,8 @@ impl Run<'_> {
         {
             content.number = Some(crdt::parse_number(&bytes).ok_or(Error::NotANumber)?.into());
             if content.expires_ms.is_some() {
-                let message = "not applied: the field has a ttl, but counters cannot expire; set \
-                               it without one first";
+                let message = "not applied: the field has a ttl, but numbers expire only with \
+                               their key; set it without one first";
                 return Err(self.refusal(ErrorKind::Precondition, Reason::Ttl, message));
             }
         }
@@ -193,7 +223,7 @@ impl Run<'_> {
             // A write that replaces one attempt removes the others unseen, and would lose their totals.
             idempotency_key: self.attempt.key().filter(|_| content_type.is_none()),
             content_type,
-            options: self.time.limit(self.options)?,
+            options: self.options,
         })
     }
 
@@ -225,11 +255,30 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Writes one batch. Of several failures it returns one whose outcome is unknown.
-    async fn write_all(&mut self, writes: Vec<PutRequest>) -> Result<(), Error> {
+    fn terms(&self, write: &PutRequest) -> Terms {
         let mut terms = Terms::default();
         terms.repeated = self.attempt.repeated;
-        let writes = Vec::from_iter(writes.into_iter().map(|write| (write, terms)));
+        if write.value.is_none() {
+            return terms;
+        }
+
+        // Of the bytes of a field the last ones win, so a late write would hide what it has not read.
+        terms.deadline_ms = self.attempt.deadline_ms;
+        let lifetime = self.lifetime.current;
+        if lifetime != Lifetime::default() {
+            terms.time = lifetime.time_of_write(self.core.clock.now_ms());
+        }
+        terms
+    }
+
+    /// Writes one batch. Of several failures it returns one whose outcome is unknown.
+    async fn write_all(&mut self, writes: Vec<PutRequest>) -> Result<(), Error> {
+        let timeout = self.time.limit(self.options)?.timeout;
+        let writes = Vec::from_iter(writes.into_iter().map(|mut write| {
+            write.options.timeout = timeout;
+            let terms = self.terms(&write);
+            (write, terms)
+        }));
 
         let mut outcome = Ok(());
         let mut replies = self.core.coordinator.write_all(writes.into_iter());

@@ -1,0 +1,104 @@
+//! Questions to the members that may hold a copy of a record.
+
+use std::time::Duration;
+
+use dynamokv_coordinator::{Fence, ReplicaError, View};
+use dynamokv_handoff::{CollectRequest, CollectStep};
+use dynamokv_ring::{NodeId, Token};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, StateHash};
+use futures_util::future::join_all;
+
+use super::presence::Presence;
+use super::{Found, TombstoneGc};
+use crate::repair::recipients::{accepted_by_all, by_recipient};
+
+/// Greatest number of members that are asked at the same time.
+const ASKED_AT_ONCE: usize = 32;
+/// Longest time for a member to look the records up and to sync.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The answer of one member.
+pub(super) struct Vote {
+    pub(super) from: NodeId,
+    /// The records that it was asked about.
+    pub(super) indices: Vec<usize>,
+    pub(super) answer: Result<Vec<bool>, ReplicaError>,
+}
+
+/// Asks each node about the records for whose tokens it is `needed`.
+pub(super) async fn ask(
+    gc: &TombstoneGc,
+    fence: Fence,
+    step: CollectStep,
+    records: &[Found],
+    needed: impl Fn(Token) -> Vec<NodeId>,
+) -> Vec<Vote> {
+    let vote = |(from, indices): (NodeId, Vec<usize>)| async move {
+        let found = indices.iter().filter_map(|nth| records.get(*nth));
+        let request = CollectRequest {
+            step,
+            tombstones: found.cloned().collect(),
+        };
+
+        let answer = gc
+            .transport
+            .collect_tombstones(from, fence, &request, ANSWER_TIMEOUT)
+            .await;
+        gc.coordinator.report(from, &answer);
+        Vote {
+            from,
+            indices,
+            answer,
+        }
+    };
+
+    let tokens = records.iter().map(|(key, _)| key.token());
+    let mut unasked = by_recipient(gc.me, tokens, needed).into_iter();
+    let mut votes = Vec::with_capacity(unasked.len());
+    while unasked.len() > 0 {
+        votes.extend(join_all(unasked.by_ref().take(ASKED_AT_ONCE).map(vote)).await);
+    }
+    votes
+}
+
+/// Returns whether all members are up, and no data moves.
+pub(crate) fn are_all_present(gc: &TombstoneGc, view: &View) -> bool {
+    gc.presence(view).is_complete() || planted::is(Bug::ExtensionNotAwaited)
+}
+
+/// Returns those of the lifetimes of which only owners hold anything: the item, or an element.
+///
+/// # Errors
+/// That of a member that has not answered.
+pub(crate) async fn held_by_owners_alone(
+    gc: &TombstoneGc,
+    view: &View,
+    lifetimes: Vec<ObjectKey>,
+) -> Result<Vec<ObjectKey>, ReplicaError> {
+    if planted::is(Bug::ExtensionNotAwaited) {
+        return Ok(lifetimes);
+    }
+
+    let Presence { live, absent, .. } = gc.presence(view);
+    let others = |token| {
+        let members = live.iter().chain(&absent).copied();
+        members
+            .filter(|node| !view.current.owners(token).contains(node))
+            .collect()
+    };
+    // A node that is no owner compares no hash of a lifetime.
+    let records = Vec::from_iter(lifetimes.into_iter().map(|key| (key, StateHash(0))));
+
+    let mut agreed = Vec::new();
+    for vote in ask(gc, view.fence, CollectStep::Confirm, &records, others).await {
+        agreed.push((vote.indices, vote.answer?));
+    }
+
+    let judged = accepted_by_all(records.len(), &agreed)
+        .into_iter()
+        .zip(records);
+    Ok(judged
+        .filter_map(|(agrees, (key, _))| agrees.then_some(key))
+        .collect())
+}

@@ -1,0 +1,318 @@
+//! Reads and changes the [`Lifetime`] of a key, for the requests of clients.
+//!
+//! Invariant: a write changes the lifetime before its elements, and is timed within that lifetime.
+//! So its elements expire with the key, and never by an earlier expiry.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use dynamokv_api::crdt::Expiry;
+use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_coordinator::{
+    Degrade, Error, GetReply, GetRequest, Membership, QuorumMode, ReplicaAnswer, ReplicaRead,
+    ReplicaTransport, Terms,
+};
+use dynamokv_objects::crdt::{all_elements, check_ttl};
+use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, State, join_states};
+use futures_util::future::join_all;
+
+use super::Run;
+use super::expired::{Removal, lifetime_write};
+use super::read::Purpose;
+use crate::base::lost;
+use crate::base::relayed::reported;
+use crate::cluster::settings::added::FORMAT_9;
+use crate::repair::expiry;
+
+/// Greatest number of nodes that a write asks for an extension of an expired key.
+const ASKED_MAX: usize = 12;
+/// That question may take one of so many shares of the time that is left.
+const QUESTION_SHARES: u32 = 8;
+
+/// What a request knows of the lifetime of its key.
+#[derive(Default)]
+pub(super) struct Known {
+    /// The item as it was read; `None` before that.
+    state: Option<State>,
+    /// The lifetime that holds now.
+    pub(super) current: Lifetime,
+    /// Whether the key has expired, and no write has begun the next lifetime.
+    pub(super) has_ended: bool,
+    /// Whether the key has no elements, so that its end must not pass to new ones.
+    pub(super) is_vacant: bool,
+    is_renewed: bool,
+}
+
+impl Run<'_> {
+    /// Returns the key of the lifetime, if the next read must take it along.
+    pub(super) fn unread_lifetime(&self) -> Option<ObjectKey> {
+        let is_unread = self.lifetime.state.is_none() && self.core.metadata.has_format_9();
+        is_unread.then(|| self.key.with_sort(LIFETIME_SORT).ok())?
+    }
+
+    /// Reads the lifetime by itself. Returns `None` if there is no need to.
+    pub(super) async fn ask_lifetime(&self, purpose: Purpose) -> Option<Result<GetReply, Error>> {
+        let key = self.unread_lifetime()?;
+        let read = async {
+            self.core.prefetch([&key]).await;
+            let options = self.read_options(purpose.shares())?;
+            let request = GetRequest { key, options };
+            self.core.coordinator.read(request, Degrade::Always).await
+        };
+        Some(Box::pin(read).await)
+    }
+
+    /// Takes note of the read of the lifetime. Its failure fails no put or addition.
+    pub(super) async fn hear_lifetime(
+        &mut self,
+        reply: Result<GetReply, Error>,
+        purpose: Purpose,
+    ) -> Result<(), Error> {
+        let is_sloppy = self.options.mode == QuorumMode::Sloppy;
+        let mut state = match reply.map_err(|error| lost::explain(&self.core.cluster.view(), error))
+        {
+            Ok(reply) => {
+                self.response.degraded |= reply.is_degraded();
+                reply.state
+            }
+            Err(error) => {
+                let is_tolerated = purpose == Purpose::Write
+                    || error.kind() == ErrorKind::Damaged
+                    || is_sloppy && matches!(error, Error::Unreadable { .. });
+                if !is_tolerated {
+                    return Err(error);
+                }
+
+                self.response.degraded = true;
+                State::new()
+            }
+        };
+
+        if !state.is_empty() {
+            self.judge(&state)?;
+        }
+        if self.lifetime.has_ended && purpose != Purpose::Answer {
+            Box::pin(self.join_extensions(&mut state)).await?;
+            self.judge(&state)?;
+        }
+
+        self.lifetime.state = Some(state);
+        Ok(())
+    }
+
+    fn judge(&mut self, state: &State) -> Result<(), Error> {
+        let stored = Lifetime::of(state);
+        self.lifetime.current = expiry::current(&self.core.clock, stored)?;
+        self.lifetime.has_ended = self.lifetime.current != stored;
+        Ok(())
+    }
+
+    /// Asks the live nodes for their copies. Just after a partition has healed, only a stand-in or
+    /// the third replica may know that the key is in use.
+    async fn join_extensions(&self, state: &mut State) -> Result<(), Error> {
+        let core = self.core;
+        let view = core.cluster.view();
+        let timeout = core.timeout(&self.read_options(QUESTION_SHARES)?);
+        let read = ReplicaRead {
+            fence: view.fence,
+            key: self.key.with_sort(LIFETIME_SORT)?,
+            as_fallback: true,
+            known: None,
+        };
+
+        let mut others = view.read_ring().ranking(self.key.token());
+        others.retain(|node| *node != view.me && view.live.contains(node));
+        others.truncate(ASKED_MAX);
+
+        let ask = |node| core.transport.read(node, read.clone(), timeout);
+        let mut answers = join_all(others.into_iter().map(ask)).await;
+        answers.push(core.blocking.run(async { core.replica.read(&read) }).await);
+
+        for answer in answers {
+            if let Ok(ReplicaAnswer::Copy(copy)) = answer {
+                join_states(state, &copy.state);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a write must learn if the key is vacant.
+    pub(super) fn may_inherit_end(&self) -> bool {
+        self.lifetime.current.end != End::Unset && self.sliding_ttl().is_none()
+    }
+
+    fn sliding_ttl(&self) -> Option<Duration> {
+        self.core.metadata.crdt_ttl(self.key.keyspace())
+    }
+
+    /// Prepares the key for the writes of this request, once: removes what has expired, and stores
+    /// the lifetime that holds for them.
+    pub(super) async fn renew(&mut self) -> Result<(), Error> {
+        if std::mem::replace(&mut self.lifetime.is_renewed, true) {
+            return Ok(());
+        }
+
+        let known = &self.lifetime;
+        let kept = if known.is_vacant {
+            End::Unset
+        } else {
+            known.current.end
+        };
+        let end = match self.sliding_ttl() {
+            Some(ttl) if kept == End::Never => self.end_after(ttl)?,
+            Some(ttl) => self.end_after(ttl)?.max(kept),
+            None => kept,
+        };
+        self.lifetime.is_vacant = false;
+        if end == self.lifetime.current.end && !self.lifetime.has_ended {
+            return Ok(());
+        }
+
+        if self.lifetime.has_ended && !planted::is(Bug::ExpiredKeyKept) {
+            // The new start hides what a failure leaves, until the sweep removes it.
+            let _ = Box::pin(self.remove_expired()).await;
+        }
+        let stored = Box::pin(self.store_end(end)).await;
+        stored.map_err(|error| self.before_the_write(error))
+    }
+
+    /// Lets a key whose elements were all removed begin without its old end.
+    pub(super) async fn vacate(&mut self) -> Result<(), Error> {
+        self.lifetime.is_vacant = true;
+        if self.lifetime.current.end == End::Unset {
+            return Ok(());
+        }
+
+        // An element that is written meanwhile must still expire where all keys do.
+        let end = self
+            .sliding_ttl()
+            .map(|ttl| self.end_after(ttl))
+            .transpose()?;
+        self.store_end(end.unwrap_or_default()).await
+    }
+
+    async fn remove_expired(&self) -> Result<(), Error> {
+        let mut rest = Some(all_elements());
+        while let Some(range) = rest {
+            rest = self.removal(4)?.page(range).await?;
+            rest = rest.filter(|_| !self.time.is_half_over());
+        }
+        Ok(())
+    }
+
+    /// Returns a removal of expired elements whose steps may each take one of `shares` of the time.
+    pub(super) fn removal(&self, shares: u32) -> Result<Removal<'_>, Error> {
+        Ok(Removal {
+            core: self.core,
+            keyspace: self.keyspace,
+            key: &self.key,
+            lifetime: self.lifetime.current,
+            read: self.read_options(shares)?,
+            w: self.options.quorum,
+        })
+    }
+
+    /// Words the failure of a preparation. The caller's own write has not begun, and may be retried.
+    pub(super) fn before_the_write(&self, error: Error) -> Error {
+        if error.kind() != ErrorKind::Unknown {
+            return error;
+        }
+
+        let message = "not applied: too few nodes have stored the expiry of the key; retry";
+        self.refusal(ErrorKind::NotApplied, Reason::Unavailable, message)
+    }
+
+    /// Serves [`Action::Expire`](dynamokv_api::crdt::Action::Expire).
+    pub(super) async fn expire(&mut self, expiry: Expiry) -> Result<(), Error> {
+        let end = self.check_expiry(expiry)?;
+        if let Some(reply) = self.ask_lifetime(Purpose::Remove).await {
+            self.hear_lifetime(reply, Purpose::Remove).await?;
+        }
+        if !self.exists().await? {
+            return Ok(());
+        }
+        self.check_deadline()?;
+
+        // An end in the past would spare the elements that were written after it.
+        let is_past = matches!(expiry, Expiry::At(_)) && end <= self.end_after(Duration::ZERO)?;
+        if is_past {
+            let is_unfinished = self.delete_within(all_elements()).await?.is_some();
+            if is_unfinished {
+                self.store_end(self.end_after(Duration::from_millis(1))?)
+                    .await?;
+            }
+        } else {
+            self.store_end(end).await?;
+        }
+
+        self.response.count = 1;
+        Ok(())
+    }
+
+    /// Returns the end that a caller asks for, if cluster and keyspace allow it.
+    fn check_expiry(&self, expiry: Expiry) -> Result<End, Error> {
+        if !self.core.metadata.has_format_9() {
+            let message = format!(
+                "counters, sets and maps cannot expire until all members know how; upgrade all \
+                 nodes, and wait or run `dynamokv settings {FORMAT_9}=on`"
+            );
+            return Err(self.refusal(Error::ExpiryOff.kind(), Reason::FeatureOff, message));
+        }
+
+        let ttl = match expiry {
+            Expiry::After(ttl) => ttl,
+            Expiry::At(end_ms) => {
+                Duration::from_millis(end_ms.saturating_sub(self.core.clock.now_ms()))
+            }
+            _ if self.sliding_ttl().is_none() => return Ok(End::Never),
+            _ => {
+                let message = "persist: all counters, sets and maps of this keyspace expire, since \
+                               it has `--crdt-ttl`; give the key a long ttl instead";
+                return Err(self.refusal(ErrorKind::Invalid, Reason::Ttl, message));
+            }
+        };
+
+        check_ttl(ttl).map_err(|failure| reported(self.core.me, failure))?;
+        if let Some(limit_s) = self.keyspace.ttl_max_s.map(NonZeroU64::get)
+            && ttl > Duration::from_secs(limit_s)
+        {
+            return Err(Error::TtlTooLong { limit_s });
+        }
+
+        match expiry {
+            Expiry::At(end_ms) => Ok(End::At(end_ms)),
+            _ => self.end_after(ttl),
+        }
+    }
+
+    /// Counts from the latest time that it may be, so that the key never expires early.
+    fn end_after(&self, ttl: Duration) -> Result<End, Error> {
+        let clock = &self.core.clock;
+        expiry::hidden_until_ms(clock)?;
+
+        let from_ms = clock
+            .read()
+            .time
+            .latest_ms
+            .max(self.lifetime.current.start_ms);
+        Ok(End::At(from_ms.saturating_add(ttl.as_millis() as u64)))
+    }
+
+    /// Replaces the lifetime that was read.
+    async fn store_end(&mut self, end: End) -> Result<(), Error> {
+        let lifetime = self.lifetime.current.ending(end);
+        let mut write = lifetime_write(&self.key, lifetime, self.time.limit(self.options)?)?;
+        if let Some(state) = &self.lifetime.state {
+            write.context = state.context().clone();
+        }
+
+        let mut terms = Terms::default();
+        terms.deadline_ms = self.attempt.deadline_ms;
+        self.core.coordinator.write(write, terms).await?;
+
+        self.lifetime.current = lifetime;
+        Ok(())
+    }
+}

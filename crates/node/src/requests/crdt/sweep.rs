@@ -1,0 +1,156 @@
+//! Frees the space of expired counters, sets and maps.
+//!
+//! The first owner of a key sweeps it, once the requests from before its expiry have ended:
+//!
+//! 1. All other members that are no owners confirm that they hold nothing of the key.
+//! 2. The [`Lifetime`] is read from all owners. They have what a stand-in delivered before step 1.
+//! 3. The elements that it hides are removed from all owners.
+//! 4. The lifetime is deleted, or marked as swept if the key is in use again.
+//!
+//! Invariant: nothing is removed while any member may have an extension that was not read.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Error, GetRequest, Membership, Options, QuorumMode, View};
+use dynamokv_objects::crdt::all_elements;
+use dynamokv_storage::crdt::{End, Lifetime};
+use dynamokv_storage::{Cursor, ObjectKey};
+use futures_util::stream::{self, StreamExt};
+use tokio::time::Instant;
+
+use super::AT_ONCE;
+use super::expired::{Removal, lifetime_write};
+use crate::base::workers::{Ended, Worker};
+use crate::repair::tombstone_gc::{TombstoneGc, holders, is_collector};
+use crate::requests::data_path::DataPath;
+
+const EVERY: Duration = Duration::from_secs(1);
+/// Greatest number of keys in one step.
+const PAGE_KEYS: usize = 256;
+
+/// Sweeps keys for as long as the node runs.
+pub(crate) async fn run(
+    core: &DataPath,
+    gc: &TombstoneGc,
+    expired: &AtomicU64,
+    worker: &Worker,
+) -> Ended {
+    let mut sweeper = Sweeper {
+        core,
+        gc,
+        expired,
+        worker,
+        after: None,
+    };
+    loop {
+        let began = Instant::now();
+        match sweeper.step().await.inspect_err(|error| worker.note(error)) {
+            Ok(Some(overdue)) if sweeper.after.is_some() => worker.pace(began, overdue).await,
+            _ => worker.rest(EVERY).await,
+        }
+    }
+}
+
+struct Sweeper<'a> {
+    core: &'a DataPath,
+    gc: &'a TombstoneGc,
+    expired: &'a AtomicU64,
+    worker: &'a Worker,
+    after: Option<Cursor>,
+}
+
+impl Sweeper<'_> {
+    /// Handles a page of due keys, and returns how overdue it was. Returns `None` if all of them
+    /// have to wait.
+    async fn step(&mut self) -> Result<Option<Duration>, crate::Error> {
+        let core = self.core;
+        let view = core.cluster.view();
+        let is_possible =
+            core.store.has_expiring_values() && holders::are_all_present(self.gc, &view);
+        let Some(now_ms) = is_possible.then(|| core.clock.confirmed_ms()).flatten() else {
+            return Ok(None);
+        };
+        let ripe_ms =
+            now_ms.saturating_sub(core.config.operations_ended_after().as_millis() as u64);
+
+        // Entries of keys that this node does not own may be left from a time when it did.
+        let is_wanted = |token, _| is_collector(&view, token) || !view.stores(view.me, token);
+        let from = self.after.take();
+        let (mut due, next) =
+            core.store
+                .due_lifetimes(ripe_ms, from.as_ref(), PAGE_KEYS, is_wanted)?;
+        self.after = next;
+        due.retain(|it| is_collector(&view, it.key.token()));
+        due.retain(|it| !core.keyspaces.is_superseded(it.key.keyspace()));
+        let Some(overdue_ms) = due.first().map(|first| ripe_ms - first.expires_ms) else {
+            return Ok(Some(Duration::ZERO));
+        };
+
+        let keys = due.into_iter().map(|it| it.key).collect();
+        let keys = holders::held_by_owners_alone(self.gc, &view, keys).await?;
+
+        // The sweep takes at most an eighth of the requests in flight, so that clients are not refused.
+        let at_once = (core.config.in_flight_max / 8 / AT_ONCE).max(1);
+        let sweeps = stream::iter(keys).map(|key| self.sweep(&view, key, ripe_ms));
+        let outcomes: Vec<_> = sweeps.buffer_unordered(at_once).collect().await;
+
+        let mut swept = 0;
+        for outcome in outcomes {
+            match outcome {
+                Ok(is_swept) => swept += u64::from(is_swept),
+                Err(error) => self.worker.note(&error),
+            }
+        }
+        self.worker.did(swept, "keys");
+        Ok((swept > 0).then_some(Duration::from_millis(overdue_ms)))
+    }
+
+    /// Takes steps 2 to 4. Returns `false` if the owners know that the key is not due.
+    async fn sweep(&self, view: &View, key: ObjectKey, ripe_ms: u64) -> Result<bool, Error> {
+        let core = self.core;
+        let options = Options {
+            quorum: Some(view.current.owners(key.token()).len()),
+            mode: QuorumMode::Strict,
+            ..Options::default()
+        };
+
+        let read = GetRequest {
+            key: key.clone(),
+            options,
+        };
+        let state = core.coordinator.get(read).await?.state;
+        if Lifetime::due_ms(&state).is_none_or(|due_ms| due_ms > ripe_ms) {
+            return Ok(false);
+        }
+
+        let lifetime = Lifetime::of(&state).at(ripe_ms);
+        let has_expired = lifetime.start_ms > 0 && !lifetime.is_swept;
+        let removal = Removal {
+            core,
+            keyspace: &core.keyspaces.get(key.keyspace()),
+            key: &key,
+            lifetime,
+            read: options,
+            w: options.quorum,
+        };
+        let mut rest = has_expired.then(all_elements);
+        while let Some(range) = rest {
+            rest = removal.page(range).await?;
+        }
+
+        // The mark repeats no end, which would win over a caller that shortens it meanwhile.
+        let mut mark = lifetime.ending(End::Unset);
+        mark.is_swept = true;
+        let mut write = lifetime_write(&key, mark, options)?;
+        if lifetime.expires_ms().is_none() {
+            write.value = None;
+            write.context = state.context().clone();
+        }
+        core.coordinator.put(write).await?;
+
+        self.expired.fetch_add(has_expired.into(), Relaxed);
+        Ok(true)
+    }
+}

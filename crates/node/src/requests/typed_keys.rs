@@ -1,0 +1,90 @@
+//! Lists every key of a keyspace once, with the types of its data.
+//!
+//! A [listing](keys) has two entries in a row for a key with both a value and items. A page may end
+//! between them, so its last key is read in full, and the next page leaves that key out.
+
+use dynamokv_api::DataType;
+use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, QuorumMode};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_objects::{KeyPage, Listing, Reply};
+use dynamokv_storage::{ObjectKey, lives_until};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+
+use super::data_path::DataPath;
+use super::{data_types, gate, keys};
+
+/// Each key of a page may take a read.
+const PAGE_KEYS: usize = 250;
+const AT_ONCE: usize = 32;
+
+/// # Errors
+/// As for a listing or a read.
+pub(super) async fn list(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    mut listing: Listing,
+) -> Result<Reply, Error> {
+    listing.limit = Some(listing.limit.unwrap_or(PAGE_KEYS).min(PAGE_KEYS));
+    let listing = &listing;
+    let given = listing.after.as_ref().map(ObjectKey::key);
+    let scan = |scan| async move {
+        let mut page = keys::list(core, scan, keyspace, listing).await?;
+        page.keys.retain(|key| Some(key.key()) != given);
+        Ok(page)
+    };
+    let KeyPage {
+        keys: entries,
+        next,
+    } = listing.page(scan).await?;
+
+    let options = Options {
+        mode: QuorumMode::Strict,
+        ..listing.options
+    };
+    let may_be_split = next.is_some() && !keyspace.linearizable;
+    let split = entries.last().filter(|_| may_be_split);
+    let mut reads = Vec::new();
+    for of_key in entries.chunk_by(|one, other| one.key() == other.key()) {
+        reads.push(types_of(
+            core,
+            keyspace,
+            of_key,
+            of_key.last() == split,
+            options,
+        ));
+    }
+
+    let typed: Vec<_> = stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
+    let (keys, types) = typed
+        .into_iter()
+        .filter(|(_, types)| !types.is_empty())
+        .unzip();
+    Ok(Reply::TypedList(KeyPage { keys, next }, types))
+}
+
+/// Returns the key that has these entries, and its types: none if it was deleted meanwhile.
+async fn types_of(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    entries: &[ObjectKey],
+    may_be_split: bool,
+    options: Options,
+) -> Result<(ObjectKey, Vec<DataType>), Error> {
+    let key = ObjectKey::within(entries[0].keyspace().clone(), entries[0].key().clone())?;
+
+    let mut has_value = entries.contains(&key);
+    if may_be_split && !has_value {
+        let read = GetRequest {
+            key: key.clone(),
+            options,
+        };
+        let found = gate::read_visible(core, keyspace, read, Degrade::Never).await?;
+        has_value = lives_until(&found.state) > 0;
+    }
+
+    let mut types = Vec::from_iter(has_value.then_some(DataType::Value));
+    if may_be_split || entries.iter().any(|entry| entry.sort().is_some()) {
+        types.extend(data_types::beside_value(core, keyspace, &key, options).await?);
+    }
+    Ok((key, types))
+}

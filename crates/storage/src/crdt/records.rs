@@ -1,0 +1,60 @@
+//! The rules of elements that a backup or an import brings.
+//!
+//! The elements of one key travel in several batches. So the record of an element says what holds
+//! for its whole key in *notes*: further values, with one of these content types.
+//!
+//! | content type | meaning |
+//! |---|---|
+//! | that of a [`Lifetime`] | the key has this lifetime, since the time of the note |
+//! | [`FROM`], [`TO`] | a *span*: the key has no elements between these sort keys, except the kept |
+//! | [`KEPT`] | the sort key of an element of the span |
+
+use dynamokv_vclock::HybridTime;
+
+use super::sibling::{Form, totals_of};
+use super::{Lifetime, parse_number, siblings};
+use crate::{Result, State, Value};
+
+/// The note with the least sort key of a span.
+pub const FROM: &str = "crdt/from";
+/// The note with the least sort key after a span.
+pub const TO: &str = "crdt/to";
+/// The note with the sort key of an element that stays.
+pub const KEPT: &str = "crdt/kept";
+
+/// Returns the lifetime that a note with this content type states.
+#[must_use]
+pub fn lifetime_in(content_type: &str) -> Option<Lifetime> {
+    Lifetime::decode(&Value {
+        content_type: Some(content_type.into()),
+        ..Value::tombstone(HybridTime(0))
+    })
+}
+
+/// Returns whether an element was added to since it was last set or removed.
+#[must_use]
+pub fn has_additions(element: &State) -> bool {
+    siblings(element).any(|sibling| Form::of(sibling) == Form::Totals)
+}
+
+/// Returns when `element` was set to a number that may contain additions of `other`, which a join
+/// would count again. An export, for example, turns additions into such a number.
+///
+/// # Errors
+/// [`Error::InvalidState`](crate::Error::InvalidState) if a sibling has unreadable totals.
+pub fn overlap(element: &State, other: &State) -> Result<Option<HybridTime>> {
+    let known = totals_of(siblings(element))?;
+    let Some(first_ms) = totals_of(siblings(other))?.first_ms_beyond(&known) else {
+        return Ok(None);
+    };
+
+    let is_number = |sibling: &Value| {
+        Form::of(sibling) != Form::Totals
+            && sibling.body.as_deref().and_then(parse_number).is_some()
+    };
+    let unseen = element
+        .values()
+        .filter(|(dot, sibling)| is_number(sibling) && !other.context().covers(dot));
+    let set_at = unseen.map(|(_, sibling)| sibling.time).max();
+    Ok(set_at.filter(|time| time.millis() >= first_ms))
+}
