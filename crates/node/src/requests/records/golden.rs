@@ -11,7 +11,8 @@ fn the_fields_in_read_are_stable() {
         r#"08 01               = is_linearizable: true
            11 0100000000000000 = token: 1
            1a 01ff             = after: Some(b"\xff")
-           20 ac02             = further: 300"#,
+           20 ac02             = further: 300
+           2a 030a0161         = lifetime: Some({ keyspace: "a""#,
     );
 }
 

@@ -1,74 +1,110 @@
 //! Merges the stored states of a backup into ordinary keys, as replicas merge their copies.
+//!
+//! Invariant: no join adds to a number what that may contain already, and a record that is
+//! reported as kept changes nothing.
 
+use dynamokv_api::Failure;
 use dynamokv_coordinator::Error;
 use dynamokv_rpc::pb::RecordValue;
+use dynamokv_storage::crdt::{self, records::overlap};
 use dynamokv_storage::{State, join_states};
 use futures_util::StreamExt;
 
 use super::read::shown;
-use super::write::{Checked, Done, Mode, Outcomes, options};
+use super::steps::Step;
+use super::write::{Done, options};
 use crate::requests::Gate;
 
 impl Gate {
-    pub(super) async fn join(&self, records: Vec<Checked>, mode: Mode) -> Outcomes {
-        let core = &self.core;
-        core.prefetch(records.iter().map(|record| &record.key))
-            .await;
+    /// Returns what becomes of a record whose key has the state `present`. Takes the state out of
+    /// a record that must not be joined.
+    pub(super) fn plan_join(&self, step: &mut Step, present: State) -> Result<Done, Failure> {
+        let Some(saved) = step.record.state.take() else {
+            return Ok(Done::Expired);
+        };
+        let record = &step.record;
+        let present = step.lifetime.hide(present)?;
 
-        // Only a read tells what the merge will leave. A key that cannot be read is merged too.
-        let mut outcomes: Outcomes = records
-            .iter()
-            .map(|record| (record.index, Ok(Done::Written)))
-            .collect();
-        if !matches!(
-            mode,
-            Mode::Fill {
-                is_continued: false
-            }
-        ) {
-            for (at, reply) in self.read_present(&records).await {
-                if let Ok(done) = reply.and_then(|reply| self.foresee(&records[at], reply.state)) {
-                    outcomes[at].1 = Ok(done);
+        // Of a number and additions that it may contain, only one side stays.
+        if crdt::is_element(&record.key) {
+            let arriving = step.lifetime.hide(State::clone(&saved))?;
+            match overlap(&arriving, &present)? {
+                Some(set_at) if crdt::siblings(&present).all(|it| it.time < set_at) => {
+                    step.writes =
+                        vec![self.removal(record.key.clone(), &record.settings, &present)?];
+                    step.record.state = Some(saved);
+                    return Ok(Done::Replaced);
                 }
+                None if overlap(&present, &arriving)?.is_none() => {}
+                _ => return Ok(Done::Kept),
             }
         }
 
-        let mut joins = Vec::new();
-        for record in records {
-            let options = options(&record.settings, record.settings.write_quorum);
-            joins.extend(record.state.map(|state| (record.key, state, options)));
-        }
+        let mut joined = present.clone();
+        let has_news = join_states(&mut joined, &saved);
+        let done = self.foresee(step, State::clone(&saved), present, joined)?;
 
-        let joined: Vec<_> = core.coordinator.join_all(joins.into_iter()).collect().await;
-        for (at, result) in joined {
-            if let Err(error) = result {
-                outcomes[at].1 = Err(error.into());
-            }
-        }
-        outcomes
+        // What the read has found may be on fewer than W replicas, so it is joined again.
+        step.record.state = Some(saved).filter(|_| done != Done::Kept || !has_news);
+        Ok(done)
     }
 
-    /// Returns what becomes of a record whose key has the state `present`.
-    fn foresee(&self, record: &Checked, mut present: State) -> Result<Done, Error> {
-        let shown = |state: &State| shown(&self.core, &record.key, &record.settings, state.clone());
-        let Some(saved) = &record.state else {
-            return Ok(Done::Expired);
+    /// Compares what a reader gets of the backup, of the key, and of their join.
+    fn foresee(
+        &self,
+        step: &Step,
+        saved: State,
+        present: State,
+        joined: State,
+    ) -> Result<Done, Error> {
+        let record = &step.record;
+        let shown = |state| {
+            let values = shown(&self.core, &record.key, &record.settings, state)?;
+            let timeless = |value| RecordValue {
+                time_ms: 0,
+                ..value
+            };
+            Ok::<_, Error>(Vec::from_iter(values.into_iter().map(timeless)))
         };
 
         let wanted = shown(saved)?;
-        let before = shown(&present)?;
-        join_states(&mut present, saved);
-        let after = shown(&present)?;
+        let before = shown(present)?;
+        let after = shown(step.lifetime.hide(joined)?)?;
 
         let is_shown = |value: &RecordValue| after.iter().any(|shown| shown.value == value.value);
-        Ok(if !wanted.iter().all(is_shown) {
-            Done::Kept
-        } else if after != before {
+        Ok(if after != before {
             Done::Written
         } else if wanted.is_empty() {
             Done::Expired
-        } else {
+        } else if wanted.iter().all(is_shown) {
             Done::Unchanged
+        } else {
+            Done::Kept
         })
+    }
+
+    pub(super) async fn join(&self, steps: &mut [Step]) {
+        let mut joins = Vec::new();
+        let mut places = Vec::new();
+        for (
+            at,
+            Step {
+                record, outcome, ..
+            },
+        ) in steps.iter_mut().enumerate()
+        {
+            if let Some(state) = record.state.take().filter(|_| outcome.is_ok()) {
+                let options = options(&record.settings, record.settings.write_quorum);
+                joins.push((record.key.clone(), state, options));
+                places.push(at);
+            }
+        }
+
+        let mut joined = self.core.coordinator.join_all(joins.into_iter());
+        while let Some((at, result)) = joined.next().await {
+            if let Err(error) = result {
+                steps[places[at]].outcome = Err(error.into());
+            }
+        }
     }
 }

@@ -2,15 +2,19 @@
 //!
 //! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members.
 //! - [`write`] [`join`]s stored states, or [`overwrite`]s keys by ordinary writes.
+//! - [`lifetimes`] and [`span`]s are what a record says of its whole counter, set or map.
 
 mod elements;
 mod gather;
 #[cfg(test)]
 mod golden;
 mod join;
+mod lifetimes;
 mod overwrite;
 mod read;
 pub(crate) mod scan;
+mod span;
+mod steps;
 mod write;
 
 use std::time::Duration;
@@ -23,6 +27,8 @@ pub(crate) use self::write::Mode;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Linearizable keys that one call reads or writes at the same time.
 const REGISTERS_AT_ONCE: usize = 64;
+/// Ranges of elements that one call reads at the same time.
+const RANGES_AT_ONCE: usize = 16;
 
 /// Checks that the caller may read all keyspaces.
 ///

@@ -1,89 +1,38 @@
-//! Gives ordinary keys exactly the values of their records: one batch of reads, then one of writes.
+//! Gives ordinary keys exactly the values of their records, by new writes.
 
 use std::time::Duration;
 
 use dynamokv_api::{Action, Failure, Put, Request};
-use dynamokv_coordinator::{Error, ErrorKind, GetReply, GetRequest, Membership, PutRequest, Terms};
+use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
+use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::{Call, TTL_MS_MAX, parse};
 use dynamokv_rpc::pb;
-use dynamokv_storage::{State, Value, crdt};
+use dynamokv_storage::crdt::records::has_additions;
+use dynamokv_storage::{ObjectKey, State, Value, crdt};
 use dynamokv_vclock::{CausalContext, HybridTime};
-use futures_util::StreamExt;
 
 use super::TIMEOUT;
 use super::read::shown;
-use super::write::{Checked, Done, Outcomes, options};
+use super::steps::{Present, Step};
+use super::write::{Checked, Done, options};
 use crate::base::{keyspaces, lost};
 use crate::registers::programs;
 use crate::requests::Gate;
 
 impl Gate {
-    /// `ttl` is that of the values that name no expiry.
-    pub(super) async fn overwrite(&self, records: Vec<Checked>, ttl: Option<Duration>) -> Outcomes {
-        let core = self.core.as_ref();
-        core.prefetch(records.iter().map(|record| &record.key))
-            .await;
-        let found = self.read_present(&records).await;
-
-        let mut outcomes = Outcomes::new();
-        let mut writes = Vec::new();
-        let mut places = Vec::new();
-        for (at, reply) in found {
-            let planned = self.plan_writes(&records[at], reply, ttl).await;
-            let outcome = planned.map(|(done, planned)| {
-                places.extend(planned.iter().map(|_| outcomes.len()));
-                writes.extend(planned);
-                done
-            });
-            outcomes.push((records[at].index, outcome));
-        }
-
-        let mut written = core.coordinator.write_all(writes.into_iter());
-        while let Some((at, reply)) = written.next().await {
-            if let Err(error) = reply {
-                outcomes[places[at]].1 = Err(error.into());
-            }
-        }
-        outcomes
-    }
-
-    /// Reads the keys of records. Each reply comes with the place of its record.
-    pub(super) async fn read_present(
+    /// Plans the writes that leave the values of a record. All have the context of the read, so
+    /// they replace what is there, and not each other. `ttl` is for values that name no expiry.
+    pub(super) async fn plan_writes(
         &self,
-        records: &[Checked],
-    ) -> Vec<(usize, Result<GetReply, Error>)> {
-        let reads = records.iter().map(|record| GetRequest {
-            key: record.key.clone(),
-            options: options(&record.settings, record.settings.read_quorum),
-        });
-        let reads: Vec<GetRequest> = reads.collect();
-        self.core
-            .coordinator
-            .get_all(reads.into_iter())
-            .collect()
-            .await
-    }
-
-    /// Returns the writes that leave the values of a record. All have the context of the read, so
-    /// they replace what is there, and not each other.
-    async fn plan_writes(
-        &self,
-        record: &Checked,
-        reply: Result<GetReply, Error>,
+        step: &mut Step,
+        Present { state, context }: Present,
         ttl: Option<Duration>,
-    ) -> Result<(Done, Vec<(PutRequest, Terms)>), Failure> {
+    ) -> Result<Done, Failure> {
         let core = self.core.as_ref();
-        let (state, context) =
-            match reply.map_err(|error| lost::explain(&core.cluster.view(), error)) {
-                Err(error) if error.kind() == ErrorKind::Damaged => {
-                    (State::new(), lost::context(core.me))
-                }
-                reply => {
-                    let state = reply?.state;
-                    let context = state.context().clone();
-                    (state, context)
-                }
-            };
+        let saved = step.record.state.take();
+        let record = &step.record;
+        let is_element = crdt::is_element(&record.key);
+        let state = step.lifetime.hide(state)?;
 
         let present = shown(core, &record.key, &record.settings, state.clone())?;
         let lasts =
@@ -94,28 +43,53 @@ impl Gate {
             let mut present = present.iter();
             present.any(|value| (&value.value, &value.content_type, value.expires_ms) == wanted)
         };
-        if present.len() == record.values.len() && record.values.iter().all(is_present) {
-            return Ok((Done::Unchanged, Vec::new()));
+        let is_equal = present.len() == record.values.len() && record.values.iter().all(is_present);
+
+        // Other additions may have the same sum, and a later merge would add the record's to them.
+        let is_saved = saved.is_some_and(|saved| saved.is_same(&state));
+        if is_equal && (is_saved || !is_element || !has_additions(&state)) {
+            return Ok(Done::Unchanged);
         }
 
-        let mut writes = Vec::new();
         for value in &record.values {
-            let (mut put, terms) = self
+            let (mut put, mut terms) = self
                 .admit_value(record, value, ttl, context.clone())
                 .await?;
-            if crdt::is_element(&record.key) {
+            if is_element {
                 put.content_type =
                     crdt::replacing(put.content_type.as_deref(), crdt::siblings(&state))?;
+                terms.time = step.lifetime.time_of_write(core.clock.now_ms());
             }
-            writes.push((put, terms));
+            step.writes.push((put, terms));
         }
 
-        let done = if present.is_empty() {
+        Ok(if present.is_empty() || is_equal {
             Done::Written
         } else {
             Done::Replaced
+        })
+    }
+
+    /// Returns the write that removes what a read has found of an element.
+    pub(super) fn removal(
+        &self,
+        key: ObjectKey,
+        settings: &KeyspaceSettings,
+        found: &State,
+    ) -> Result<(PutRequest, Terms), Error> {
+        let write = PutRequest {
+            key,
+            value: None,
+            content_type: crdt::replacing(None, crdt::siblings(found))?,
+            context: match found.is_unknown() {
+                true => lost::context(self.core.me),
+                false => found.context().clone(),
+            },
+            return_values: false,
+            idempotency_key: None,
+            options: options(settings, settings.write_quorum),
         };
-        Ok((done, writes))
+        Ok((write, Terms::default()))
     }
 
     /// Applies the rules for a put to one value of a record.

@@ -19,6 +19,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::gather::gather;
+use super::lifetimes::Dated;
 use super::scan::{Filter, Scan};
 use super::{REGISTERS_AT_ONCE, TIMEOUT, authorize_all};
 use crate::base::keyspaces;
@@ -48,6 +49,9 @@ pub(super) struct Cursor {
     /// Number of further partitions that are scanned together. It grows while they hold little.
     #[prost(uint32, tag = "4")]
     further: u32,
+    /// The last key that was read, with the note of its lifetime, if it has one.
+    #[prost(message, optional, tag = "5")]
+    lifetime: Option<pb::Record>,
 }
 
 impl Gate {
@@ -108,6 +112,7 @@ impl Gate {
             },
             absent: BTreeMap::new(),
             given: None,
+            lifetime: cursor.lifetime.take(),
             page: pb::ReadRecordsResponse::default(),
         };
 
@@ -160,6 +165,8 @@ struct Reading<'a> {
     absent: BTreeMap<NodeId, AnswerKind>,
     /// The last key of the page.
     given: Option<ObjectKey>,
+    /// As in the [`Cursor`].
+    lifetime: Option<pb::Record>,
     page: pb::ReadRecordsResponse,
 }
 
@@ -185,7 +192,8 @@ impl Reading<'_> {
             }
         };
 
-        if let Some(next) = next {
+        if let Some(mut next) = next {
+            next.lifetime = self.lifetime;
             self.page.next_token = next.token;
             self.page.next = next.encode_to_vec().into();
         }
@@ -264,6 +272,7 @@ impl Reading<'_> {
                 token: end.token().0,
                 after: Some(end.encode()),
                 further: at.further / 2,
+                lifetime: None,
             }),
             None if last >= self.tokens.last => self.next_kind(at),
             None => Some(Cursor {
@@ -274,6 +283,7 @@ impl Reading<'_> {
                     true => at.further.min(WIDTH_MAX) * 2 + 1,
                     false => at.further,
                 },
+                lifetime: None,
             }),
         })
     }
@@ -324,6 +334,14 @@ impl Reading<'_> {
         let mut record = named(&key);
         let key = &*self.given.insert(key);
 
+        // A lifetime comes directly before the elements of its key.
+        self.lifetime.take_if(|last| {
+            !crdt::is_element(key) || last.key != record.key || last.keyspace != record.keyspace
+        });
+        if let Some(last) = &self.lifetime {
+            record.values.clone_from(&last.values);
+        }
+
         let joined = || {
             let mut whole = State::new();
             for state in &states {
@@ -337,13 +355,36 @@ impl Reading<'_> {
                 self.page.lost.push(record);
                 return Ok(());
             }
+            _ if crdt::is_lifetime(key) => return self.add_lifetime(record, &joined()?),
             [only] if self.with_states => record.state = only.clone(),
             _ if self.with_states => record.state = encode_state(&joined()?).into(),
             _ => {
-                record.values = shown(self.core, key, settings, joined()?)?;
+                let noted = Dated::take(&mut record.values).unwrap_or_default();
+                record.values = shown(self.core, key, settings, noted.lifetime.hide(joined()?)?)?;
             }
         }
         self.page.records.push(record);
+        Ok(())
+    }
+
+    /// Keeps a lifetime for the elements after it. Among values, its end is a record too.
+    fn add_lifetime(&mut self, mut record: pb::Record, state: &State) -> Result<(), Error> {
+        let mut dated = Dated::of(state);
+
+        if !self.with_states {
+            // The clock is read once for a key, so that no export has only a part of it.
+            dated.lifetime = expiry::current(&self.core.clock, dated.lifetime)?;
+            if let expires_ms @ Some(_) = dated.lifetime.expires_ms() {
+                record.values = vec![pb::RecordValue {
+                    expires_ms,
+                    ..pb::RecordValue::default()
+                }];
+                self.page.records.push(record.clone());
+            }
+        }
+
+        record.values = vec![dated.note()];
+        self.lifetime = Some(record);
         Ok(())
     }
 

@@ -9,11 +9,13 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_register::Register;
 use dynamokv_register::functions::{Function, Recover, Restore};
 use dynamokv_rpc::pb;
-use dynamokv_storage::crdt::is_element;
+use dynamokv_storage::crdt::{End, is_element, is_lifetime};
 use dynamokv_storage::{Delta, ObjectKey, State, lives_until};
 use futures_util::stream::{self, StreamExt};
 
+use super::lifetimes::Dated;
 use super::read::shown;
+use super::span::Span;
 use super::{REGISTERS_AT_ONCE, TIMEOUT, elements};
 use crate::cluster::settings::first_use;
 use crate::registers::restore::{self, VERSION_MAX};
@@ -33,6 +35,19 @@ pub(crate) enum Mode {
     Merge,
     /// Likewise, without the states that have no live value.
     Fill { is_continued: bool },
+}
+
+impl Mode {
+    pub(super) fn joins(self) -> bool {
+        matches!(self, Self::Merge | Self::Fill { .. })
+    }
+
+    pub(super) fn ttl(self) -> Option<Duration> {
+        match self {
+            Self::Import(ttl) => ttl,
+            _ => None,
+        }
+    }
 }
 
 /// What has become of a record.
@@ -57,10 +72,24 @@ pub(super) struct Checked {
     pub(super) settings: KeyspaceSettings,
     /// Those that have not expired; none for a join.
     pub(super) values: Vec<pb::RecordValue>,
-    /// The state to join.
+    /// That of the backup. If the plan leaves it here, it is joined.
     pub(super) state: Option<Delta>,
+    /// The lifetime that an element brings for its key, as it holds now.
+    pub(super) stated: Option<Dated>,
+    pub(super) span: Option<Span>,
     pub(super) is_of_backup: bool,
     version: u64,
+}
+
+impl Checked {
+    /// Returns whether it brings a value, and not only a delete.
+    pub(super) fn is_live(&self) -> bool {
+        !self.values.is_empty()
+            || self
+                .state
+                .as_ref()
+                .is_some_and(|state| lives_until(state) > 0)
+    }
 }
 
 impl Gate {
@@ -91,32 +120,25 @@ impl Gate {
         let mut outcomes = Outcomes::new();
         let mut written = BTreeSet::new();
         let mut registers = Vec::new();
-        let mut joins = Vec::new();
-        let mut overwrites = Vec::new();
+        let mut objects = Vec::new();
         // Backwards, since the last record of a key holds.
         for (index, record) in records.into_iter().enumerate().rev() {
             match self.check_record(index, record, mode) {
                 Err(failure) => outcomes.push((index, Err(failure))),
-                Ok(record) if record.state.is_some() => joins.push(record),
+                Ok(record) if mode.joins() && record.state.is_some() => objects.push(record),
                 Ok(record) if record.values.is_empty() => outcomes.push((index, Ok(Done::Expired))),
                 Ok(record) if !written.insert(record.key.clone()) => {
                     outcomes.push((index, Ok(Done::Replaced)));
                 }
                 Ok(record) if record.settings.linearizable => registers.push(record),
-                Ok(record) => overwrites.push(record),
+                Ok(record) => objects.push(record),
             }
         }
 
-        let ttl = match mode {
-            Mode::Import(ttl) => ttl,
-            _ => None,
-        };
-        outcomes.extend(self.join(joins, mode).await);
-        outcomes.extend(self.overwrite(overwrites, ttl).await);
+        outcomes.extend(self.write_objects(objects, mode).await);
 
-        let registers = stream::iter(registers).map(|record| async move {
-            (record.index, self.write_register(record, mode, ttl).await)
-        });
+        let registers = stream::iter(registers)
+            .map(|record| async move { (record.index, self.write_register(record, mode).await) });
         let registers = registers.buffer_unordered(REGISTERS_AT_ONCE);
         outcomes.extend(registers.collect::<Vec<_>>().await);
         Ok(self.summary(outcomes))
@@ -158,10 +180,9 @@ impl Gate {
         }
 
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
-        let joins = matches!(mode, Mode::Merge | Mode::Fill { .. });
         if settings.linearizable && !core.metadata.is_on(Feature::Receipts) {
             return Err(Error::ReceiptsOff { field: "records" }.into());
-        } else if joins && has_state == settings.linearizable {
+        } else if mode.joins() && has_state == settings.linearizable {
             return Err(Failure::malformed(
                 "keyspace: it is of another kind than the record",
             ));
@@ -175,31 +196,83 @@ impl Gate {
             },
             settings,
             values: record.values,
-            state: None,
+            state,
+            stated: None,
+            span: None,
             is_of_backup: !matches!(mode, Mode::Import(_)),
             version,
         };
-        match state {
-            Some(state) if joins => {
-                self.check_state(&checked, &state)?;
-                let is_dead = match lives_until(&state) {
-                    u64::MAX => false,
-                    end_ms => end_ms <= expiry::hidden_until_ms(&core.clock)?,
-                };
-                checked.values.clear();
-                checked.state = Some(state).filter(|_| mode == Mode::Merge || !is_dead);
-                return Ok(checked);
-            }
-            Some(state) => {
-                checked.values = shown(core, &checked.key, &settings, State::clone(&state))?;
-            }
-            None => {}
+        checked.span = Span::take(&mut checked.values).filter(|_| !mode.joins());
+        if is_element(&checked.key) {
+            self.apply_lifetime(&mut checked)?;
         }
 
-        if is_element(&checked.key) {
+        if let Some(state) = &checked.state {
+            checked.values = match mode.joins() {
+                true => Vec::new(),
+                false => shown(core, &checked.key, &settings, State::clone(state))?,
+            };
+        }
+
+        if is_element(&checked.key) && checked.is_live() {
             crdt::admit(core, &settings, checked.key.keyspace())?;
             elements::check(&mut checked)?;
+            self.check_expiry(&checked)?;
         }
+
+        match mode.joins() && has_state {
+            true => self.check_join(&mut checked, mode)?,
+            false => self.check_values(&mut checked)?,
+        }
+        Ok(checked)
+    }
+
+    /// Takes the lifetime out of the record of an element, and drops what has expired with it.
+    fn apply_lifetime(&self, record: &mut Checked) -> Result<(), Failure> {
+        if is_lifetime(&record.key) {
+            return Err(Failure::malformed(
+                "sort: the expiry of a whole key is written only with its elements; use \
+                 `dynamokv import` of the release that the nodes have",
+            ));
+        }
+        let Some(mut stated) = Dated::take(&mut record.values) else {
+            return Ok(());
+        };
+        stated.lifetime = expiry::current(&self.core.clock, stated.lifetime)?;
+
+        match record.state.take() {
+            Some(saved) if lives_until(&saved) > 0 => {
+                let visible = stated.lifetime.hide(State::clone(&saved))?;
+                record.state = (lives_until(&visible) > 0).then(|| visible.into());
+            }
+            // Imported values have no time, and all belong to the lifetime that has ended.
+            None if stated.lifetime.end == End::Unset => record.values.clear(),
+            other => record.state = other,
+        }
+        record.stated = Some(stated);
+        Ok(())
+    }
+
+    /// Checks the state of a record. Only a merge keeps one that has no live value.
+    fn check_join(&self, record: &mut Checked, mode: Mode) -> Result<(), Error> {
+        record.values.clear();
+        let Some(state) = record.state.take() else {
+            return Ok(());
+        };
+        self.check_state(record, &state)?;
+
+        let is_dead = match lives_until(&state) {
+            u64::MAX => false,
+            end_ms => end_ms <= expiry::hidden_until_ms(&self.core.clock)?,
+        };
+        record.state = Some(state).filter(|_| mode == Mode::Merge || !is_dead);
+        Ok(())
+    }
+
+    /// Drops the values that have expired, and checks the number of the others.
+    fn check_values(&self, checked: &mut Checked) -> Result<(), Failure> {
+        let core = self.core.as_ref();
+        let settings = checked.settings;
 
         let end_ms = |value: &pb::RecordValue| value.expires_ms.filter(|end_ms| *end_ms > 0);
         if checked.values.iter().any(|value| end_ms(value).is_some()) {
@@ -213,7 +286,7 @@ impl Gate {
             let message = format!("values: {count}, but a key of this keyspace has only one");
             return Err(Failure::beyond(Reason::Count, 1, message));
         }
-        Ok(checked)
+        Ok(())
     }
 
     /// A join passes no other rule, so it must bring nothing that the cluster cannot keep.
@@ -226,25 +299,24 @@ impl Gate {
         } else if dynamokv_storage::next_expiry(state).is_some() && is_off(Feature::Expiry) {
             return Err(Error::ExpiryOff);
         }
+        self.check_ttl_max(record, lives_until(state))
+    }
+
+    pub(super) fn check_ttl_max(&self, record: &Checked, end_ms: u64) -> Result<(), Error> {
         let Some(limit_s) = record.settings.ttl_max_s.map(|limit_s| limit_s.get()) else {
             return Ok(());
         };
-        let left_ms = lives_until(state).saturating_sub(self.core.clock.read().time.latest_ms);
+        let left_ms = end_ms.saturating_sub(self.core.clock.read().time.latest_ms);
         match left_ms > limit_s.saturating_mul(1_000) {
             true => Err(Error::TtlTooLong { limit_s }),
             false => Ok(()),
         }
     }
 
-    async fn write_register(
-        &self,
-        record: Checked,
-        mode: Mode,
-        ttl: Option<Duration>,
-    ) -> Result<Done, Failure> {
+    async fn write_register(&self, record: Checked, mode: Mode) -> Result<Done, Failure> {
         let value = record.values.first().cloned().unwrap_or_default();
         let (put, _) = self
-            .admit_value(&record, &value, ttl, Default::default())
+            .admit_value(&record, &value, mode.ttl(), Default::default())
             .await?;
         let PutRequest { options, .. } = put;
 
@@ -253,7 +325,7 @@ impl Gate {
         let of_ttl = options.ttl.filter(|ttl| !ttl.is_zero()).map(of_ttl);
 
         let mut function = Restore::default();
-        function.keeps_present = matches!(mode, Mode::Merge | Mode::Fill { .. });
+        function.keeps_present = mode.joins();
         function.old = Register {
             version: record.version,
             body: Some(value.value),

@@ -1,0 +1,250 @@
+//! Gives counters, sets and maps the expiry that their records state.
+//!
+//! A lifetime is never joined: its start would hide, or reveal, elements that the other side has
+//! written. Each side's lifetime hides that side's elements, and only the end is carried over.
+//!
+//! Invariant: a key gets its end before its elements, so that none is stored without it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dynamokv_api::{Failure, Reason};
+use dynamokv_coordinator::{Error, PutRequest, Terms};
+use dynamokv_rpc::pb::RecordValue;
+use dynamokv_storage::crdt::records::lifetime_in;
+use dynamokv_storage::crdt::{self, End, LIFETIME_SORT, Lifetime};
+use dynamokv_storage::{ObjectKey, State};
+use dynamokv_vclock::{CausalContext, HybridTime};
+use futures_util::stream::{self, StreamExt};
+
+use super::RANGES_AT_ONCE;
+use super::steps::{Present, Step};
+use super::write::{Checked, Done, Mode, options};
+use crate::cluster::settings::added::FORMAT_9;
+use crate::repair::expiry;
+use crate::requests::Gate;
+
+/// A lifetime, with the time of its last change.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Dated {
+    pub(super) lifetime: Lifetime,
+    changed_ms: u64,
+}
+
+impl Dated {
+    pub(super) fn of(state: &State) -> Self {
+        let times = crdt::siblings(state).map(|sibling| sibling.time.millis());
+        Self {
+            lifetime: Lifetime::of(state),
+            changed_ms: times.max().unwrap_or(0),
+        }
+    }
+
+    /// Takes the [note](crdt::records) out of the values of a record.
+    pub(super) fn take(values: &mut Vec<RecordValue>) -> Option<Self> {
+        let (at, lifetime) = values
+            .iter()
+            .enumerate()
+            .find_map(|(at, value)| Some((at, lifetime_in(value.content_type.as_ref()?)?)))?;
+        Some(Self {
+            lifetime,
+            changed_ms: values.remove(at).time_ms,
+        })
+    }
+
+    pub(super) fn note(self) -> RecordValue {
+        RecordValue {
+            content_type: Some(self.lifetime.content_type().to_string()),
+            time_ms: self.changed_ms,
+            ..RecordValue::default()
+        }
+    }
+}
+
+/// The lifetime of one key of a batch.
+pub(super) struct Change {
+    key: ObjectKey,
+    /// The places of the steps of its elements.
+    places: Vec<usize>,
+    context: CausalContext,
+    before: Lifetime,
+    /// What the key gets even if its elements are as in the records.
+    after: Lifetime,
+    /// The end that it gets if one of them is written.
+    end_if_written: End,
+    /// That of a merged change, so that the change in the next backup is later.
+    time: Option<HybridTime>,
+}
+
+impl Gate {
+    /// Checks that the cluster and the keyspace allow the expiry that a record states.
+    pub(super) fn check_expiry(&self, record: &Checked) -> Result<(), Failure> {
+        let Some(end_ms) = record.stated.and_then(|it| it.lifetime.expires_ms()) else {
+            return Ok(());
+        };
+        if !self.core.metadata.has_format_9() {
+            let message = format!(
+                "counters, sets and maps cannot expire until all members know how; upgrade all \
+                 nodes, and wait or run `dynamokv settings {FORMAT_9}=on`"
+            );
+            return Err(Failure::new(
+                Error::ExpiryOff.kind(),
+                Reason::FeatureOff,
+                message,
+            ));
+        }
+        Ok(self.check_ttl_max(record, end_ms)?)
+    }
+
+    /// Reads the lifetimes of the keys of elements, and tells each step the one that will hold.
+    pub(super) async fn plan_lifetimes(&self, steps: &mut [Step], mode: Mode) -> Vec<Change> {
+        let mut keys = BTreeMap::<ObjectKey, Vec<usize>>::new();
+        for (at, Step { record, .. }) in steps.iter().enumerate() {
+            if crdt::is_element(&record.key)
+                && self.core.metadata.has_format_9()
+                && let Ok(key) = record.key.with_sort(LIFETIME_SORT)
+            {
+                keys.entry(key).or_default().push(at);
+            }
+        }
+
+        let reads = keys
+            .iter()
+            .map(|(key, places)| steps[places[0]].read_of(key));
+        let found = self.read_present(reads.collect()).await;
+
+        let mut plans = Vec::new();
+        for (places, present) in keys.values().zip(found) {
+            let stated = places.iter().find_map(|at| steps[*at].record.stated);
+            let record = &steps[places[0]].record;
+            plans.push(async move { self.plan_change(record, present?, stated, mode).await });
+        }
+        let planned: Vec<_> = stream::iter(plans).buffered(RANGES_AT_ONCE).collect().await;
+
+        let mut changes = Vec::new();
+        for (places, change) in keys.into_values().zip(planned) {
+            for at in &places {
+                match &change {
+                    Ok(change) => steps[*at].lifetime = change.after,
+                    Err(error) => steps[*at].outcome = Err(error.clone().into()),
+                }
+            }
+            changes.extend(change.map(|change| Change { places, ..change }));
+        }
+        changes
+    }
+
+    async fn plan_change(
+        &self,
+        record: &Checked,
+        present: Present,
+        stated: Option<Dated>,
+        mode: Mode,
+    ) -> Result<Change, Error> {
+        let core = self.core.as_ref();
+        let key = record.key.with_sort(LIFETIME_SORT)?;
+        let found = Dated::of(&present.state);
+        let before = expiry::current(&core.clock, found.lifetime)?;
+        let saved = stated.unwrap_or_default();
+        let saved_end = saved.lifetime.end;
+
+        // A merge keeps the later change. An import without an expiry is a write like any other.
+        let takes_saved = match mode {
+            Mode::Overwrite { .. } => true,
+            Mode::Import(_) => stated.is_some(),
+            Mode::Merge | Mode::Fill { .. } => saved.changed_ms > found.changed_ms,
+        };
+        // As after a partition, an extension from before the expiry shows that there was none.
+        let is_extension =
+            mode.joins() && saved.changed_ms < before.start_ms && saved_end != End::Unset;
+        let mut after = match takes_saved {
+            true if is_extension => found.lifetime.ending(saved_end),
+            true => before.ending(saved_end),
+            false => before,
+        };
+        let mut end_if_written = match after.end {
+            End::Unset => saved_end,
+            // A key that was emptied does not pass its end on.
+            end if end != saved_end && self.is_vacant(record, before).await? => saved_end,
+            end => end,
+        };
+
+        // The keyspace gives its ttl to a key whose records bring no end.
+        if let Some(ttl) = core.metadata.crdt_ttl(key.keyspace())
+            && !matches!((saved_end, end_if_written), (End::At(_), End::At(_)))
+        {
+            let extended_ms = core.clock.now_ms().saturating_add(ttl.as_millis() as u64);
+            after = before;
+            end_if_written = End::At(extended_ms.max(before.expires_ms().unwrap_or(0)));
+        }
+
+        let is_merged = mode.joins() && takes_saved;
+        Ok(Change {
+            key,
+            places: Vec::new(),
+            context: present.context,
+            before,
+            after,
+            end_if_written,
+            time: is_merged.then(|| HybridTime::new(saved.changed_ms, 0)),
+        })
+    }
+
+    /// Writes the lifetimes that change. If that fails, so do the steps of the key.
+    pub(super) async fn write_lifetimes(&self, steps: &mut [Step], changes: Vec<Change>) {
+        let mut writes = Vec::new();
+        let mut places = Vec::new();
+        for change in changes {
+            if let Some(write) = change.write(steps) {
+                writes.push(write);
+                places.push(change.places);
+            }
+        }
+
+        for (places, written) in places.into_iter().zip(self.write_all(writes).await) {
+            for at in places {
+                let outcome = &mut steps[at].outcome;
+                match (&written, &outcome) {
+                    (Err(error), Ok(_)) => *outcome = Err(error.clone().into()),
+                    (Ok(()), Ok(Done::Unchanged)) => *outcome = Ok(Done::Written),
+                    _ => {}
+                }
+            }
+        }
+    }
+}
+
+impl Change {
+    /// Returns `None` if the lifetime stays, as it does if all records of the key are skipped.
+    fn write(&self, steps: &[Step]) -> Option<(PutRequest, Terms)> {
+        let live = || {
+            let own = self.places.iter().map(|at| &steps[*at]);
+            own.filter(|step| step.record.is_live())
+        };
+        let has = |done| live().any(|step| step.outcome == Ok(done));
+
+        let lifetime = if has(Done::Written) || has(Done::Replaced) {
+            self.after.ending(self.end_if_written)
+        } else {
+            has(Done::Unchanged).then_some(self.after)?
+        };
+        let effect = |it: Lifetime| (it.start_ms, it.expires_ms());
+        if effect(lifetime) == effect(self.before) {
+            return None;
+        }
+
+        let settings = &live().next()?.record.settings;
+        let write = PutRequest {
+            key: self.key.clone(),
+            value: Some(Bytes::new()),
+            content_type: Some(lifetime.content_type()),
+            context: self.context.clone(),
+            return_values: false,
+            idempotency_key: None,
+            options: options(settings, settings.write_quorum),
+        };
+        let mut terms = Terms::default();
+        terms.time = self.time;
+        Some((write, terms))
+    }
+}

@@ -1,0 +1,129 @@
+//! Finds and removes the elements that a key has beyond those of a backup or an import.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dynamokv_api::Failure;
+use dynamokv_api::crdt::ELEMENTS_MAX;
+use dynamokv_coordinator::{Degrade, Error};
+use dynamokv_objects::ItemsRequest;
+use dynamokv_objects::crdt::{all_elements, element_of};
+use dynamokv_rpc::ItemPage;
+use dynamokv_rpc::pb::RecordValue;
+use dynamokv_storage::crdt::Lifetime;
+use dynamokv_storage::crdt::records::{FROM, KEPT, TO};
+use dynamokv_storage::{ItemRange, ObjectKey};
+
+use super::write::{Checked, Done, options};
+use crate::requests::Gate;
+use crate::requests::items::{self, Filling, OnLoss, Scope};
+
+/// A range of sort keys, with all elements that a key is to have in it.
+#[derive(Default)]
+pub(super) struct Span {
+    range: ItemRange,
+    kept: BTreeSet<Bytes>,
+}
+
+impl Span {
+    /// Takes its [notes](dynamokv_storage::crdt::records) out of the values of a record.
+    pub(super) fn take(values: &mut Vec<RecordValue>) -> Option<Self> {
+        // A plain value may have any content type, so one note alone means nothing.
+        let has = |note| {
+            values
+                .iter()
+                .any(|it| it.content_type.as_deref() == Some(note))
+        };
+        let mut span = (has(FROM) && has(TO)).then(Self::default)?;
+
+        for value in std::mem::take(values) {
+            match value.content_type.as_deref() {
+                Some(FROM) => span.range.from = value.value,
+                Some(TO) => span.range.to = value.value,
+                Some(KEPT) => span.kept.extend([value.value]),
+                _ => values.push(value),
+            }
+        }
+        Some(span)
+    }
+
+    fn removes(&self, key: &ObjectKey) -> bool {
+        key.sort()
+            .is_some_and(|sort| element_of(sort).is_some() && !self.kept.contains(sort))
+    }
+}
+
+impl Gate {
+    /// Applies the span of a record that is `done`. A removal counts as a replacement.
+    pub(super) async fn clear_span(
+        &self,
+        record: &Checked,
+        mut done: Done,
+    ) -> Result<Done, Failure> {
+        let Some(span) = &record.span else {
+            return Ok(done);
+        };
+
+        let mut rest = Some(span.range.clone());
+        while let Some(range) = rest {
+            let page = self
+                .elements(record, range, ELEMENTS_MAX, Lifetime::default())
+                .await?;
+            rest = page.rest;
+
+            let mut removals = Vec::new();
+            for (element, state) in page.items {
+                if span.removes(&element) {
+                    removals.push(self.removal(element, &record.settings, &state)?);
+                }
+            }
+            for removed in self.write_all(removals).await {
+                removed?;
+                done = Done::Replaced;
+            }
+        }
+        Ok(done)
+    }
+
+    /// Returns whether the key of a record shows no element.
+    pub(super) async fn is_vacant(
+        &self,
+        record: &Checked,
+        lifetime: Lifetime,
+    ) -> Result<bool, Error> {
+        let page = self.elements(record, all_elements(), 1, lifetime).await?;
+        Ok(page.items.is_empty())
+    }
+
+    /// Reads a page of the elements that the key of a record has within a lifetime.
+    async fn elements(
+        &self,
+        record: &Checked,
+        range: ItemRange,
+        limit: usize,
+        lifetime: Lifetime,
+    ) -> Result<ItemPage, Error> {
+        let settings = &record.settings;
+        let request = ItemsRequest {
+            key: ObjectKey::within(record.key.keyspace().clone(), record.key.key().clone())?,
+            range,
+            limit,
+            options: options(settings, settings.read_quorum),
+        };
+        let scope = Scope::Elements(OnLoss::List);
+        let filling = Filling {
+            lifetime,
+            is_complete: true,
+        };
+
+        let read = items::fill_page(
+            &self.core,
+            request,
+            settings,
+            Degrade::Never,
+            scope,
+            filling,
+        );
+        Ok(Box::pin(read).await?.page)
+    }
+}
