@@ -6,10 +6,12 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use dynamokv_api::{
-    ErrorKind, Failure, Operation, Reason, Request, Response, Slots, Store, Values, adapt_store,
+    ErrorKind, Failure, Method, Operation, Reason, Request, Response, Slots, Store, Values,
+    adapt_store,
 };
 use dynamokv_security::Access;
 use dynamokv_serve::{Account, Charge, Purpose};
+use tokio::time::Instant;
 
 use crate::Limits;
 use crate::older_clients::Withheld;
@@ -44,14 +46,31 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    pub(crate) async fn send<R>(&self, request: Request) -> Result<R, Failure>
+    pub(crate) async fn send<R>(&self, mut request: Request) -> Result<R, Failure>
     where
         R: TryFrom<Response, Error = Failure>,
     {
+        if let Some(read) = self.withheld.read_before(&request) {
+            Box::pin(self.check_by(read, &mut request)).await?;
+        }
+
         let method = request.method();
         let response: Response = self.store.send(&self.caller, request).await?;
         self.withheld.check(method, &response)?;
         response.try_into()
+    }
+
+    /// Refuses a delete if the result of its read is withheld.
+    async fn check_by(&self, read: Request, delete: &mut Request) -> Result<(), Failure> {
+        let began = Instant::now();
+        // The delete reports other failures itself, and needs no read where the last writer wins.
+        if let Ok(found) = self.store.send::<Values>(&self.caller, read).await
+            && !found.last_writer
+        {
+            let checked = self.withheld.check(Method::Get, &found.into());
+            checked.map_err(|failure| delete.unsent(failure))?;
+        }
+        delete.charge(began.elapsed())
     }
 
     /// Sends a mutation of a linearizable key. If it has no idempotency key it gets one, so

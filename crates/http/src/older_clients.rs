@@ -5,7 +5,7 @@
 
 use axum::http::header::{ACCEPT, PRAGMA, USER_AGENT};
 use axum::http::{HeaderMap, Uri};
-use dynamokv_api::{ErrorKind, Failure, Method, Reason, Response};
+use dynamokv_api::{Action, ErrorKind, Failure, Get, Method, Operation, Reason, Request, Response};
 
 use crate::path::query_value;
 use crate::repeat::DEADLINE_HEADER;
@@ -44,6 +44,24 @@ impl Withheld {
             && String::from_utf8_lossy(start).contains("key_base64")
             && (count > 1 || body.len() > SINGLE_BYTES_MIN);
         if is_older { Self::All } else { Self::Nothing }
+    }
+
+    /// Returns a read that shows whether a delete would be degraded. Failing the delete afterwards
+    /// is not enough: its retry finds the tombstone on the stand-ins, and succeeds.
+    pub(crate) fn read_before(self, request: &Request) -> Option<Request> {
+        let Operation::Mutation(mutation) = &request.operation else {
+            return None;
+        };
+        let deletes_unread = matches!(&mutation.action, Action::Delete(delete) if delete.replace);
+        if self != Self::All || !deletes_unread {
+            return None;
+        }
+
+        let mut read = request.clone();
+        read.operation = Get::default().into();
+        read.quorum = None;
+        read.timeout = request.timeout.map(|timeout| timeout / 2);
+        Some(read)
     }
 
     /// Fails if the caller must not get this response.

@@ -75,7 +75,7 @@ async fn an_older_client_gets_no_degraded_read_or_write() {
     for (line, withheld, given) in [
         ("GET keys/?key=a&timeout_ms=60000", 503, 404),
         ("PUT keys/?key=a&timeout_ms=60000&replace=true", 504, 204),
-        ("DELETE keys/?key=a&timeout_ms=60000&replace=true", 504, 204),
+        ("DELETE keys/?key=a&timeout_ms=60000&replace=true", 503, 204),
     ] {
         assert_eq!(degraded().ask(line, &python).await.status, withheld);
         assert_eq!(degraded().ask(line, &typescript).await.status, withheld);
