@@ -32,6 +32,8 @@ from processes import PATIENCE_S, Cluster, await_that, cluster, free_address
 Step = dict[str, Any]
 CLIENTS = HERE.parent.parent / "clients"
 DIRECT = "direct"
+# What a case can set for all its steps.
+SHARED = ("keyspace", "via", "timeout_ms")
 # The Rust client speaks gRPC. To save time, each of the others takes one proxy by default.
 ROUTES = {
     "blocking": [DIRECT, "nginx"],
@@ -117,17 +119,26 @@ class Run:
     def __init__(self, nodes: Cluster, driver: Driver, ways: dict[str, Step]) -> None:
         self.nodes, self.driver, self.ways = nodes, driver, ways
         self.losses = lossy.Losses()
+        self.delay = lossy.Delay()
         self.background: dict[str, Future[Step]] = {}
 
     def case(self, case: Step) -> None:
         saved: dict[str, Step] = {}
+        shared = {name: case[name] for name in SHARED if name in case}
         for step in case["steps"]:
             if "fault" in step and "do" not in step:
                 self.fault(step["fault"], step["nodes"])
                 continue
-            step = {"keyspace": case.get("keyspace", "default"), **step}
+            step = {"keyspace": "default"} | shared | step
             self.losses.left, self.losses.lost = step.get("lose", 0), 0
+            if step.get("delay"):
+                self.delay = lossy.Delay()
+                self.losses.delays.append(self.delay)
+
             results = self.repeatedly(step, saved)
+            if step.get("deliver"):
+                self.delay.released.set()
+                await_that("the late write is answered", self.delay.answered.is_set)
             if "lose" in step and not self.losses.lost:
                 raise SystemExit(f"FAILED: {case['name']}: no answer was lost: {step}")
             numbers = {result.get(step.get("distinct", "id")) for result in results}

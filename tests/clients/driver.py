@@ -52,6 +52,10 @@ def shown(result: Any) -> Step:
         case kv.UnknownOutcomeError():
             unknown.append(result)
             return {"error": "unknown"}
+        case kv.SiblingsError():
+            return {"error": "siblings"}
+        case ValueError():
+            return {"error": "refused"}
         case Exception():
             return {"error": repr(result)}
         case None:
@@ -110,6 +114,8 @@ async def perform_crdt(handle: Any, step: Step, named: Step) -> Any:
     match result:
         case bool():
             return {"present": result}
+        case float():
+            return round(result * 1000)
         case kv.Field():
             return element(result)
         case kv.Page(found=found, next=rest):
@@ -169,6 +175,12 @@ async def perform(client: Any, step: Step) -> Any:
         case "keys" | "partition_keys":
             keys = await call(getattr(client, do), named["key"])
             return {"keys": [listed(key) for key in keys]}
+        case "keys_with_types":
+            keys = await call(client.keys_with_types, named["key"])
+            return {"keys": [" ".join([key, *types]) for key, types in keys]}
+        case "one":
+            value = (await call(client.get, **named)).value
+            return value and {"value": value.text}
         case "range":
             items = await call(client.range, **named)
             return {"items": [*map(item, items)]}

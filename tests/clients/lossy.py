@@ -1,5 +1,6 @@
-"""A proxy that passes a write on, and then cuts the connection in place of its answer."""
+"""A proxy that cuts the connection of a write: in place of its answer, or before it arrives late."""
 
+import select
 import socket
 import threading
 from contextlib import suppress
@@ -8,7 +9,19 @@ from contextlib import suppress
 WRITE = b"@slot/"
 # An addition has none. JSON names its amount; for gRPC the cases mark its key or field.
 ADDITIONS = (b'"amount"', b"added-once")
+# Nor has the delete of a range, whose key the cases mark.
+RANGE = b"late-range"
 HTTP2 = b"PRI * HTTP/2"
+# A client that is silent for so long has sent all of its request.
+SILENCE_S = 0.1
+
+
+class Delay:
+    """One write that a proxy holds back."""
+
+    def __init__(self) -> None:
+        self.released = threading.Event()
+        self.answered = threading.Event()
 
 
 class Losses:
@@ -16,6 +29,7 @@ class Losses:
 
     def __init__(self) -> None:
         self.left = self.lost = 0
+        self.delays: list[Delay] = []
         self._lock = threading.Lock()
 
     def take(self) -> bool:
@@ -42,6 +56,7 @@ class Link:
     def __init__(self, client: socket.socket, losses: Losses) -> None:
         self.client, self.losses = client, losses
         self.is_http2 = self.has_write = False
+        self.delay: Delay | None = None
 
     def run(self, upstream: str) -> None:
         host, port = upstream.split(":")
@@ -60,9 +75,24 @@ class Link:
     def requests(self, server: socket.socket) -> None:
         with suppress(OSError):
             while data := self.client.recv(1 << 16):
-                self.has_write |= any(mark in data for mark in (WRITE, *ADDITIONS))
+                is_write = any(mark in data for mark in (WRITE, RANGE, *ADDITIONS))
+                if is_write and self.losses.delays:
+                    server.sendall(self.held_back(data))
+                    return
+                self.has_write |= is_write
                 server.sendall(data)
             server.shutdown(socket.SHUT_RDWR)
+
+    def held_back(self, request: bytes) -> bytes:
+        self.delay = self.losses.delays.pop()
+        while select.select([self.client], [], [], SILENCE_S)[0]:
+            if not (more := self.client.recv(1 << 16)):
+                break
+            request += more
+
+        self.client.shutdown(socket.SHUT_RDWR)
+        self.delay.released.wait()
+        return request
 
     def answers(self, server: socket.socket) -> None:
         stream = server.makefile("rb")
@@ -74,6 +104,11 @@ class Link:
             )
             if self.is_http2:
                 data += stream.read(int.from_bytes(data[:3]))
+            if self.delay:
+                if is_answer and self.delay.released.is_set():
+                    self.delay.answered.set()
+                    return
+                continue
             if is_answer and self.has_write:
                 if self.losses.take():
                     return

@@ -310,6 +310,30 @@ class Failures(unittest.TestCase):
         stays = [sent.server is self.seen[0].server for sent in self.seen]
         self.assertEqual(stays, [True, True, True, True, False])
 
+    def test_a_watch_tells_that_the_nodes_are_behind(self) -> None:
+        state = changed(key={"values": []})
+        answers = [state, changed(changed=False, behind=True), state]
+        watch = kv.Client(self.serve(lambda _: answers.pop())).watch("k")
+        next(watch)
+
+        self.assertIsNone(watch.poll())
+        self.assertEqual(watch.error and watch.error.reason, "behind")
+        next(watch)
+        self.assertIsNone(watch.error)
+
+    def test_an_older_node_does_not_take_delete_all_for_a_delete(self) -> None:
+        refusal = problem(400, "malformed", detail="unknown field `all`")
+        client = kv.Client(self.serve(lambda _: refusal))
+        self.assertRaisesRegex(kv.RefusedError, "upgrade", client.delete_all, "k")
+
+    def test_no_argument_is_ignored(self) -> None:
+        address = self.serve(lambda _: Answer(200, body={"deleted": 0}))
+        kv.Client(address, r=3).delete_range("k")
+        self.assertIn("&r=3", self.seen[0].path)
+
+        self.assertRaises(ValueError, kv.ops.put, "k", "v", context='"7"', if_version=8)
+        kv.ops.put("k", "v", context='"7"', if_version=7)
+
     def test_a_lock_waits_by_a_watch_and_polls_an_older_node(self) -> None:
         def methods(*waiting: Answer) -> str:
             answers = [problem(412, "version_differs"), *waiting, TAKEN, Answer(204)]

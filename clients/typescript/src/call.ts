@@ -6,6 +6,7 @@ import type { Operation } from "./ops.js";
 
 /** Refusals that hold for earlier attempts too. */
 const FINAL = ["version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"];
+const REMOVALS = ["crdtWrite", "deleteRange", "delete_all"];
 export const NOT_SENT = failed(0, "not sent, after an earlier failure", false);
 
 /** A key keeps one receipt for each slot, so reuse lets a busy key answer a repeat. */
@@ -45,6 +46,11 @@ export class Call<T> {
     return this.fields.op === "watch";
   }
 
+  /** Such a write replaces what it reads, so its attempts need a deadline in every keyspace. */
+  get isRemoval(): boolean {
+    return REMOVALS.includes(this.fields.op);
+  }
+
   get waitLeftMs(): number {
     return Math.ceil(Math.max(this.waitsUntil - performance.now(), 0));
   }
@@ -54,7 +60,8 @@ export class Call<T> {
     if (this.isWatch) return { ...this.fields, wait_ms: this.waitLeftMs };
 
     const isRepeat = this.#isWrite && this.openAttempts++ > 0 && this.fields.idempotency_key;
-    const age_ms = toOlderNode ? undefined : Math.ceil(performance.now() - this.began);
+    const hasAge = !toOlderNode && !this.isRemoval;
+    const age_ms = hasAge ? Math.ceil(performance.now() - this.began) : undefined;
     return isRepeat ? { ...this.fields, repeated: true, age_ms } : this.fields;
   }
 
@@ -80,9 +87,10 @@ export class Call<T> {
     if (reply.status || !(this.reply.status && this.maySucceedLater)) this.reply = reply;
   }
 
-  /** When a success may be reported: before, a late attempt could undo the next write. */
+  /** When the call may end: before, a late attempt could undo the next write. */
   get heldUntil(): number {
-    return this.reply.last_writer ? this.#openUntil : 0;
+    // A removal that has failed waits too, since its caller retries it by a new call.
+    return this.isRemoval || this.reply.last_writer ? this.#openUntil : 0;
   }
 
   /** A node cannot recognise the repeat of an addition, and would count it again. */

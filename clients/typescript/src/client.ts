@@ -9,7 +9,7 @@ import { type Addresses, Network } from "./network.js";
 import * as ops from "./ops.js";
 import { type Merge, type UpdateOptions, update } from "./update.js";
 import { Entry, asValue, checkOptions, keyBytes, listedKey } from "./values.js";
-import type { Data, Item, Items, Key, Written } from "./values.js";
+import type { Data, DataType, Item, Items, Key, Written } from "./values.js";
 import { Watch } from "./watch.js";
 
 /** Sort keys: `from` is included and `to` is not. */
@@ -51,9 +51,17 @@ export class Client {
     return this.#cluster.perform(ops.put(key, value, options));
   }
 
-  /** Deletes the values that `put` would replace. */
+  /** Deletes the values that `put` would replace. `deleteAll` also deletes what `remains`. */
   async delete(key: Key, options?: ops.DeleteOptions): Promise<Written> {
     return this.#cluster.perform(ops.delete(key, options));
+  }
+
+  /**
+   * Deletes and counts all data of a key: its value, items, and counter, members or fields.
+   * Concurrent writes are kept. After an error, call it again.
+   */
+  async deleteAll(key: Key): Promise<number> {
+    return this.#deletePages({ op: "delete_all", key: keyBytes(key) });
   }
 
   /** Gives a key a new TTL. Returns `undefined` if it has no value. */
@@ -155,12 +163,19 @@ export class Client {
 
   /** Lists the keys that have a value, in no order. Nodes scan all keys, whatever the prefix. */
   keys(prefix: Key = ""): AsyncGenerator<string> {
-    return this.#listing({ op: "keys", prefix: keyBytes(prefix) });
+    return this.#listing({ op: "keys", prefix: keyBytes(prefix) }, keysOf);
+  }
+
+  /** Lists every key with its types, in no order. */
+  keysWithTypes(prefix: Key = ""): AsyncGenerator<{ key: string; types: DataType[] }> {
+    return this.#listing({ op: "keys", prefix: keyBytes(prefix), types: true }, (page) =>
+      keysOf(page).map((key, at) => ({ key, types: page.types![at] as DataType[] })),
+    );
   }
 
   /** Lists the keys that have items, in no order. */
   partitionKeys(prefix: Key = ""): AsyncGenerator<string> {
-    return this.#listing({ op: "partitionKeys", prefix: keyBytes(prefix) });
+    return this.#listing({ op: "partitionKeys", prefix: keyBytes(prefix) }, keysOf);
   }
 
   /** Reads the items of a key in the order of their sort keys. */
@@ -202,9 +217,13 @@ export class Client {
   /** Deletes and counts the items of a range, by default all. After an error, call it again. */
   async deleteRange(key: Key, bounds: Bounds = {}): Promise<number> {
     checkOptions(bounds, "from to");
+    return this.#deletePages(between("deleteRange", key, bounds));
+  }
+
+  async #deletePages(fields: Fields): Promise<number> {
     let [deleted, cursor]: [number, string?] = [0];
     do {
-      const page = await this.#cluster.page({ ...between("deleteRange", key, bounds), cursor });
+      const page = await this.#cluster.page({ ...fields, cursor });
       [deleted, cursor] = [deleted + (page.deleted ?? 0), page.cursor];
     } while (cursor);
     return deleted;
@@ -217,10 +236,10 @@ export class Client {
     return await lease.hold(work, options.waitMs ?? Infinity, this.#cluster.options.signal);
   }
 
-  async *#listing(fields: Fields): AsyncGenerator<string> {
+  async *#listing<T>(fields: Fields, read: (page: Reply) => T[]): AsyncGenerator<T> {
     do {
       const page = await this.#cluster.page(fields);
-      yield* (page.keys ?? []).map(listedKey);
+      yield* read(page);
       fields.page = page.next;
     } while (fields.page);
   }
@@ -230,6 +249,10 @@ export class Client {
     if (!resolver || !(read instanceof Entry) || read.values.length <= 1) return read;
     return new Entry([asValue(resolver(read.values))], read.context, read.version, read.degraded);
   }
+}
+
+function keysOf(page: Reply): string[] {
+  return (page.keys ?? []).map(listedKey);
 }
 
 function between(op: Fields["op"], key: Key, { from, to }: Bounds): Fields {
@@ -242,6 +265,6 @@ function callOf(error: Error): Call<unknown> {
   if (call && !call.isRepeatable) {
     throw new TypeError("error: an addition cannot be retried or settled; `increment` can");
   }
-  if (call && !["deleteRange", "crdtWrite"].includes(call.fields.op)) return call;
+  if (call && !call.isRemoval) return call;
   throw new TypeError("error: not the unknown outcome of one value's write; make the call again");
 }

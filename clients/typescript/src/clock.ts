@@ -11,7 +11,7 @@ export class ClusterClock {
     this.#reading = { clockMs, received: performance.now() };
   }
 
-  /** Returns 0 without a reading. A last-writer keyspace refuses that, and tells its clock. */
+  /** Returns 0 without a reading. A node that refuses that tells its clock. */
   deadlineMs(waitMs: number): number {
     if (!this.#reading) return 0;
 

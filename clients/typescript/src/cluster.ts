@@ -206,6 +206,8 @@ export class Cluster {
 
     const replies = [answer.replies].flat();
     this.network.health.noteRequest(address, replies);
+    const toldMs = clockMs(replies[0]!);
+    if (toldMs) this.network.clock.note(toldMs);
     call.answered(this.#accepted(replies[0]!), performance.now());
     return answer.isMisdirected;
   }
@@ -225,7 +227,7 @@ export class Cluster {
     const fields = calls.map((call) => call.attempt(toOlderNode)) as [Fields];
     const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };
     const request = encode(calls[0]!.keyspace, fields, options, toOlderNode);
-    if (fields.some(({ op }) => op === "put" || op === "delete")) {
+    if (calls.some((call) => call.isRemoval || ["put", "delete"].includes(call.fields.op))) {
       request.headers["dynamokv-deadline-ms"] = String(deadlineMs);
     }
     return request;

@@ -37,10 +37,13 @@ const CALLS = {
   get: "crdtRead",
   list: "crdtRead",
   size: "crdtRead",
+  ttl: "crdtRead",
   add: "crdtAdd",
   put: "crdtWrite",
   remove: "crdtWrite",
   delete: "crdtWrite",
+  expire: "crdtWrite",
+  persist: "crdtWrite",
 } as const;
 type Op = keyof typeof CALLS;
 
@@ -147,6 +150,22 @@ abstract class Handle {
   /** Deletes the current contents. Concurrent writes are kept. */
   async delete(): Promise<void> {
     await this.requests.count("delete");
+  }
+
+  /** Lets the whole key expire. Returns whether it exists; if not, nothing changes. */
+  async expire(ttlMs: number): Promise<boolean> {
+    if (ttlMs === Infinity) return this.persist();
+    return (await this.requests.count("expire", [ttlOf({ ttlMs })])) > 0;
+  }
+
+  /** Removes the expiry of the whole key. Returns whether the key exists. */
+  async persist(): Promise<boolean> {
+    return (await this.requests.count("persist")) > 0;
+  }
+
+  /** Returns the milliseconds until the key expires; undefined if it does not, or is absent. */
+  async ttl(): Promise<number | undefined> {
+    return (await this.requests.send("ttl", { type: undefined })).ttl_ms;
   }
 }
 

@@ -1,12 +1,13 @@
 // The HTTP interface of DynamoKV: fields become a request, and a response becomes replies.
 
-import { Entry, Value, type Written, encoder } from "./values.js";
+import { type DataType, Entry, Value, type Written, encoder } from "./values.js";
 
 export const ROUTES = {
   get: ["GET", "keys/"],
   put: ["PUT", "keys/"],
   touch: ["PATCH", "keys/"],
   delete: ["DELETE", "keys/"],
+  delete_all: ["DELETE", "keys/"],
   increment: ["POST", "keys/"],
   settle: ["POST", "keys/"],
   keys: ["GET", "keys"],
@@ -18,6 +19,8 @@ export const ROUTES = {
   crdtAdd: ["POST", "crdts"],
   watch: ["POST", "watch"],
 } as const;
+/** The second type also tells a node that this client knows degraded reads. */
+const ACCEPT = "application/json, application/problem+json";
 const HEADERS: Record<string, string> = {
   after: "dynamokv-after",
   content_type: "content-type",
@@ -31,6 +34,8 @@ const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
 const OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace";
 const NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways";
 const NO_WATCHES = "this server has no watches: upgrade all nodes and gateways";
+const NO_CALL = "this server does not know the call: upgrade all nodes and gateways";
+const UNKNOWN_CALL = /unknown (field|variant) `(all|delete_all|types|expire|persist|ttl)`/;
 export const FEATURE_OFF = "feature_off";
 export const WRONG_SERVER = "wrong_server";
 /** The status of a reply after which only another address can help. */
@@ -95,12 +100,16 @@ export interface Reply {
   number?: string;
   elements?: CrdtElement[];
   count?: number;
-  types?: string[];
+  /** Of one key, or of each in a listing. */
+  types?: DataType[] | DataType[][];
+  remains?: DataType[];
+  ttl_ms?: number;
   next_base64?: string;
   degraded?: boolean;
   last_writer?: boolean;
   clock_ms?: number;
   changed?: boolean;
+  behind?: boolean;
   token?: string;
 }
 
@@ -123,7 +132,7 @@ export function failed(status: number, detail: string, mayBeApplied: boolean): R
   return { status, problem: { detail, outcome: mayBeApplied ? "unknown" : "not_applied" } };
 }
 
-/** Returns the clock of the cluster, or 0. Only last-writer keyspaces tell it. */
+/** Returns the clock of the cluster, or 0 if the reply does not tell it. */
 export function clockMs(reply: Reply): number {
   return reply.clock_ms ?? reply.problem?.clock_ms ?? 0;
 }
@@ -133,12 +142,17 @@ export function isTooLate(reply: Reply): boolean {
   return reply.problem?.reason === "too_late" && clockMs(reply) > 0;
 }
 
-/** A linearizable key ignores contexts, so `ops` makes a condition of its etag, and of `?`. */
+/** Older nodes ignore a linearizable key's context, so `ops` makes conditions of etag and `?`. */
 export function written({ etag, context = "", degraded }: Reply, hasValue = true): Written {
   // Without a value, it looks like a deleted key until a condition is refused.
   context = etag ?? (context && !hasValue ? `?${context}` : context);
   const version = BigInt(etag?.replaceAll('"', "") ?? 0);
   return degraded ? { context, version, degraded } : { context, version };
+}
+
+export function deleted(reply: Reply): Written {
+  const { remains } = reply;
+  return { ...written(reply, false), ...(remains && { remains }) };
 }
 
 export function entry(reply: Reply): Entry {
@@ -158,20 +172,18 @@ export function encode(
   if (op === "watch") return posted(`${base}/watch`, { ...options, w: undefined }, asJson(fields));
 
   const [method, route] = ROUTES[op];
-  const headers: Record<string, string> = {
-    // The second type also tells a node that this client knows degraded reads.
-    accept: "application/json, application/problem+json",
-    prefer: "context-in-body",
-  };
+  const headers: Record<string, string> = { accept: ACCEPT, prefer: "context-in-body" };
   const query: Query = { timeout_ms: options.timeout_ms, settle: op === "settle" || undefined };
   Object.assign(query, method === "GET" ? { r: options.r } : { w: options.w });
   if (route === "keys/") query.mode = options.mode;
+  if (op === "deleteRange") query.r = options.r;
+  if (op === "delete_all") query.all = true;
   for (const [name, field] of given(fields)) {
     const header = HEADERS[name];
     if (header) headers[header] = String(field);
     else query[PARAMETERS[name] ?? name] = field;
   }
-  if (route === "crdts") Object.assign(query, options, { age_ms: undefined });
+  if (route === "crdts") Object.assign(query, options);
   // In the query, neither `fetch` nor a proxy takes the key `..` for a step in the path.
   const target = `${base}/${route}?${asQuery(query)}`;
   const fits = target.length + Object.values(headers).join("").length <= HEAD_BYTES_MAX;
@@ -182,7 +194,7 @@ export function encode(
 }
 
 function posted(path: string, options: Query, body: string): Request {
-  const headers = { "content-type": "application/json" };
+  const headers = { accept: ACCEPT, "content-type": "application/json" };
   return { method: "POST", target: `${path}?${asQuery(options)}`, headers, body };
 }
 
@@ -198,6 +210,7 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
     degraded: headers.get("dynamokv-degraded") === "true",
     last_writer: headers.get("dynamokv-last-writer") === "true",
     clock_ms: Number(headers.get("dynamokv-clock-ms")) || undefined,
+    remains: headers.get("dynamokv-remains")?.split(/, */) as DataType[] | undefined,
   };
   if (context !== undefined && op === "get" && status !== 300) {
     const content_type = headers.get("content-type") ?? undefined;
@@ -218,11 +231,15 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
       Object.assign(body, { detail: NO_WATCHES, reason: FEATURE_OFF });
       reply.status = MISDIRECTED;
     }
+    if (status === 400 && UNKNOWN_CALL.test(body.detail ?? "")) {
+      Object.assign(body, { detail: NO_CALL, reason: FEATURE_OFF });
+      reply.status = MISDIRECTED;
+    }
     if (status >= 400 && body.outcome) return { ...reply, problem: body as Problem };
     if (status <= 300 && body.results) return body.results;
     if (status === 200 && op === "watch" && body.token) {
-      const { changed, token } = body;
-      return { ...reply, ...(body.key ?? body.range ?? body.crdt), changed, token };
+      const { changed, behind, token } = body;
+      return { ...reply, ...(body.key ?? body.range ?? body.crdt), changed, behind, token };
     }
 
     const known = isCrdt

@@ -8,5 +8,5 @@ export type { Lock, LockOptions } from "./lock.js";
 export * as ops from "./ops.js";
 export { DELETE, KEEP, type Decision, type UpdateOptions } from "./update.js";
 export { Entry, Value, lastWriter } from "./values.js";
-export type { Data, Item, Items, Key, Resolver, Written } from "./values.js";
+export type { Data, DataType, Item, Items, Key, Resolver, Written } from "./values.js";
 export type { Watch } from "./watch.js";

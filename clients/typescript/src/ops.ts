@@ -1,6 +1,6 @@
 // Operations on one key, for `batch`. The client's methods of the same names explain them.
 
-import { type Fields, type Reply, entry, written } from "./http.js";
+import { type Fields, type Reply, deleted, entry, written } from "./http.js";
 import type { Data, Entry, Key, Written } from "./values.js";
 import { asValue, checkOptions, keyBytes, wireTtl } from "./values.js";
 
@@ -64,8 +64,7 @@ export function put(key: Key, data: Data, options: PutOptions = {}): Operation<W
 
 function remove(key: Key, options: DeleteOptions = {}): Operation<Written> {
   checkOptions(options, "sort context ifVersion idempotencyKey");
-  const result = (reply: Reply) => written(reply, false);
-  return { fields: { ...fields("delete", key, options), ...scope(options) }, result };
+  return { fields: { ...fields("delete", key, options), ...scope(options) }, result: deleted };
 }
 export { remove as delete };
 
@@ -109,7 +108,11 @@ function checkedName(name: string): string {
 }
 
 function scope({ context, sort, ifVersion }: DeleteOptions): Partial<Fields> {
-  if (ifVersion !== undefined) return {};
+  if (ifVersion !== undefined) {
+    const expected = BigInt(ifVersion) ? `"${ifVersion}"` : "?";
+    if (!context || !/^["?]/.test(context) || context.startsWith(expected)) return {};
+    throw new TypeError(`context: not of the version ${ifVersion}; pass only one of the two`);
+  }
   if (context === undefined) return { replace: true };
   if (typeof context !== "string") throw new TypeError("context: must come from a result");
   if (context.startsWith('"')) return { if_match: context };

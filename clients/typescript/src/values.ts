@@ -4,6 +4,8 @@ import { SiblingsError } from "./errors.js";
 
 export type Key = string | Uint8Array;
 export type Data = string | Uint8Array | Value;
+/** A type of data under a key. One key can hold several, such as a value and items. */
+export type DataType = "value" | "items" | "counter" | "set" | "map";
 export type Resolver = (siblings: Value[]) => Data;
 
 /** One value of a key. Times count from the Unix epoch; only siblings surely have `timeMs`. */
@@ -34,6 +36,8 @@ export interface Written {
   readonly version: bigint;
   /** True if the read before the write may have missed values, which then stay. */
   readonly degraded?: boolean;
+  /** The other data that a delete has left under the key, if there is any. */
+  readonly remains?: DataType[];
 }
 
 /** The values of a key, with `context` and `version` for its next write. */

@@ -15,6 +15,7 @@ const WAIT_MS_MAX = 25_000;
 /** Then the watch moves on, since a node on the small side of a partition sees no change either. */
 const QUIET_WAITS_MAX = 3;
 const FULL_PAUSE_MS = 1000;
+const BEHIND = "behind";
 
 /** Makes a state of a reply, with further reads if that is incomplete. */
 type Reader<T> = (reply: Reply, cluster: Cluster) => T | Promise<T>;
@@ -22,6 +23,8 @@ type Reader<T> = (reply: Reply, cluster: Cluster) => T | Promise<T>;
 /** The requests of one watch. */
 export class Watcher<T> {
   token?: string;
+  /** Whether the node of the last answer lacks a write that the token has seen. */
+  isBehind = false;
   #address?: string;
   #quietWaits = 0;
 
@@ -51,7 +54,8 @@ export class Watcher<T> {
 
     this.#address = call.address;
     if (!call.reply.changed) this.#quietWaits++;
-    if (this.#quietWaits === QUIET_WAITS_MAX) {
+    this.isBehind = call.reply.behind === true;
+    if (this.#quietWaits === QUIET_WAITS_MAX || this.isBehind) {
       this.#address = cluster.network.after(call.address!);
       this.#quietWaits = 0;
     }
@@ -79,7 +83,7 @@ export class Watch<T> implements AsyncIterableIterator<T> {
     this.#watcher = new Watcher(cluster.with({ signal: this.#closed.signal }), subject, read);
   }
 
-  /** Why the last request has failed; undefined once a node answers again. */
+  /** Why the watch cannot see changes now: an outage, or nodes that are behind it. */
   get error(): DynamoKVError | undefined {
     return this.#error;
   }
@@ -125,8 +129,9 @@ export class Watch<T> implements AsyncIterableIterator<T> {
     for (;;) {
       try {
         // An answer that does not wait shows at once that an outage is over.
-        const state = await this.#watcher.ask(this.#error ? 0 : Infinity);
-        this.#error = undefined;
+        const isOutage = this.#error && this.#error.reason !== BEHIND;
+        const state = await this.#watcher.ask(isOutage ? 0 : Infinity);
+        this.#error = this.#watcher.isBehind ? behind() : undefined;
         if (state !== undefined) return state;
       } catch (error) {
         if (!(error instanceof DynamoKVError)) throw error;
@@ -147,4 +152,11 @@ export class Watch<T> implements AsyncIterableIterator<T> {
     // A load balancer may be without nodes, or have chosen one of an earlier release.
     return isTransient || reason === WRONG_SERVER || reason === FEATURE_OFF;
   }
+}
+
+function behind(): DynamoKVError {
+  const message =
+    "the nodes that answer lack a write that this watch has seen, so it shows no change until " +
+    "they have it; a new watch follows what they have";
+  return Object.assign(new NotAppliedError(message), { reason: BEHIND });
 }

@@ -71,6 +71,8 @@ function shown(result: unknown): object {
     unknown = result;
     return { error: "unknown" };
   }
+  if (result instanceof kv.SiblingsError) return { error: "siblings" };
+  if (result instanceof RangeError) return { error: "refused" };
   if (result instanceof Error) return { error: result.stack };
   if (result === undefined) return { missing: true };
   return typeof result === "object" ? { ...result } : { number: result };
@@ -103,6 +105,7 @@ function element(found: string | kv.Field | kv.Item): object {
 
 async function performCrdt(client: kv.Client, key: kv.Key, step: Step): Promise<unknown> {
   const collection = step.do === "set" ? client.set(key) : client.map(key);
+  const handle = client[step.do as kv.CrdtType](key);
   const ttl = { ttlMs: step.ttl_ms };
 
   switch (`${step.do} ${step.call}`) {
@@ -111,8 +114,6 @@ async function performCrdt(client: kv.Client, key: kv.Key, step: Step): Promise<
       return client.counter(key).add(BigInt(step.amount));
     case "counter get":
       return client.counter(key).getBigInt();
-    case "counter delete":
-      return client.counter(key).delete();
     case "set add":
       return client.set(key).add(step.names.map(given), ttl);
     case "set contains":
@@ -131,8 +132,14 @@ async function performCrdt(client: kv.Client, key: kv.Key, step: Step): Promise<
     case "remove":
       return collection.remove(...step.names.map(given));
     case "size":
+      return collection.size();
     case "delete":
-      return collection[step.call]();
+    case "ttl":
+      return handle[step.call]();
+    case "expire":
+      return { present: await handle.expire(step.ttl_ms!) };
+    case "persist":
+      return { present: await handle.persist() };
     case "page": {
       const { found, next } = await collection.page({ from: maybe(step.from), limit: step.limit });
       return { elements: found.map(element), next: next && listed(next) };
@@ -212,6 +219,17 @@ async function perform(client: kv.Client, step: Step): Promise<unknown> {
       }
       return { items };
     }
+    case "keys_with_types": {
+      const keys = [];
+      for await (const of of client.keysWithTypes(key)) keys.push([of.key, ...of.types].join(" "));
+      return { keys };
+    }
+    case "one": {
+      const { value } = await client.get(key);
+      return value && { value: value.text() };
+    }
+    case "delete_all":
+      return client.deleteAll(key);
     case "delete_range":
       return client.deleteRange(key, bounds);
     case "counter":

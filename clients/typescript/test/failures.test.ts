@@ -271,3 +271,32 @@ void test("a waiter that gives up settles its write", async () => {
   await assert.rejects(client.lock("k", () => 0, { waitMs: 0 }), { name: "NotAppliedError" });
   assert.deepEqual(seen.map(({ url }) => url.includes("settle")), [false, true]);
 });
+
+void test("a watch tells that the nodes are behind, and keeps waiting", async () => {
+  const answers = [{}, { changed: false, behind: true }, {}];
+  const reasons: unknown[] = [];
+  const { client, seen } = scripted(() => {
+    reasons.push(watch.error?.reason);
+    return changed(answers.pop()!);
+  });
+  const watch = client.watch("k");
+  await watch.next();
+  await watch.next();
+
+  assert.deepEqual([...reasons, watch.error], [undefined, undefined, "behind", undefined]);
+  assert.doesNotMatch(await seen[2]!.text(), /"wait_ms":0/);
+});
+
+void test("an older node does not take the delete of all for that of a value", async () => {
+  const { client } = scripted(() => problem({ ...UNREADABLE, detail: "unknown field `all`" }, 400));
+  await assert.rejects(client.deleteAll("k"), { name: "RefusedError", reason: "feature_off" });
+});
+
+void test("no argument is ignored", async () => {
+  const { client, seen } = scripted(() => Response.json({ deleted: 0 }));
+  await client.withOptions({ r: 3 }).deleteRange("k");
+  assert.equal(new URL(seen[0]!.url).searchParams.get("r"), "3");
+
+  assert.throws(() => ops.put("k", "v", { context: '"7"', ifVersion: 8n }), TypeError);
+  ops.put("k", "v", { context: '"7"', ifVersion: 7n });
+});

@@ -96,7 +96,7 @@ class Watch(Iterator[T]):
 
     @property
     def error(self) -> Error | None:
-        """Why the last request has failed; None once a node answers again."""
+        """Why the watch cannot see changes now: an outage, or nodes that are behind it."""
         return self._watcher.error
 
     def poll(self, wait: Seconds | None = 0) -> T | None:
@@ -143,17 +143,25 @@ def _handle_watch(
     return method
 
 
-class Counter(Handle["Client"]):
+class _Crdt(Handle["Client"]):
+    """What the three types share."""
+
+    delete = _handle_method(_crdt.delete)
+    expire = _handle_method(_crdt.expire)
+    persist = _handle_method(_crdt.persist)
+    ttl = _handle_method(_crdt.ttl_)
+
+
+class Counter(_Crdt):
     """A CRDT counter: concurrent additions all count, also after a network partition."""
 
     _type = "counter"
     add = _handle_method(_crdt.add)
     get = _handle_method(_crdt.get_number)
     watch = _handle_watch(_crdt.watch_number)
-    delete = _handle_method(_crdt.delete)
 
 
-class Set(Handle["Client"]):
+class Set(_Crdt):
     """A CRDT set in which an add wins over a concurrent remove."""
 
     _type = "set"
@@ -163,14 +171,13 @@ class Set(Handle["Client"]):
     size = _handle_method(_crdt.size)
     page = _handle_method(_crdt.page_of_members)
     watch = _handle_watch(_crdt.watch_members)
-    delete = _handle_method(_crdt.delete)
 
     def members(self) -> Listing[str]:
         """Reads all members in their order, page by page."""
         return Listing(self._client, _crdt.pages(self, _crdt.page_of_members))
 
 
-class Map(Handle["Client"]):
+class Map(_Crdt):
     """A CRDT map whose fields are bytes or counters."""
 
     _type = "map"
@@ -181,7 +188,6 @@ class Map(Handle["Client"]):
     size = _handle_method(_crdt.size)
     page = _handle_method(_crdt.page_of_fields)
     watch = _handle_watch(_crdt.watch_fields)
-    delete = _handle_method(_crdt.delete)
 
     def fields(self) -> Listing[Field]:
         """Reads all fields in the order of their names, page by page."""
@@ -194,6 +200,7 @@ class Client(Cluster):
     get = _method(single(ops.get))
     put = _method(single(ops.put))
     delete = _method(single(ops.delete))
+    delete_all = _method(_plans.delete_all)
     touch = _method(single(ops.touch))
     increment = _method(single(ops.increment))
     update = _method(_update.update)
@@ -201,6 +208,7 @@ class Client(Cluster):
     repeat = _method(_plans.repeat)
     settle = _method(_plans.settle)
     keys = _iterator(_plans.keys)
+    keys_with_types = _iterator(_plans.keys_with_types)
     partition_keys = _iterator(_plans.partition_keys)
     range = _iterator(_plans.range_)
     delete_range = _method(_plans.delete_range)

@@ -13,6 +13,8 @@ from ._http import MISDIRECTED, ROUTES, Fields, Reply
 
 # Refusals that hold for earlier attempts too.
 FINAL = {"version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"}
+# These replace what they read, so their attempts need a deadline in every keyspace.
+REMOVALS = {"crdt_write", "delete_range", "delete_all"}
 NOT_SENT = Reply.failed(0, "not sent, after an earlier failure", False)
 
 # A key keeps one receipt for each slot, so reuse lets a busy key answer a repeat. By process,
@@ -31,6 +33,7 @@ class Call:
         self.is_write = ROUTES[fields["op"]][0] != "GET" and not is_posted_read
         # A node cannot recognise the repeat of an addition, and would count it again.
         self.is_repeatable = fields["op"] != "crdt_add"
+        self.is_removal = fields["op"] in REMOVALS
         self.began = monotonic()
         self.reply = NOT_SENT
         # Of a watch: until when a node may keep its answer back, and where it was last sent.
@@ -60,7 +63,8 @@ class Call:
             return fields | {"wait_ms": math.ceil(self.wait_left * 1000)}
 
         if self.open_attempts and "idempotency_key" in fields:
-            age_ms = None if to_older_node else math.ceil((monotonic() - self.began) * 1000)
+            has_age = not to_older_node and not self.is_removal
+            age_ms = math.ceil((monotonic() - self.began) * 1000) if has_age else None
             fields = fields | {"repeated": True, "age_ms": age_ms}
         self.open_attempts += self.is_write
         return fields
@@ -87,8 +91,9 @@ class Call:
 
     @property
     def held_until(self) -> float:
-        """When a success may be reported: before, a late attempt could undo the next write."""
-        return self._open_until if self.reply.is_last_writer else 0.0
+        """When the call may end: before, a late attempt could undo the next write."""
+        # A removal that has failed waits too, since its caller retries it by a new call.
+        return self._open_until if self.is_removal or self.reply.is_last_writer else 0.0
 
     @property
     def may_succeed_later(self) -> bool:

@@ -17,7 +17,7 @@ class ClusterClock:
         self._reading = (clock_ms, monotonic())
 
     def deadline_ms(self, wait: float) -> int:
-        """Returns 0 without a reading. A last-writer keyspace refuses that, and tells its clock."""
+        """Returns 0 without a reading. A node that refuses that tells its clock."""
         if not self._reading:
             return 0
 

@@ -264,6 +264,8 @@ class Cluster:
         yield exchange
 
         self._addresses.note_request(exchange.address, exchange.replies)
+        if clock_ms := exchange.replies[0].clock_ms:
+            self._clock.note(clock_ms)
         call.answered(self._accepted(exchange.replies[0]), monotonic())
         return exchange
 
@@ -284,7 +286,7 @@ class Cluster:
         options = self._quorums | {"timeout_ms": timeout_ms}
         request = encode(calls[0].keyspace, fields, options, to_older_node)
         request.headers |= self._headers
-        if any(call.fields["op"] in ("put", "delete") for call in calls):
+        if any(call.is_removal or call.fields["op"] in ("put", "delete") for call in calls):
             request.headers["dynamokv-deadline-ms"] = str(deadline_ms)
         return request
 

@@ -18,7 +18,14 @@ from .ops import Key
 T = TypeVar("T")
 C_co = TypeVar("C_co", bound=Cluster, covariant=True)
 
-WRITES = {"add": "crdt_add", "put": "crdt_write", "remove": "crdt_write", "delete": "crdt_write"}
+WRITES = {
+    "add": "crdt_add",
+    "put": "crdt_write",
+    "remove": "crdt_write",
+    "delete": "crdt_write",
+    "expire": "crdt_write",
+    "persist": "crdt_write",
+}
 
 
 @dataclass(frozen=True)
@@ -113,6 +120,24 @@ def remove(handle: Handle[Cluster], *names: Key) -> Plan[None]:
 def delete(handle: Handle[Cluster]) -> Plan[None]:
     """Deletes the current contents. Concurrent writes are kept."""
     yield from _count(handle, "delete", [None])
+
+
+def expire(handle: Handle[Cluster], ttl: Seconds) -> Plan[bool]:
+    """Lets the whole key expire after `ttl`. Returns whether it exists; if not, nothing changes."""
+    if (milliseconds := ttl_ms(ttl)) == 0:
+        return (yield from persist(handle))
+    return bool((yield from handle._send("expire", ttl_ms=milliseconds))["count"])
+
+
+def persist(handle: Handle[Cluster]) -> Plan[bool]:
+    """Removes the expiry of the whole key. Returns whether the key exists."""
+    return bool((yield from handle._send("persist"))["count"])
+
+
+def ttl_(handle: Handle[Cluster]) -> Plan[float | None]:
+    """Returns the seconds until the whole key expires; None if it does not, or is absent."""
+    milliseconds = (yield from handle._send("ttl", type=None)).get("ttl_ms")
+    return None if milliseconds is None else milliseconds / 1000
 
 
 def size(handle: Handle[Cluster]) -> Plan[int]:

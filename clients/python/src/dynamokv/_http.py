@@ -1,6 +1,7 @@
 """The HTTP interface of DynamoKV: fields become a request, and a response becomes replies."""
 
 import json
+import re
 from base64 import b64decode, b64encode
 from dataclasses import dataclass, field
 from typing import Any
@@ -18,6 +19,7 @@ ROUTES = {
     "put": ("PUT", "keys/"),
     "touch": ("PATCH", "keys/"),
     "delete": ("DELETE", "keys/"),
+    "delete_all": ("DELETE", "keys/"),
     "increment": ("POST", "keys/"),
     "settle": ("POST", "keys/"),
     "keys": ("GET", "keys"),
@@ -38,6 +40,8 @@ HEADERS = {
     "if_none_match": "if-none-match",
 }
 PARAMETERS = {"by": "increment", "page": "after"}
+# The flags that select an operation among those of its route.
+FLAGS = {"settle": "settle", "delete_all": "all"}
 IN_BASE64 = {
     "key": "key_base64",
     "sort": "sort_base64",
@@ -49,6 +53,8 @@ ANSWERS = {"values", "keys", "items", "deleted", "applied"}
 CRDT_ANSWERS = {"number", "elements", "count", "types"}
 NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways"
 NO_WATCHES = "this server has no watches: upgrade all nodes and gateways"
+NO_CALL = "this server does not know the call: upgrade all nodes and gateways"
+UNKNOWN_CALL = re.compile("unknown (field|variant) `(all|delete_all|types|expire|persist|ttl)`")
 FEATURE_OFF = "feature_off"
 WRONG_SERVER = "wrong_server"
 # The status of a reply after which only another address can help.
@@ -98,7 +104,7 @@ class Reply:
 
     @property
     def clock_ms(self) -> int:
-        """The clock of the cluster, or 0. Only last-writer keyspaces tell it."""
+        """The clock of the cluster, or 0 if the reply does not tell it."""
         return int(self.body.get("clock_ms") or self.problem.get("clock_ms") or 0)
 
     @property
@@ -107,7 +113,7 @@ class Reply:
         return self.problem.get("reason") == "too_late" and self.clock_ms > 0
 
     def _context(self, has_value: bool) -> str:
-        """A linearizable key ignores contexts, so `ops` makes a condition of these two forms."""
+        """Older nodes ignore a linearizable key's context, so `ops` makes conditions of these."""
         context = self.body.get("context") or ""
         # Without a value, it looks like a deleted key until a condition is refused.
         return str(
@@ -122,7 +128,8 @@ class Reply:
         return Written(self._context(True), self.version, degraded=self.is_degraded)
 
     def deleted(self) -> Written:
-        return Written(self._context(False), 0, degraded=self.is_degraded)
+        remains = tuple(self.body.get("remains", ()))
+        return Written(self._context(False), 0, degraded=self.is_degraded, remains=remains)
 
     def touched(self) -> Written | None:
         return None if self.status == 404 else self.written()
@@ -156,10 +163,11 @@ def encode(
     usable = {"timeout_ms", "r" if method == "GET" else "w", "mode" if route == "keys/" else ""}
     if route == "crdts":
         usable = set(options)
-        query.pop("age_ms", None)
+    elif op == "delete_range":
+        usable.add("r")
     query |= {name: value for name, value in _given(options).items() if name in usable}
-    if op == "settle":
-        query["settle"] = True
+    if op in FLAGS:
+        query[FLAGS[op]] = True
     # In the query, no proxy takes the key `..` for a step in the path.
     target = f"{base}/{route}?{_query(query)}"
     fits = len(target) + sum(map(len, headers.values())) <= HEAD_BYTES_MAX
@@ -171,7 +179,7 @@ def encode(
 
 def _posted(route: str, base: str, options: Fields, body: Fields) -> Request:
     target = f"{base}/{route}?{_query(_given(options))}"
-    headers = {"content-type": "application/json"}
+    headers = {"accept": ACCEPT, "content-type": "application/json"}
     return Request(route, "POST", target, headers, json.dumps(body).encode())
 
 
@@ -182,6 +190,7 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
         "etag": headers.get("etag", "").removeprefix("W/"),
         "degraded": headers.get("dynamokv-degraded") == "true",
         "last_writer": headers.get("dynamokv-last-writer") == "true",
+        "remains": re.findall(r"\w+", headers.get("dynamokv-remains", "")),
     }
     is_crdt = op.startswith("crdt_")
     try:
@@ -199,12 +208,16 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
             if op == "watch" and status in (404, 501):
                 problem.update(detail=NO_WATCHES, reason=FEATURE_OFF)
                 status = MISDIRECTED
+            if status == 400 and UNKNOWN_CALL.search(problem["detail"]):
+                problem.update(detail=NO_CALL, reason=FEATURE_OFF)
+                status = MISDIRECTED
             fields["problem"] = problem
         elif op == "batch":
             return [Reply(result["status"], result) for result in json.loads(body)["results"]]
         elif op == "watch":
             answer = json.loads(body)
             fields.update(changed=answer["changed"], token=answer["token"])
+            fields["behind"] = answer.get("behind", False)
             fields.update(answer.get("key") or answer.get("range") or answer.get("crdt") or {})
         elif op == "get" and status == 200:
             value = {"data": body, "content_type": headers.get("content-type")}

@@ -117,7 +117,7 @@ def _call_of(error: UnknownOutcomeError) -> Call:
     call = getattr(error, "_call", None)
     if isinstance(call, Call) and not call.is_repeatable:
         raise ValueError("error: an addition cannot be retried or settled; `increment` can")
-    if not isinstance(call, Call) or call.fields["op"] in ("delete_range", "crdt_write"):
+    if not isinstance(call, Call) or call.is_removal:
         raise ValueError(
             "error: not the unknown outcome of a write of one value; make the call again"
         )
@@ -126,19 +126,29 @@ def _call_of(error: UnknownOutcomeError) -> Call:
 
 def keys(cluster: Cluster, prefix: Key = "") -> Pages[str]:
     """Lists the keys that have a value, in no order. Nodes scan all keys, whatever the prefix."""
-    return _listing(cluster, {"op": "keys", "prefix": key_bytes(prefix)})
+    return _listing(cluster, {"op": "keys", "prefix": key_bytes(prefix)}, _keys)
 
 
 def partition_keys(cluster: Cluster, prefix: Key = "") -> Pages[str]:
     """Lists the keys that have items, in no order."""
-    return _listing(cluster, {"op": "partition_keys", "prefix": key_bytes(prefix)})
+    return _listing(cluster, {"op": "partition_keys", "prefix": key_bytes(prefix)}, _keys)
 
 
-def _listing(cluster: Cluster, fields: Fields) -> Pages[str]:
-    def page() -> Plan[Page[str]]:
+def keys_with_types(cluster: Cluster, prefix: Key = "") -> Pages[tuple[str, list[str]]]:
+    """Lists every key with its types: some of "value", "items", "counter", "set" and "map"."""
+    fields = {"op": "keys", "prefix": key_bytes(prefix), "types": True}
+    return _listing(cluster, fields, lambda body: list(zip(_keys(body), body["types"])))
+
+
+def _keys(body: Fields) -> list[str]:
+    return [listed_key(key) for key in body["keys"]]
+
+
+def _listing(cluster: Cluster, fields: Fields, read: Callable[[Fields], list[T]]) -> Pages[T]:
+    def page() -> Plan[Page[T]]:
         body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
         fields["page"] = body.get("next")
-        return Page([listed_key(key) for key in body["keys"]])
+        return Page(read(body))
 
     yield page()
     while fields["page"]:
@@ -190,10 +200,23 @@ def delete_range(
     cluster: Cluster, key: Key, start: Key | None = None, stop: Key | None = None
 ) -> Plan[int]:
     """Deletes and counts the items of a range, by default all. After an error, call it again."""
-    fields, deleted = bounds("delete_range", key, start, stop), 0
+    return _delete_pages(cluster, bounds("delete_range", key, start, stop))
+
+
+def delete_all(cluster: Cluster, key: Key) -> Plan[int]:
+    """Deletes and counts all data of a key: its value, items, and counter, members or fields.
+
+    Concurrent writes are kept. After an error, call it again.
+    """
+    return _delete_pages(cluster, {"op": "delete_all", "key": key_bytes(key)})
+
+
+def _delete_pages(cluster: Cluster, fields: Fields) -> Plan[int]:
+    deleted = 0
     while True:
         body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
-        deleted, fields["cursor"] = deleted + int(body["deleted"]), body.get("cursor")
+        deleted += int(body["deleted"])
+        fields["cursor"] = body.get("cursor")
         if not fields["cursor"]:
             return deleted
 

@@ -73,11 +73,13 @@ class Written:
     """`context` covers the write. `version` is 0 unless the key is linearizable and has a value.
 
     `degraded` says that the read before the write may have missed values, which then stay.
+    `remains` names the types of other data that a delete has left under the key, such as "map".
     """
 
     context: str
     version: int
     degraded: bool = field(default=False, compare=False, kw_only=True)
+    remains: tuple[str, ...] = field(default=(), compare=False, kw_only=True)
 
 
 @dataclass(frozen=True)

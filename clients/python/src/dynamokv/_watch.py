@@ -27,6 +27,7 @@ WAIT_MAX_S = 25.0
 # Then the watch moves on, since a node on the small side of a partition sees no change either.
 QUIET_WAITS_MAX = 3
 FULL_PAUSE_S = 1.0
+BEHIND = "behind"
 
 
 class Watcher(Generic[T]):
@@ -47,8 +48,8 @@ class Watcher(Generic[T]):
         while True:
             try:
                 # An answer that does not wait shows at once that an outage is over.
-                state = yield from self.ask(0 if self.error else deadline)
-                self.error = None
+                is_outage = self.error and self.error.reason != BEHIND
+                state = yield from self.ask(0 if is_outage else deadline)
                 if state is not None:
                     return state
             except Error as error:
@@ -79,12 +80,13 @@ class Watcher(Generic[T]):
         reply = call.reply
         self._address = call.address
         self._quiet_waits += not reply.body["changed"]
-        if self._address and self._quiet_waits == QUIET_WAITS_MAX:
+        if self._address and (self._quiet_waits == QUIET_WAITS_MAX or reply.body["behind"]):
             self._address = self._cluster._addresses.after(self._address)
             self._quiet_waits = 0
 
         state = (yield from self._state(reply)) if reply.body["changed"] else None
         self._token = reply.body["token"]
+        self.error = _behind() if reply.body["behind"] else None
         return state
 
     def _may_go_on(self, error: Error, first_due: float) -> bool:
@@ -93,6 +95,15 @@ class Watcher(Generic[T]):
 
         # A load balancer may be without nodes, or have chosen one of an earlier release.
         return isinstance(error, NotAppliedError) or error.reason in (WRONG_SERVER, FEATURE_OFF)
+
+
+def _behind() -> Error:
+    error = NotAppliedError(
+        "the nodes that answer lack a write that this watch has seen, so it shows no change until "
+        "they have it; a new watch follows what they have"
+    )
+    error.reason = BEHIND
+    return error
 
 
 def watch(cluster: Cluster, key: Key, *, sort: Key | None = None) -> Watcher[Entry]:

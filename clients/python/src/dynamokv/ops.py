@@ -63,7 +63,7 @@ def delete(
     if_version: int | None = None,
     idempotency_key: str | None = None,
 ) -> Operation[Written]:
-    """Deletes the values that `put` would replace."""
+    """Deletes the values that `put` would replace. `delete_all` also deletes what `remains`."""
     fields = _fields("delete", key, sort, None, if_version, **_scope(context, sort, if_version))
     return Operation(fields | _name(idempotency_key), Reply.deleted)
 
@@ -127,12 +127,15 @@ def _fields(
 
 
 def _scope(context: str | None, sort: Key | None, if_version: int | None) -> Fields:
-    if if_version is not None:
-        return {}
     if context is None:
-        return {"replace": True}
+        return {"replace": True} if if_version is None else {}
     if not isinstance(context, str):
         raise TypeError(f"context: {type(context).__name__}, but must be the `context` of a result")
+    if if_version is not None:
+        expected = f'"{if_version:d}"' if if_version else "?"
+        if context.startswith(('"', "?")) and not context.startswith(expected):
+            raise ValueError(f"context: not of the version {if_version}; pass only one of the two")
+        return {}
     if context.startswith('"'):
         return {"if_match": context}
     may_be_linearizable = context.startswith("?") and sort is None
