@@ -141,6 +141,7 @@ impl KvFrontEnd {
         P: TryFrom<dynamokv_api::Response, Error = Failure> + Into<R>,
     {
         let carried = self.carried(&call);
+        let sees_mark = !is_of_older_client(&call);
         let sent = async move {
             let caller = self.caller(&mut call)?;
             let store = self.store(&call);
@@ -151,7 +152,10 @@ impl KvFrontEnd {
 
             let is_read = !request.method().is_write();
             let response = store.send(caller.as_ref(), request).await?;
-            Ok((check_degraded(&response, is_read)?, P::try_from(response)?))
+            Ok((
+                check_degraded(&response, is_read, sees_mark)?,
+                P::try_from(response)?,
+            ))
         };
 
         let outcome = sent.await;
@@ -230,13 +234,26 @@ pub(super) fn within(request: &mut dynamokv_api::Request, carried: Option<Durati
     }
 }
 
+/// Returns whether a call has the form of those Rust clients and gateways that know no degraded
+/// reads. They send no version, and their successors use the service `Store`.
+fn is_of_older_client<M>(call: &Request<M>) -> bool {
+    let metadata = call.metadata();
+    let agent = metadata.get("user-agent");
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"tonic/"))
+        && metadata.contains_key("grpc-timeout")
+}
+
 /// Returns whether a response of `Kv` is degraded, and fails if it must not be.
-fn check_degraded(response: &dynamokv_api::Response, is_read: bool) -> Result<bool, Failure> {
+fn check_degraded(
+    response: &dynamokv_api::Response,
+    is_read: bool,
+    sees_mark: bool,
+) -> Result<bool, Failure> {
     use dynamokv_api::Response::{Items, Values};
 
     match response {
         Items(items) if items.degraded => Err(too_degraded_for_kv()),
-        Values(values) if is_read && values.degraded && values.last_writer => {
+        Values(values) if is_read && values.degraded && (values.last_writer || !sees_mark) => {
             Err(too_degraded_for_kv())
         }
         Values(values) => Ok(values.degraded),
