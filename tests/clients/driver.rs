@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_client::{
-    Change, Client, ClientConfig, ClientSettings, Context, Done, Element, ElementPage, Error,
-    Increment, Item, ItemRange, LastWriter, Lock, NewValue, Operation, Options, Reason, Result,
-    Token, Value, Versions, Written,
+    Change, Client, ClientConfig, ClientSettings, Context, DataType, Done, Element, ElementPage,
+    Error, Increment, Item, ItemRange, LastWriter, Lock, NewValue, Operation, Options, Reason,
+    Result, Token, Value, Versions, Written,
 };
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -81,7 +81,7 @@ impl Driver {
             ..Options::default()
         });
         if let Some(ttl) = millis(&step["ttl_ms"]) {
-            client = client.expiring_after(ttl);
+            client = client.with_ttl(ttl)?;
         }
         if let Some(name) = step["idempotency_key"].as_str() {
             client = client.with_idempotency_key(name.to_owned());
@@ -122,7 +122,24 @@ impl Driver {
             ("delete", _) if has_context => {
                 written(Some(client.delete_with(key, &context(step)).await?))
             }
-            ("delete", _) => written(client.delete(key).await?),
+            ("delete", _) => match client.delete(key.clone()).await? {
+                None => {
+                    json!({"missing": true, "remains": type_names(&client.remains(key).await?)})
+                }
+                deleted => written(deleted),
+            },
+            ("delete_all", _) => json!({"number": client.delete_all(key).await?.count}),
+            ("one", _) => match client.get(key).await?.value()? {
+                Some(value) => json!({"value": hex(&value.bytes)}),
+                None => json!({"missing": true}),
+            },
+            ("keys_with_types", _) => {
+                let lines = client.keys_with_types(key).map_ok(|found| {
+                    let key = String::from_utf8_lossy(&found.key);
+                    format!("{key} {}", type_names(&found.types).join(" "))
+                });
+                json!({"keys": lines.try_collect::<Vec<_>>().await?})
+            }
             ("touch", _) => written(client.touch(key).await?),
             ("increment", _) => {
                 let mut increment = Increment::by(integer(&step["by"]).unwrap_or(1));
@@ -136,7 +153,7 @@ impl Driver {
                     "keep" => Change::Keep,
                     _ => Change::Put(union(values, step["value"].as_str())),
                 };
-                match client.update_with(key, decide).await {
+                match client.modify(key, decide).await {
                     // It is applied, and siblings remain, as after any update of the other clients.
                     Ok(_) | Err(Error::Contended { .. }) => json!({}),
                     Err(error) => return Err(error),
@@ -257,10 +274,14 @@ async fn crdt(client: &Client, key: Bytes, step: &Json) -> Result<Json> {
     let amount = integer(&step["amount"]).unwrap_or(1);
     let from = bytes(&step["from"]);
     let limit = step["limit"].as_u64().map_or(1_000, |limit| limit as u32);
+    let ttl = millis(&step["ttl_ms"]).unwrap_or_default();
 
     Ok(match (text(&step["do"]), text(&step["call"])) {
         ("counter", "add") => json!({"number": counter.add(amount).await?}),
         ("counter", "get") => json!({"number": counter.get().await?}),
+        ("counter", "expire") => json!({"present": counter.expire(ttl).await?}),
+        ("counter", "persist") => json!({"present": counter.persist().await?}),
+        ("counter", "ttl") => time_left(counter.ttl().await?),
         ("counter", "delete") => json!({"changed": counter.delete().await?}),
 
         ("set", "add") => json!({"changed": set.add(names).await?}),
@@ -272,6 +293,9 @@ async fn crdt(client: &Client, key: Bytes, step: &Json) -> Result<Json> {
             json!({"elements": members.try_collect::<Vec<_>>().await?})
         }
         ("set", "page") => page(set.page(from, limit).await?),
+        ("set", "expire") => json!({"present": set.expire(ttl).await?}),
+        ("set", "persist") => json!({"present": set.persist().await?}),
+        ("set", "ttl") => time_left(set.ttl().await?),
         ("set", "delete") => json!({"changed": set.delete().await?}),
 
         ("map", "set") => json!({"changed": map.set(name, bytes(&step["value"])).await?}),
@@ -286,10 +310,24 @@ async fn crdt(client: &Client, key: Bytes, step: &Json) -> Result<Json> {
             json!({"elements": map.fields().map_ok(element).try_collect::<Vec<_>>().await?})
         }
         ("map", "page") => page(map.page(from, limit).await?),
+        ("map", "expire") => json!({"present": map.expire(ttl).await?}),
+        ("map", "persist") => json!({"present": map.persist().await?}),
+        ("map", "ttl") => time_left(map.ttl().await?),
         ("map", "delete") => json!({"changed": map.delete().await?}),
 
         (_, other) => json!({"error": format!("no such call: {other}")}),
     })
+}
+
+fn time_left(ttl: Option<Duration>) -> Json {
+    ttl.map_or(
+        json!({"missing": true}),
+        |ttl| json!({"number": ttl.as_millis()}),
+    )
+}
+
+fn type_names(types: &[DataType]) -> Vec<&'static str> {
+    types.iter().copied().map(DataType::name).collect()
 }
 
 fn page(page: ElementPage) -> Json {
@@ -342,6 +380,7 @@ fn failure(error: &Error) -> Json {
         Error::Invalid(_) | Error::Precondition(_) | Error::Denied(_) => "refused",
         Error::NotApplied(_) | Error::Overloaded(_) => "not_applied",
         Error::Unknown(_) => "unknown",
+        Error::Siblings { .. } => "siblings",
         _ => "other",
     };
     let reason = error.details().map_or(Reason::Other, |d| d.reason);
@@ -362,7 +401,8 @@ fn read(found: &Versions) -> Json {
 fn written(written: Option<Written>) -> Json {
     written.map_or(json!({"missing": true}), |written| {
         let context = &hex(written.context.as_bytes())["hex"];
-        json!({"context": context, "version": written.version.unwrap_or(0)})
+        let remains = type_names(&written.remains);
+        json!({"context": context, "version": written.version.unwrap_or(0), "remains": remains})
     })
 }
 

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::call::{Completed, Started};
+use crate::conditional::refusal;
 use crate::prepare::{Prepared, versions, written};
 use crate::probe::SLOW;
 use crate::retry::{Kind, Step};
@@ -157,13 +158,20 @@ impl<T: Transport> Client<T> {
     /// Continues an operation on its own.
     pub(crate) async fn finish(&self, job: Job) -> Result<Done> {
         let key = job.prepared.request.key();
-        let completed = self.shared.run(job.started, job.prepared).await?;
+        let completed = self
+            .shared
+            .run(job.started, job.prepared)
+            .await
+            .map_err(refusal)?;
         self.outcome(key, completed).await
     }
 
     /// Returns the result of an operation that its first attempt has answered.
     pub(crate) async fn done(&self, job: Job, received: Received) -> Result<Done> {
-        let completed = self.shared.complete(&job.started, received).await;
+        let completed = self
+            .shared
+            .complete(&job.started, &job.prepared, received)
+            .await;
         self.shared.give_back(job.started.ticket);
         let key = job.prepared.request.key();
         self.outcome(key, completed).await
@@ -176,7 +184,7 @@ impl<T: Transport> Client<T> {
                 let read = versions(completed)?;
                 self.read_remaining(key, read).await.map(Done::Read)
             }
-            _ => written(completed.reply, completed.attempts).map(Done::Written),
+            _ => written(completed).map(Done::Written),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
 use crate::transport::{Answered, AttemptError, Cause, Reply, Request, Transport};
 use crate::wire::{Marks, Received, Stamped};
-use crate::{Error, Options, QuorumMode, Result, Topology, crdt, route};
+use crate::{Error, Options, QuorumMode, Result, Topology, crdt, route, whole_key};
 
 /// Time after a degraded read for which the cluster may be partitioned.
 const DEGRADED_LASTS: Duration = Duration::from_secs(60);
@@ -46,6 +46,14 @@ pub(crate) struct Started {
     /// A write that has succeeded is never sent again, even if the read before it was degraded.
     is_strict_read: bool,
     start: Instant,
+}
+
+impl Started {
+    /// Records that the caller has sent the write before, with an unknown outcome.
+    pub(crate) fn begin_as_repeat(&mut self) {
+        self.deadlines.begin_as_repeat();
+        self.operation.begin_as_repeat();
+    }
 }
 
 impl<T: Transport> Shared<T> {
@@ -136,24 +144,24 @@ impl<T: Transport> Shared<T> {
         if is_long {
             operation.prolong_attempts();
         }
-        let mut deadlines = Deadlines::default();
-        if is_repeat {
-            deadlines.begin_as_repeat();
-            operation.begin_as_repeat();
-        }
         if prepared.is_linearizable() {
             operation.repeat_anywhere();
         }
-        Started {
+
+        let mut started = Started {
             operation,
             random,
             ticket,
-            deadlines,
+            deadlines: Deadlines::default(),
             age,
             kind,
             is_strict_read: kind == Kind::Read && options.mode == QuorumMode::Strict,
             start: now,
+        };
+        if is_repeat {
+            started.begin_as_repeat();
         }
+        started
     }
 
     /// Runs a request until it is answered or has failed.
@@ -163,6 +171,11 @@ impl<T: Transport> Shared<T> {
         mut prepared: Prepared,
     ) -> Result<Completed> {
         let mut result = self.attempt_all(&mut started, &prepared).await;
+        // The caller may simply remove again, and then write.
+        if result.is_err() && prepared.request.is_removal() {
+            started.deadlines.outlast_unknown().await;
+        }
+
         match (&mut result, prepared.request.identity()) {
             // The slot is not used again, so that the caller can repeat or settle the write.
             (Err(Error::Unknown(details)), Some(identity)) => {
@@ -238,7 +251,10 @@ impl<T: Transport> Shared<T> {
                 }
                 Ok(received) => {
                     self.answered(node, started);
-                    return Ok(self.complete(started, received).await);
+                    return Ok(self.complete(started, prepared, received).await);
+                }
+                Err(failed) if whole_key::is_unsupported(&prepared.request, &failed) => {
+                    self.failed(started, node, whole_key::unsupported());
                 }
                 Err(failed) => self.resend_or_fail(started, node, failed),
             }
@@ -258,7 +274,8 @@ impl<T: Transport> Shared<T> {
             request.mark_repeated(started.age);
         }
 
-        let has_deadline = matches!(request, Request::Put(_) | Request::Delete(_));
+        let has_deadline =
+            matches!(request, Request::Put(_) | Request::Delete(_)) || request.is_removal();
         Stamped {
             request,
             deadline_ms: has_deadline.then(|| started.deadlines.next(&self.clock, now, timeout)),
@@ -266,18 +283,22 @@ impl<T: Transport> Shared<T> {
     }
 
     /// Returns the result of a request, once no earlier attempt of it can undo a later write.
-    pub(crate) async fn complete(&self, started: &Started, mut received: Received) -> Completed {
+    pub(crate) async fn complete(
+        &self,
+        started: &Started,
+        prepared: &Prepared,
+        mut received: Received,
+    ) -> Completed {
+        prepared.mark_absence(&mut received.reply);
         if received.marks.degraded {
             self.state.lock().degraded_at = Some(Instant::now());
         }
 
-        if received.marks.last_writer
-            && let Some(until) = started.deadlines.open_until()
-            && Instant::now() < until
+        if (received.marks.last_writer || prepared.request.is_removal())
+            && let Some(until) = started.deadlines.outlast_unknown().await
         {
-            tokio::time::sleep_until(until).await;
             // A gateway passes the clock on, and that of the reply has aged.
-            received.marks.clock_ms = Some(self.clock.at(until));
+            received.marks.clock_ms = received.marks.clock_ms.map(|_| self.clock.at(until));
         }
 
         Completed {

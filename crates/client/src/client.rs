@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::Failure;
 use dynamokv_proto::pb::admin_client::AdminClient;
 use dynamokv_ring::{NodeId, Placement};
 use tonic::transport::Channel;
 
-use crate::prepare::{versions, written};
+use crate::prepare::{invalid, versions};
 use crate::repeat::Age;
 use crate::resolver::resolve_siblings;
 use crate::shared::Shared;
@@ -162,10 +163,28 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Returns a handle whose writes expire after `ttl`, or never if it is zero, whatever the keyspace
-    /// says. It is rounded up to milliseconds, and at most 10 years. Each write begins it anew.
+    /// Returns a handle whose writes expire after `ttl`, whatever the keyspace says. It is rounded up
+    /// to milliseconds, and at most 10 years. Each write begins it anew.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if it is zero, as a time is that has run out.
+    pub fn with_ttl(&self, ttl: Duration) -> Result<Self> {
+        if ttl.is_zero() {
+            let message =
+                "ttl: 0, but must be at least 1 ms; delete the key, or use `never_expiring`";
+            return Err(invalid(Failure::malformed(message)));
+        }
+        Ok(self.sending_ttl(ttl))
+    }
+
+    /// Returns a handle whose writes do not expire, whatever the keyspace's default TTL.
     #[must_use]
-    pub fn expiring_after(&self, ttl: Duration) -> Self {
+    pub fn never_expiring(&self) -> Self {
+        self.sending_ttl(Duration::ZERO)
+    }
+
+    /// To a node, zero means never.
+    pub(crate) fn sending_ttl(&self, ttl: Duration) -> Self {
         Self {
             ttl: Some(ttl),
             ..self.clone()
@@ -176,7 +195,7 @@ impl<T: Transport> Client<T> {
     /// one does, or the last of several. A write with an empty context replaces all values.
     ///
     /// A key without a value is created only with the TTL of
-    /// [`expiring_after`](Self::expiring_after). Otherwise the write fails with
+    /// [`with_ttl`](Self::with_ttl). Otherwise the write fails with
     /// [`Reason::NotFound`](dynamokv_api::Reason::NotFound).
     #[must_use]
     pub fn keeping_ttl(&self) -> Self {
@@ -249,7 +268,9 @@ impl<T: Transport> Client<T> {
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<NewValue>) -> Result<Written> {
         let key = key.into();
         let seen = self.seen_for_put(key.clone()).await?.unwrap_or_default();
-        let written = self.put_with(key, value, &seen.context).await?;
+        let written = self
+            .put_with(key, value, &seen.context.unconditional())
+            .await?;
         Ok(written.after_read(seen.degraded))
     }
 
@@ -258,7 +279,7 @@ impl<T: Transport> Client<T> {
     ///
     /// # Errors
     /// See [`Error`]; [`Error::outcome`] tells whether the
-    /// write was applied.
+    /// write was applied. [`Error::VersionDiffers`] if a linearizable key has changed since.
     pub async fn put_with(
         &self,
         key: impl Into<Bytes>,
@@ -266,12 +287,12 @@ impl<T: Transport> Client<T> {
         context: &Context,
     ) -> Result<Written> {
         let prepared = self.prepare_put(key.into(), value.into(), context, false);
-        let completed = self.shared.call(prepared, &self.options).await?;
-        written(completed.reply, completed.attempts)
+        self.write(prepared).await
     }
 
     /// Reads a key, then deletes all values read, or those that are
-    /// [lost](crate::Error::Damaged). Returns `None` if there were none.
+    /// [lost](crate::Error::Damaged). Returns `None` if there were none. Items and a counter, set
+    /// or map [remain](Self::remains); [`delete_all`](Self::delete_all) deletes them too.
     ///
     /// Where siblings are kept, it fails if a [degraded](Versions::degraded) read finds no value.
     /// Where the last writer wins, it goes on then, and after a failed read too.
@@ -282,7 +303,7 @@ impl<T: Transport> Client<T> {
         let key = key.into();
         let written = match self.seen(key.clone()).await {
             Ok(seen) if seen.values > 0 => {
-                let written = self.delete_with(key, &seen.context).await?;
+                let written = self.delete_with(key, &seen.context.unconditional()).await?;
                 written.after_read(seen.degraded)
             }
             Ok(seen) if seen.degraded => self.delete_unseen(key, &seen).await?,
@@ -292,14 +313,13 @@ impl<T: Transport> Client<T> {
             }
             // The key must learn the name, or a second delivery would delete a later value.
             Ok(seen) if seen.is_linearizable && self.names_a_first_attempt() => {
-                self.delete_with(key, &seen.context).await?;
+                self.delete_with(key, &seen.context.unconditional()).await?;
                 return Ok(None);
             }
             Ok(_) => return self.delete_nothing(key).await,
             Err(Error::Damaged(_)) => {
                 let prepared = self.prepare_delete_of(key, &Context::new(), true);
-                let completed = self.shared.call(prepared, &self.options).await?;
-                written(completed.reply, completed.attempts)?
+                self.write(prepared).await?
             }
             Err(error @ Error::NotApplied(_))
                 if self.options.mode == QuorumMode::Sloppy && !self.keeps_siblings().await =>
@@ -315,11 +335,10 @@ impl<T: Transport> Client<T> {
     ///
     /// # Errors
     /// See [`Error`]; [`Error::outcome`] tells whether the
-    /// delete was applied.
+    /// delete was applied. [`Error::VersionDiffers`] if a linearizable key has changed since.
     pub async fn delete_with(&self, key: impl Into<Bytes>, context: &Context) -> Result<Written> {
         let prepared = self.prepare_delete(key.into(), context);
-        let completed = self.shared.call(prepared, &self.options).await?;
-        written(completed.reply, completed.attempts)
+        self.write(prepared).await
     }
 
     /// The topology that this client uses now.

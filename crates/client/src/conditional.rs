@@ -1,9 +1,10 @@
 //! Writes that depend on what the key has: its version in a linearizable keyspace, or a value.
 
 use bytes::Bytes;
+use dynamokv_api::versions::context_of_absent;
 
 use crate::prepare::{Prepared, written};
-use crate::{Client, Context, Error, NewValue, Reason, Request, Result, Transport, Written};
+use crate::{Client, Context, Error, NewValue, Reason, Reply, Request, Result, Transport, Written};
 
 impl<T: Transport> Client<T> {
     /// Writes a key if it does not exist.
@@ -48,16 +49,12 @@ impl<T: Transport> Client<T> {
             None => self.prepare_delete(key.into(), &Context::new()),
         };
         prepared.require(version);
-        let completed = self
-            .shared
-            .call(prepared, &self.options)
-            .await
-            .map_err(refusal)?;
-        written(completed.reply, completed.attempts)
+        self.write(prepared).await
     }
 
-    /// Gives all values of a key the TTL of [`expiring_after`](Self::expiring_after), or else that
-    /// of the keyspace, without sending them. Returns `None` if the key has no value.
+    /// Gives all values of a key the TTL of [`with_ttl`](Self::with_ttl), or else that
+    /// of the keyspace, without sending them. Returns `None` if the key has no value. For a counter,
+    /// set or map, call its [`expire`](crate::Map::expire).
     ///
     /// # Errors
     /// [`Error::Invalid`] if neither has a TTL, and those of [`put_with`](Self::put_with).
@@ -81,9 +78,13 @@ impl<T: Transport> Client<T> {
             put.if_version = if_version;
             put.touching_if(true)
         });
+        self.write(prepared).await
+    }
+
+    /// Sends a put or delete, which may have a condition.
+    pub(crate) async fn write(&self, prepared: Prepared) -> Result<Written> {
         let completed = self.shared.call(prepared, &self.options).await;
-        let completed = completed.map_err(refusal)?;
-        written(completed.reply, completed.attempts)
+        written(completed.map_err(refusal)?)
     }
 }
 
@@ -107,6 +108,20 @@ impl Prepared {
         *context = Bytes::from_static(b"if");
     }
 
+    /// Lets the context of a linearizable key without a value stand for the version 0. Nodes of
+    /// earlier releases name the version of its delete there, which no condition matches.
+    pub(crate) fn mark_absence(&self, reply: &mut Reply) {
+        match (&self.request, reply) {
+            (Request::Get(get), Reply::Get(found)) if found.version == Some(0) => {
+                found.context = context_of_absent(&get.keyspace, &get.key);
+            }
+            (Request::Delete(delete), Reply::Delete(left)) if left.version.is_some() => {
+                left.context = context_of_absent(&delete.keyspace, &delete.key);
+            }
+            _ => {}
+        }
+    }
+
     /// Returns whether only a key with one value accepts the request, so that any node may get a repeat.
     pub(crate) fn is_linearizable(&self) -> bool {
         match &self.request {
@@ -117,7 +132,7 @@ impl Prepared {
     }
 }
 
-fn refusal(error: Error) -> Error {
+pub(crate) fn refusal(error: Error) -> Error {
     let present = match &error {
         Error::Precondition(details) if details.reason == Reason::VersionDiffers => {
             details.present_version

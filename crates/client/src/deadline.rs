@@ -1,8 +1,8 @@
 //! Deadlines of the attempts of a write, by the clock of the cluster.
 //!
-//! A last-writer keyspace begins no attempt after its deadline, and the client reports success only
-//! after the deadlines of all attempts with an unknown outcome. So no late attempt undoes a write
-//! that follows.
+//! A node refuses a removal, and any write to a last-writer keyspace, after its deadline. The client
+//! reports success only after the deadlines of all attempts with an unknown outcome. So no late
+//! attempt undoes a write that follows.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -109,8 +109,10 @@ impl Deadlines {
             .is_some_and(|caller_ms| caller_ms <= clock_ms)
     }
 
-    /// Returns the time until which an attempt with an unknown outcome may begin.
-    pub(crate) fn open_until(&self) -> Option<Instant> {
-        self.unknown
+    /// Waits until no attempt with an unknown outcome can begin. Returns that time, if it had to.
+    pub(crate) async fn outlast_unknown(&self) -> Option<Instant> {
+        let until = self.unknown.filter(|until| Instant::now() < *until)?;
+        tokio::time::sleep_until(until).await;
+        Some(until)
     }
 }

@@ -13,7 +13,7 @@ use crate::{
 const UNUSED_KEY: &str = "dynamokv-unused-5f0c9be27a41d683";
 
 impl<T: Transport> Client<T> {
-    /// Returns a handle whose [`update`](Self::update) goes on after a failed read, if the keyspace
+    /// Returns a handle whose [update](Self::modify) goes on after a failed read, if the keyspace
     /// keeps siblings. Its function then gets no values, and those of the key stay as siblings.
     #[must_use]
     pub fn allowing_unread(&self) -> Self {

@@ -71,6 +71,13 @@ pub enum Error {
         /// Its version; 0 if it does not exist.
         present: u64,
     },
+    /// One value was asked for, but the key has several. Merge them, or read with a
+    /// [`Resolver`](crate::Resolver).
+    #[error("the key has {count} concurrent values; merge `values`, or use a resolver")]
+    Siblings {
+        /// Their number, as far as the read has come.
+        count: usize,
+    },
 }
 
 /// Details of a failed call.
@@ -123,9 +130,10 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Config { .. } | Self::Invalid(_) => ErrorKind::Invalid,
-            Self::Precondition(_) | Self::Contended { .. } | Self::VersionDiffers { .. } => {
-                ErrorKind::Precondition
-            }
+            Self::Precondition(_)
+            | Self::Contended { .. }
+            | Self::VersionDiffers { .. }
+            | Self::Siblings { .. } => ErrorKind::Precondition,
             Self::NoSeed { .. } | Self::NotApplied(_) => ErrorKind::NotApplied,
             Self::Unknown(_) => ErrorKind::Unknown,
             Self::Overloaded(_) => ErrorKind::Overloaded,
@@ -149,7 +157,8 @@ impl Error {
             Self::Config { .. }
             | Self::NoSeed { .. }
             | Self::Contended { .. }
-            | Self::VersionDiffers { .. } => None,
+            | Self::VersionDiffers { .. }
+            | Self::Siblings { .. } => None,
         }
     }
 

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use crate::grpc::failed;
 use crate::mutex::Mutex;
-use crate::transport::{AttemptError, Cause, Reply, Request, Transport};
+use crate::transport::{Answered, AttemptError, Cause, Reply, Request, Transport};
 
 /// Time after which a node is asked for `Store` again, since it may have been upgraded.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
@@ -52,15 +52,13 @@ impl Fallback {
     }
 }
 
-/// Implements [`Transport::exchange`] by [`Transport::attempt`].
-pub(crate) async fn exchange(
-    transport: &(impl Transport + ?Sized),
-    address: &str,
+/// Implements [`Transport::exchange`] by a function like [`Transport::attempt`].
+pub(crate) async fn exchange<F: Future<Output = Result<Answered, AttemptError>>>(
     calls: pb::Calls,
-    timeout: Duration,
+    attempt: impl FnOnce(Request) -> F,
 ) -> Result<pb::Replies, AttemptError> {
     let ids: Vec<u64> = calls.calls.iter().map(|call| call.id).collect();
-    let answered = transport.attempt(address, request(calls), timeout).await?;
+    let answered = attempt(request(calls)).await?;
 
     let mut replies = replies(answered.reply);
     for (reply, id) in replies.iter_mut().zip(ids) {
@@ -109,6 +107,8 @@ fn request(message: pb::Calls) -> Request {
         Some(Operation::ListKeys(list)) => Request::ListKeys(list),
         Some(Operation::ListPartitionKeys(list)) => Request::ListPartitionKeys(list),
         Some(Operation::Crdt(crdt)) => Request::Crdt(crdt),
+        Some(Operation::DeleteKey(delete)) => Request::DeleteKey(delete),
+        Some(Operation::ListKeysWithTypes(list)) => Request::ListKeysWithTypes(list),
         // The node refuses it as unknown.
         _ => batch(vec![pb::Operation::default()]),
     }

@@ -16,7 +16,6 @@ use tokio::sync::mpsc::Receiver;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Response, Status};
 
-use crate::crdt;
 use crate::fallback::{self, Fallback};
 use crate::lone::{LoneCalls, LoneStream};
 use crate::mutex::Mutex;
@@ -25,6 +24,7 @@ use crate::security::ClientSecurity;
 use crate::sharing::fits_a_stream;
 use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
 use crate::wire::{Received, is_get};
+use crate::{defaults, whole_key};
 
 /// One connection to each node, made at its first use and again after a failure.
 ///
@@ -152,53 +152,14 @@ impl Grpc {
         LoneStream::attempt(&slot, call, timeout).await
     }
 
-    /// Waits for the answer to a call, unless nothing arrives for `timeout`.
-    async fn await_answer<A>(
-        &self,
-        address: &str,
-        progress: &Progress,
-        timeout: Duration,
-        asked: impl Future<Output = Result<A, AttemptError>>,
-    ) -> Result<A, AttemptError> {
-        let needs_handshake = self.needs_handshake(address);
-        let mut timeout = timeout;
-        if needs_handshake {
-            // Otherwise the first attempt at each far node would end before its request is sent.
-            timeout = timeout.saturating_add(self.connect_timeout.saturating_mul(2));
-        }
-        let answer = progress.unless_silent(timeout, asked).await;
-        if let Some(handshaken) = &self.handshaken
-            && needs_handshake
-            && answer.as_ref().is_some_and(is_from_node)
-        {
-            handshaken.lock().insert(address.to_owned());
-        }
-        answer.unwrap_or_else(|| Err(AttemptError::silent(timeout)))
-    }
-}
-
-impl Transport for Grpc {
-    async fn ask(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, Failed> {
-        Ok(self.attempt(address, request, timeout).await?)
-    }
-
-    async fn attempt(
+    /// Sends a request to the service `Kv` or `Items`.
+    async fn over_kv(
         &self,
         address: &str,
         request: Request,
         timeout: Duration,
     ) -> Result<Answered, AttemptError> {
         let connection = self.connection(address)?;
-        let call = request.clone().into_call();
-        if let Some(answer) = self.over_stream(&connection, &call, timeout).await {
-            return answered_alone(answer?);
-        }
-
         let progress = Progress::new();
         let channel = progress.watch(connection.channel.clone());
         let bytes_max = self.message_bytes_max;
@@ -240,17 +201,9 @@ impl Transport for Grpc {
                         Reply::DeleteRange,
                     )
                 }
-                // Only `Store` has this operation.
-                Request::Crdt(_) => {
-                    let mut store = StoreClient::new(channel).max_decoding_message_size(bytes_max);
-                    let calls = pb::Calls::from(vec![call]);
-                    match store.batch(self.request(calls, timeout)).await {
-                        Ok(response) => answered_alone(response.into_inner()),
-                        Err(status) if status.code() == Code::Unimplemented => {
-                            Err(crdt::unsupported())
-                        }
-                        Err(status) => Err(failed(&status)),
-                    }
+                Request::Crdt(_) => Err(AttemptError::unsupported("counters, sets and maps")),
+                Request::DeleteKey(_) | Request::ListKeysWithTypes(_) => {
+                    Err(whole_key::unsupported())
                 }
                 Request::ListPartitionKeys(message) => {
                     let request = self.request(message, timeout);
@@ -265,6 +218,65 @@ impl Transport for Grpc {
             .await
     }
 
+    /// Waits for the answer to a call, unless nothing arrives for `timeout`.
+    async fn await_answer<A>(
+        &self,
+        address: &str,
+        progress: &Progress,
+        timeout: Duration,
+        asked: impl Future<Output = Result<A, AttemptError>>,
+    ) -> Result<A, AttemptError> {
+        let needs_handshake = self.needs_handshake(address);
+        let mut timeout = timeout;
+        if needs_handshake {
+            // Otherwise the first attempt at each far node would end before its request is sent.
+            timeout = timeout.saturating_add(self.connect_timeout.saturating_mul(2));
+        }
+        let answer = progress.unless_silent(timeout, asked).await;
+        if let Some(handshaken) = &self.handshaken
+            && needs_handshake
+            && answer.as_ref().is_some_and(is_from_node)
+        {
+            handshaken.lock().insert(address.to_owned());
+        }
+        answer.unwrap_or_else(|| Err(AttemptError::silent(timeout)))
+    }
+}
+
+impl Transport for Grpc {
+    async fn ask(
+        &self,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Answered, Failed> {
+        Ok(self.attempt(address, request, timeout).await?)
+    }
+
+    async fn attempt(
+        &self,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Answered, AttemptError> {
+        let mut call = request.clone().into_call();
+        let is_wrapped = call.operation.is_some() && defaults::restore_deadline(&mut call);
+        let needs_store = matches!(
+            request,
+            Request::Crdt(_) | Request::DeleteKey(_) | Request::ListKeysWithTypes(_)
+        );
+        if is_wrapped || needs_store {
+            let exchanged = Box::pin(self.exchange(address, vec![call].into(), timeout));
+            return answered_alone(exchanged.await);
+        }
+
+        let connection = self.connection(address)?;
+        match self.over_stream(&connection, &call, timeout).await {
+            Some(answer) => answered_alone(answer),
+            None => self.over_kv(address, request, timeout).await,
+        }
+    }
+
     async fn exchange(
         &self,
         address: &str,
@@ -273,8 +285,9 @@ impl Transport for Grpc {
     ) -> Result<pb::Replies, AttemptError> {
         let connection = self.connection(address)?;
         if connection.fallback.is_needed() {
+            let attempt = |request| self.over_kv(address, request, timeout);
             // Boxed, so that this rare path does not enlarge the future of each call.
-            let answer = Box::pin(fallback::exchange(self, address, calls, timeout)).await;
+            let answer = Box::pin(fallback::exchange(calls, attempt)).await;
             return answer.inspect_err(|error| connection.fallback.kv_failed(error));
         }
         if let [call] = calls.calls.as_slice()
@@ -390,10 +403,14 @@ fn answered<M>(
 }
 
 /// Converts the response to a message with one call.
-fn answered_alone(replies: pb::Replies) -> Result<Answered, AttemptError> {
+fn answered_alone(answer: Result<pb::Replies, AttemptError>) -> Result<Answered, AttemptError> {
+    let topology = answer.as_ref().ok().and_then(|replies| replies.topology);
+    let received = answer.and_then(Received::of_single);
+    defaults::keep_outcome(&received);
+
     Ok(Answered {
-        topology: replies.topology,
-        reply: Received::of_single(replies)?.reply,
+        topology,
+        reply: received?.reply,
     })
 }
 

@@ -19,7 +19,7 @@ pub struct Incremented {
 impl<T: Transport> Client<T> {
     /// Adds to the number in a linearizable key, atomically and once. The number is stored as
     /// decimal text. A key that does not exist counts as 0, and only such a key gets the TTL of
-    /// [`expiring_after`](Self::expiring_after).
+    /// [`with_ttl`](Self::with_ttl).
     ///
     /// # Errors
     /// [`Error::Precondition`] with [`Reason::OutOfBounds`] or [`Reason::NotANumber`],

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use dynamokv_api::Items;
 use dynamokv_proto::pb;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use tokio::time::Instant;
 
 use crate::prepare::{Prepared, mismatched_response};
 use crate::resolver::resolve_siblings;
 use crate::retry::Kind;
 use crate::transport::{Reply, Request};
-use crate::{Client, Context, Result, Transport, Value};
+use crate::{Client, Context, Idempotency, Result, Transport, Value};
 
 /// A range of sort keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -179,9 +180,11 @@ impl<T: Transport> Client<T> {
         let mut from = range.from;
         let mut count = 0;
         loop {
-            let prepared = Prepared {
+            let mut prepared = Prepared {
                 token: self.token(&key),
-                kind: Kind::Write { repeatable: true },
+                kind: Kind::Write {
+                    repeatable: self.options.idempotency != Idempotency::Off,
+                },
                 request: Request::DeleteRange(pb::DeleteRangeRequest {
                     keyspace: self.keyspace().to_owned(),
                     key: key.clone(),
@@ -192,7 +195,16 @@ impl<T: Transport> Client<T> {
                     timeout_ms: None,
                 }),
             };
-            let completed = self.shared.call(prepared, &self.options).await;
+
+            // The message has no field that marks a retry.
+            let mut started = self
+                .shared
+                .begin(&mut prepared, &self.options, Instant::now());
+            if self.repeats.is_some() {
+                started.begin_as_repeat();
+            }
+
+            let completed = self.shared.run(started, prepared).await;
             let completed =
                 completed.map_err(|error| error.after_part(count, "items were deleted"))?;
             let Reply::DeleteRange(done) = completed.reply else {

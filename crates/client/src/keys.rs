@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dynamokv_api::{DataType, Keys};
 use dynamokv_proto::pb;
 use dynamokv_ring::Token;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -11,7 +12,7 @@ use crate::prepare::{Prepared, mismatched_response};
 use crate::retry::Kind;
 use crate::shared::Shared;
 use crate::transport::{Reply, Request};
-use crate::{Client, Options, Result, Transport};
+use crate::{Client, Details, Error, Options, Result, Transport, defaults};
 
 /// A page of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,6 +22,22 @@ pub struct KeyPage {
     pub keys: Vec<Bytes>,
     /// Start of the next page; `None` at the end. Opaque.
     pub cursor: Option<Bytes>,
+}
+
+/// A key with the types of its data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TypedKey {
+    /// The key.
+    pub key: Bytes,
+    /// What it holds.
+    pub types: Vec<DataType>,
+}
+
+impl KeyPage {
+    fn of(Keys { keys, cursor, .. }: Keys) -> Self {
+        Self { keys, cursor }
+    }
 }
 
 impl<T: Transport> Client<T> {
@@ -35,6 +52,7 @@ impl<T: Transport> Client<T> {
     pub async fn keys_page(&self, cursor: Option<&Bytes>, limit: u32) -> Result<KeyPage> {
         self.page(Request::ListKeys, Bytes::new(), cursor, limit)
             .await
+            .map(KeyPage::of)
     }
 
     /// As [`keys_page`](Self::keys_page), for the partition keys that have [items](Self::items_of).
@@ -44,6 +62,7 @@ impl<T: Transport> Client<T> {
     pub async fn partition_keys_page(&self, cursor: Option<&Bytes>, limit: u32) -> Result<KeyPage> {
         self.page(Request::ListPartitionKeys, Bytes::new(), cursor, limit)
             .await
+            .map(KeyPage::of)
     }
 
     async fn page(
@@ -52,7 +71,7 @@ impl<T: Transport> Client<T> {
         prefix: Bytes,
         cursor: Option<&Bytes>,
         limit: u32,
-    ) -> Result<KeyPage> {
+    ) -> Result<Keys> {
         let request = call(pb::ListKeysRequest {
             keyspace: self.keyspace().to_owned(),
             cursor: cursor.cloned().unwrap_or_default(),
@@ -61,15 +80,11 @@ impl<T: Transport> Client<T> {
             r: self.options.r,
             timeout_ms: None,
         });
-        let page = self.shared.list_keys(request, &self.options).await?;
-        Ok(KeyPage {
-            keys: page.keys,
-            cursor: (!page.cursor.is_empty()).then_some(page.cursor),
-        })
+        self.shared.list_keys(request, &self.options).await
     }
 
-    /// Streams all keys of the keyspace, as [`keys_page`](Self::keys_page) does. The stream ends
-    /// after an error.
+    /// Streams the keys that have a value, as [`keys_page`](Self::keys_page) does. The stream ends
+    /// after an error. [`keys_with_types`](Self::keys_with_types) also has all other keys.
     pub fn keys(&self) -> impl Stream<Item = Result<Bytes>> + Send + use<T> {
         self.keys_with_prefix(Bytes::new())
     }
@@ -80,7 +95,7 @@ impl<T: Transport> Client<T> {
         &self,
         prefix: P,
     ) -> impl Stream<Item = Result<Bytes>> + Send + use<T, P> {
-        self.pages(Request::ListKeys, prefix.into())
+        self.pages(Request::ListKeys, prefix.into(), |page| page.keys)
     }
 
     /// Streams the partition keys that have [items](Self::items_of) and start with `prefix`, as
@@ -89,23 +104,39 @@ impl<T: Transport> Client<T> {
         &self,
         prefix: P,
     ) -> impl Stream<Item = Result<Bytes>> + Send + use<T, P> {
-        self.pages(Request::ListPartitionKeys, prefix.into())
+        self.pages(Request::ListPartitionKeys, prefix.into(), |page| page.keys)
     }
 
-    fn pages(
+    /// Streams all keys that start with `prefix`, whatever they hold. The nodes read each key that
+    /// has more than a value.
+    pub fn keys_with_types<P: Into<Bytes>>(
+        &self,
+        prefix: P,
+    ) -> impl Stream<Item = Result<TypedKey>> + Send + use<T, P> {
+        self.pages(Request::ListKeysWithTypes, prefix.into(), |page| {
+            let typed = page.keys.into_iter().zip(page.types);
+            typed.map(|(key, types)| TypedKey { key, types }).collect()
+        })
+    }
+
+    fn pages<K: Send>(
         &self,
         call: Call,
         prefix: Bytes,
-    ) -> impl Stream<Item = Result<Bytes>> + Send + use<T> {
+        keys_of: fn(Keys) -> Vec<K>,
+    ) -> impl Stream<Item = Result<K>> + Send + use<T, K> {
         let start = Some((self.clone(), prefix, None));
         let pages = stream::try_unfold(start, move |state| async move {
             let Some((client, prefix, cursor)) = state else {
                 return Ok(None);
             };
             let page = client.page(call, prefix.clone(), cursor.as_ref(), PAGE_KEYS);
-            let KeyPage { keys, cursor } = page.await?;
-            let next = cursor.map(|cursor| (client, prefix, Some(cursor)));
-            Ok(Some((stream::iter(keys).map(Ok), next)))
+            let mut page = page.await?;
+            let next = page
+                .cursor
+                .take()
+                .map(|cursor| (client, prefix, Some(cursor)));
+            Ok(Some((stream::iter(keys_of(page)).map(Ok), next)))
         });
         pages.try_flatten()
     }
@@ -117,7 +148,8 @@ impl<T: Transport> Shared<T> {
         self: &Arc<Self>,
         request: Request,
         options: &Options,
-    ) -> Result<pb::ListKeysResponse> {
+    ) -> Result<Keys> {
+        let has_types = matches!(request, Request::ListKeysWithTypes(_));
         let random = self.state.lock().random.u64(..);
         let prepared = Prepared {
             token: Token(random),
@@ -129,14 +161,21 @@ impl<T: Transport> Shared<T> {
             ..options.clone()
         };
         let completed = self.call(prepared, &options).await?;
-        match completed.reply {
-            Reply::ListKeys(page) => Ok(page),
-            _ => Err(mismatched_response(completed.attempts)),
+        let Reply::ListKeys(page) = completed.reply else {
+            return Err(mismatched_response(completed.attempts));
+        };
+
+        let mut page = Keys::from(page);
+        page.types = completed.marks.types.into_iter().map(Into::into).collect();
+        if has_types && page.types.len() != page.keys.len() {
+            let details = Details::of(defaults::missing("exchange"), completed.attempts);
+            return Err(Error::Precondition(details));
         }
+        Ok(page)
     }
 }
 
-/// The call for ordinary keys, or that for partition keys.
+/// One of the listings.
 type Call = fn(pb::ListKeysRequest) -> Request;
 
 const PAGE_KEYS: u32 = 1_000;

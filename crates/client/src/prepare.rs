@@ -50,6 +50,7 @@ impl<T: Transport> Client<T> {
         return_values: bool,
     ) -> Prepared {
         let token = self.token(&key);
+        let if_version = context.condition(self.keyspace(), &key);
         let (key, item) = self.name(key);
         let put = pb::PutRequest {
             keyspace: self.keyspace().to_owned(),
@@ -60,6 +61,7 @@ impl<T: Transport> Client<T> {
             w: self.options.w,
             mode: mode(self.options.mode),
             return_values,
+            if_version,
             ttl_ms: self.ttl.map(millis),
             keep_ttl: self.keeps_ttl,
             item,
@@ -95,8 +97,10 @@ impl<T: Transport> Client<T> {
         replace: bool,
     ) -> Prepared {
         let token = self.token(&key);
+        let if_version = context.condition(self.keyspace(), &key);
         let (key, item) = self.name(key);
         let delete = pb::DeleteRequest {
+            if_version,
             replace,
             keyspace: self.keyspace().to_owned(),
             key,
@@ -111,7 +115,7 @@ impl<T: Transport> Client<T> {
 
     /// Adds what the handle says about repeats. An automatic idempotency key is added when the
     /// request begins.
-    fn prepare_write(&self, token: Token, mut request: Request) -> Prepared {
+    pub(crate) fn prepare_write(&self, token: Token, mut request: Request) -> Prepared {
         let idempotency = &self.options.idempotency;
         if let (Idempotency::Key(key), Some(identity)) = (idempotency, request.identity()) {
             identity.idempotency_key.clone_from(key);
@@ -164,8 +168,9 @@ pub(crate) fn versions(completed: Completed) -> Result<Versions> {
     })
 }
 
-pub(crate) fn written(reply: Reply, attempts: u32) -> Result<Written> {
-    let left = match reply {
+pub(crate) fn written(completed: Completed) -> Result<Written> {
+    let attempts = completed.attempts;
+    let left = match completed.reply {
         Reply::Put(reply) => Values::from(reply),
         Reply::Delete(reply) => Values::from(reply),
         _ => return Err(mismatched_response(attempts)),
@@ -176,6 +181,7 @@ pub(crate) fn written(reply: Reply, attempts: u32) -> Result<Written> {
         coordinator: left.coordinator,
         version: left.version,
         degraded: false,
+        remains: completed.marks.into_remains(),
         attempts,
     })
 }
@@ -185,12 +191,17 @@ pub(crate) fn mismatched_response(attempts: u32) -> Error {
     Error::Internal(Details::of(Failure::mismatch(), attempts))
 }
 
+/// Returns the error of a request that is refused before it is sent.
+pub(crate) fn invalid(failure: Failure) -> Error {
+    Error::Invalid(Details::of(failure, 0))
+}
+
 /// Rounds up: a ttl of zero has a meaning of its own, and an age must not be too low.
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-fn mode(mode: QuorumMode) -> i32 {
+pub(crate) fn mode(mode: QuorumMode) -> i32 {
     match mode {
         QuorumMode::Sloppy => pb::QuorumMode::Sloppy.into(),
         QuorumMode::Strict => pb::QuorumMode::Strict.into(),

@@ -12,7 +12,7 @@ impl<T: Transport> Client<T> {
     /// Returns a handle for one write with the caller's own [idempotency key](Idempotency::Key),
     /// such as the id of a job that may be delivered twice. Its other options stay.
     ///
-    /// An [`update`](Self::update) may write several times, so it needs automatic keys.
+    /// An [update](Self::modify) may write several times, so it needs automatic keys.
     #[must_use]
     pub fn with_idempotency_key(&self, key: impl Into<Bytes>) -> Self {
         let mut client = self.clone();
@@ -28,9 +28,9 @@ impl<T: Transport> Client<T> {
     /// [`Error::Invalid`] and [`Error::Denied`] concern only the retry, and say nothing about the
     /// first attempt.
     ///
-    /// In a last-writer-wins keyspace, a retry succeeds only after the timeout of one attempt has
-    /// passed, so that no earlier attempt can still begin. Do not use shorter timeouts for the
-    /// retry than for the earlier attempts.
+    /// In a last-writer-wins keyspace, and for a counter, set, map, range or whole key, a retry
+    /// succeeds only after the timeout of one attempt has passed, so that no earlier attempt can
+    /// still begin. Do not use shorter timeouts for the retry than for the earlier attempts.
     #[must_use]
     pub fn repeating(&self, age: Duration) -> Self {
         let mut client = self.clone();
@@ -68,7 +68,7 @@ impl<T: Transport> Client<T> {
         client.ttl = None;
         let prepared = client.prepare_valueless(key.into(), |put| put.settling_if(true));
         match self.shared.call(prepared, &self.options).await {
-            Ok(completed) => written(completed.reply, completed.attempts).map(Some),
+            Ok(completed) => written(completed).map(Some),
             Err(error) if error.is_final() => Ok(None),
             Err(error) => Err(error),
         }
@@ -210,6 +210,12 @@ impl Request {
             Self::Crdt(request) if crdt::is_repeatable_write(request) => Some(Identity {
                 idempotency_key: &mut request.idempotency_key,
                 repeated: &mut request.repeated,
+                age_ms: None,
+                settles: false,
+            }),
+            Self::DeleteKey(delete) => Some(Identity {
+                idempotency_key: &mut delete.idempotency_key,
+                repeated: &mut delete.repeated,
                 age_ms: None,
                 settles: false,
             }),

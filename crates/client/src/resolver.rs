@@ -12,7 +12,7 @@ pub trait Resolver: Send + Sync + 'static {
     fn resolve(&self, siblings: &[Value]) -> Option<NewValue>;
 
     /// Returns whether it chooses one sibling and loses the others. An
-    /// [`update`](crate::Client::update) then needs a read that is not degraded.
+    /// [update](crate::Client::modify) then needs a read that is not degraded.
     fn discards_siblings(&self) -> bool {
         false
     }

@@ -1,8 +1,7 @@
 //! The client as a [`Store`], for proxies that speak a protocol themselves.
 
 use dynamokv_api::{
-    Caller, Deleted, Failure, Items, Keys, Operation, Outcome, Outcomes, Store, Values,
-    concurrently,
+    Caller, Failure, Items, Operation, Outcome, Outcomes, Store, Values, concurrently,
 };
 use dynamokv_proto::KvRequest;
 use dynamokv_ring::Token;
@@ -13,7 +12,7 @@ use crate::prepare::Prepared;
 use crate::retry::Kind;
 use crate::security::on_behalf_of;
 use crate::transport::{Reply, Request, Transport};
-use crate::{Client, Options};
+use crate::{Client, Options, crdt, whole_key};
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
 /// if that is safe. The keyspace and options of this handle do not apply: the requests have their
@@ -51,71 +50,79 @@ impl<T: Transport> Client<T> {
             return Ok(Box::pin(self.shared.call_watch(request)).await?.into());
         }
 
-        let options = Options {
+        let mut options = Options {
             timeout: request.timeout,
             mode: request.mode,
             ..Options::default()
         };
-        if let Operation::Crdt(_) = request.operation {
-            // Boxed, so that it does not enlarge the future of each get and put.
-            return Ok(Box::pin(self.shared.call_crdt(request, options))
-                .await?
-                .into());
-        }
-
-        let token = Token::of(request.keyspace().as_bytes(), &request.key);
-
-        let kind = match request.method().is_write() {
-            true => Kind::Write { repeatable: true },
-            false => Kind::Read,
-        };
-        let deadline_ms = match &request.operation {
+        let deadline_ms = match &mut request.operation {
             Operation::Mutation(mutation) => mutation.attempt.deadline_ms,
             Operation::Write(write) => write.deadline_ms,
-            _ => None,
+            other => other.deadline_of_removal().and_then(Option::take),
         };
 
-        let listed = |request| async {
-            Ok(Keys::from(self.shared.list_keys(request, &options).await?).into())
-        };
-        let request = match request.try_into()? {
-            KvRequest::Get(get) => Request::Get(get),
-            KvRequest::Put(put) => Request::Put(put),
-            KvRequest::Delete(delete) => Request::Delete(delete),
-            KvRequest::Range(range) => Request::Range(range),
-            KvRequest::DeleteRange(range) => Request::DeleteRange(range),
-            KvRequest::ListKeys(list) => return listed(Request::ListKeys(list)).await,
-            KvRequest::ListPartitionKeys(list) => {
-                return listed(Request::ListPartitionKeys(list)).await;
+        let token = Token::of(request.keyspace().as_bytes(), &request.key);
+        let is_write = request.method().is_write();
+        let prepared = match encode(request)? {
+            list @ (Request::ListKeys(_)
+            | Request::ListPartitionKeys(_)
+            | Request::ListKeysWithTypes(_)) => {
+                return Ok(self.shared.list_keys(list, &options).await?.into());
             }
-            _ => return Err(Failure::mismatch()),
+            Request::Crdt(message) => crdt::prepare(token, message, &mut options),
+            request => Prepared {
+                token,
+                kind: match is_write {
+                    true => Kind::Write { repeatable: true },
+                    false => Kind::Read,
+                },
+                request,
+            },
         };
-        let prepared = Prepared {
-            token,
-            kind,
-            request,
-        };
-        let completed = self.shared.pass_on(prepared, &options, deadline_ms).await?;
-        response(completed)
+        response(self.shared.pass_on(prepared, &options, deadline_ms).await?)
     }
 }
 
-fn response(Completed { reply, marks, .. }: Completed) -> Outcome {
-    let mut values = match reply {
+fn encode(mut request: dynamokv_api::Request) -> Result<Request, Failure> {
+    let with_types = match &mut request.operation {
+        Operation::Crdt(_) => return Ok(Request::Crdt(request.try_into()?)),
+        Operation::DeleteKey(_) => return Ok(Request::DeleteKey(request.try_into()?)),
+        Operation::ListKeys(list) if !list.partition_keys => std::mem::take(&mut list.with_types),
+        _ => false,
+    };
+
+    Ok(match request.try_into()? {
+        KvRequest::Get(get) => Request::Get(get),
+        KvRequest::Put(put) => Request::Put(put),
+        KvRequest::Delete(delete) => Request::Delete(delete),
+        KvRequest::Range(range) => Request::Range(range),
+        KvRequest::DeleteRange(range) => Request::DeleteRange(range),
+        KvRequest::ListKeys(list) if with_types => Request::ListKeysWithTypes(list),
+        KvRequest::ListKeys(list) => Request::ListKeys(list),
+        KvRequest::ListPartitionKeys(list) => Request::ListPartitionKeys(list),
+        _ => return Err(Failure::mismatch()),
+    })
+}
+
+fn response(completed: Completed) -> Outcome {
+    let mut values = match completed.reply {
         Reply::Get(get) => Values::from(get),
         Reply::Put(put) => Values::from(put),
         Reply::Delete(delete) => Values::from(delete),
         Reply::Range(range) => {
             let mut items = Items::from(range);
-            items.degraded = marks.degraded;
+            items.degraded = completed.marks.degraded;
             return Ok(items.into());
         }
-        Reply::DeleteRange(deleted) => return Ok(Deleted::from(deleted).into()),
+        Reply::DeleteRange(_) => return Ok(whole_key::deleted(completed)?.into()),
+        Reply::Crdt(_) => return Ok(crdt::elements(completed)?.into()),
         _ => return Err(Failure::mismatch()),
     };
 
+    let marks = completed.marks;
     values.degraded = marks.degraded;
     values.last_writer = marks.last_writer;
     values.clock_ms = marks.clock_ms;
+    values.remains = marks.into_remains();
     Ok(values.into())
 }

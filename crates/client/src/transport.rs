@@ -12,7 +12,7 @@ use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 
-use crate::{crdt, fallback};
+use crate::{crdt, defaults};
 
 /// A request to a node. Cheap to clone: keys and values are shared.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,6 +38,10 @@ pub enum Request {
     ListPartitionKeys(pb::ListKeysRequest),
     /// Reads or changes a counter, set or map. A transport must send it at most once.
     Crdt(pb::CrdtRequest),
+    /// Deletes all data of a key; answered by [`Reply::DeleteRange`].
+    DeleteKey(pb::DeleteKeyRequest),
+    /// Returns a page of all keys; answered by [`Reply::ListKeys`], beside which the types travel.
+    ListKeysWithTypes(pb::ListKeysRequest),
 }
 
 /// The response to a request, of the matching variant.
@@ -114,8 +118,10 @@ pub enum Cause {
 /// Sends requests to nodes: [`Grpc`](crate::Grpc), or another transport for a simulator or a test.
 ///
 /// The client sends operations by [`exchange`](Self::exchange) and
-/// [`open_stream`](Self::open_stream). Their defaults use the messages of `Kv`, which carry neither
-/// the deadline of a write nor the mark of a degraded read.
+/// [`open_stream`](Self::open_stream): implement both. Their defaults use the messages of `Kv`, which
+/// carry neither the deadline of a write nor the mark of a degraded read. These survive only in a
+/// single call that is passed on to a [`Grpc`](crate::Grpc) in the same task. Otherwise a warning is
+/// logged. A watch fails, and names the missing method.
 ///
 /// Dropping a returned future cancels the request; the node may still apply it.
 pub trait Transport: Send + Sync + 'static {
@@ -154,7 +160,7 @@ pub trait Transport: Send + Sync + 'static {
         calls: pb::Calls,
         timeout: Duration,
     ) -> impl Future<Output = Result<pb::Replies, AttemptError>> + Send {
-        fallback::exchange(self, address, calls, timeout)
+        defaults::exchange(self, address, calls, timeout)
     }
 
     /// Opens a stream of calls, as `Store.Pipeline` does. It ends like that of
@@ -164,7 +170,7 @@ pub trait Transport: Send + Sync + 'static {
         address: &str,
         calls: Receiver<pb::Calls>,
     ) -> BoxStream<'static, Result<pb::Replies, AttemptError>> {
-        fallback::open_stream(self, address, calls)
+        defaults::open_stream(self, address, calls)
     }
 
     /// Returns the seed of the client's random choices and idempotency keys, by default from the
@@ -193,6 +199,14 @@ impl Request {
             _ => return Bytes::new(),
         };
         item.as_ref().map_or(key, |item| &item.sort).clone()
+    }
+
+    /// Returns whether it removes what it reads, and so needs a deadline in every keyspace.
+    pub(crate) fn is_removal(&self) -> bool {
+        match self {
+            Self::Crdt(request) => crdt::is_repeatable_write(request),
+            other => matches!(other, Self::DeleteRange(_) | Self::DeleteKey(_)),
+        }
     }
 
     /// The approximate size in bytes.
@@ -238,6 +252,13 @@ impl AttemptError {
     /// The error of an attempt that has timed out.
     pub(crate) fn silent(timeout: Duration) -> Self {
         Self::new(Cause::Lost, format!("no answer within {timeout:?}"))
+    }
+
+    /// The error of a server whose release lacks a feature.
+    pub(crate) fn unsupported(feature: &str) -> Self {
+        let message = format!("its release has no {feature}; upgrade all nodes and gateways");
+        let failure = Failure::new(ErrorKind::Precondition, Reason::FeatureOff, message);
+        Self::said(failure, None)
     }
 
     pub(crate) fn at(mut self, node: &str) -> Self {

@@ -7,10 +7,11 @@ use crate::prepare::mismatched_response;
 use crate::retry::Pauses;
 use crate::transport::Reply;
 use crate::{
-    Client, Context, Error, NewValue, QuorumMode, Result, Transport, Value, Versions, Written,
+    Client, Context, Error, NewValue, QuorumMode, Reason, Result, Transport, Value, Versions,
+    Written,
 };
 
-/// What an [update](Client::update_with) does with its key.
+/// What an [update](Client::modify) does with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
@@ -47,9 +48,17 @@ struct Known {
     version: Option<u64>,
     siblings: u32,
     degraded: bool,
+    inherits_ttl: bool,
+    /// Whether a write was refused because the key had changed.
+    is_outdated: bool,
 }
 
 impl Known {
+    /// Returns whether the write that replaces these values takes over their ttl.
+    fn inherits_from(&self, values: &[Value]) -> bool {
+        self.inherits_ttl && values.iter().any(|value| value.expires_ms.is_some())
+    }
+
     fn learn(&mut self, read: Versions) {
         self.values = read.values;
         self.context = read.context;
@@ -70,9 +79,9 @@ impl Known {
 }
 
 impl<T: Transport> Client<T> {
-    /// Reads a key and writes the value that `merge` returns. `merge` gets no values if the key
-    /// does not exist, and several after concurrent writes; it returns `None` to leave the key
-    /// unchanged. If another write came in between, both are merged again, up to
+    /// Reads a key and makes the change that `decide` returns. `decide` gets no values if the key
+    /// does not exist, and several after concurrent writes. The key keeps its TTL, unless the handle
+    /// [has one](Self::with_ttl). If another write came in between, both are merged again, up to
     /// [`ClientConfig::update_rounds_max`](crate::ClientConfig::update_rounds_max) times.
     ///
     /// So concurrent updates lose nothing and end in one value. If coordinators learn of each
@@ -83,39 +92,36 @@ impl<T: Transport> Client<T> {
     ///
     /// It goes on after a [degraded](Versions::degraded) read, and after a failed one if the handle
     /// [allows that](Self::allowing_unread). Neither holds where an unseen value could be lost:
-    /// with a last-writer-wins keyspace or resolver, or if the handle [keeps the
-    /// TTL](Self::keeping_ttl).
+    /// with a last-writer-wins keyspace or resolver, or if a TTL is to be kept.
     ///
     /// # Errors
     /// Those of a read, with nothing written; those of [`put_with`](Self::put_with);
-    /// [`Error::Contended`].
-    pub async fn update(
+    /// [`Error::Contended`]. A delete fails if a degraded read has found no value.
+    pub async fn modify(
         &self,
         key: impl Into<Bytes>,
-        mut merge: impl FnMut(&[Value]) -> Option<NewValue>,
+        decide: impl FnMut(&[Value]) -> Change,
     ) -> Result<Updated> {
-        self.update_with(key, move |values| {
-            merge(values).map_or(Change::Keep, Change::Put)
-        })
-        .await
+        let inherits_ttl = self.ttl.is_none() && !self.keeps_ttl;
+        self.run_update(key.into(), inherits_ttl, decide).await
     }
 
-    /// As [`update`](Self::update), with a function that can also delete the key.
-    ///
-    /// # Errors
-    /// As for [`update`](Self::update). A delete fails if a degraded read has found no value.
-    pub async fn update_with(
+    /// With `inherits_ttl`, a new value expires when those do that it replaces.
+    pub(crate) async fn run_update(
         &self,
-        key: impl Into<Bytes>,
+        key: Bytes,
+        inherits_ttl: bool,
         mut decide: impl FnMut(&[Value]) -> Change,
     ) -> Result<Updated> {
-        let key = key.into();
         let seed = self.shared.state.lock().random.u64(..);
         let mut pauses = Pauses::new(&self.shared.config, seed);
         let rounds_max = self.shared.config.update_rounds_max;
 
-        let mut known = Known::default();
-        match self.first_read(&key).await? {
+        let mut known = Known {
+            inherits_ttl,
+            ..Known::default()
+        };
+        match self.first_read(&key, &known).await? {
             Some(read) => known.learn(read),
             None => known.degraded = true,
         }
@@ -125,8 +131,8 @@ impl<T: Transport> Client<T> {
                 // Other clients merge too. After a random pause, one of them usually finds the
                 // merge done.
                 tokio::time::sleep(pauses.next()).await;
-                if known.version.is_some() {
-                    known.learn(self.read_for_update(&key).await?);
+                if known.is_outdated || known.version.is_some() {
+                    known.learn(self.read_for_update(&key, &known).await?);
                 }
             }
 
@@ -146,16 +152,23 @@ impl<T: Transport> Client<T> {
                 Change::Delete | Change::Keep => return Ok(known.into_result(None, rounds - 1)),
             };
 
-            if let Some(version) = known.version {
-                known.context = match self.replace(key.clone(), version, merged.clone()).await {
-                    Err(Error::VersionDiffers { .. }) if rounds < rounds_max => continue,
-                    written => written?.context,
-                };
-                return Ok(known.into_result(Some(merged), rounds));
+            let inherits = known.inherits_from(&known.values);
+            let mut writer = self.clone();
+            writer.keeps_ttl |= inherits;
+            let written = writer.write_merged(&key, merged.clone(), &mut known).await;
+
+            known.is_outdated = match &written {
+                Err(Error::VersionDiffers { .. }) => true,
+                // The values have expired since the read.
+                Err(Error::Precondition(details)) => inherits && details.reason == Reason::NotFound,
+                _ => false,
+            };
+            if known.is_outdated && rounds < rounds_max {
+                continue;
             }
 
-            self.write_merged(&key, merged.clone(), &mut known).await?;
-            if known.siblings <= 1 {
+            written?;
+            if known.version.is_some() || known.siblings <= 1 {
                 return Ok(known.into_result(Some(merged), rounds));
             }
         }
@@ -163,21 +176,22 @@ impl<T: Transport> Client<T> {
     }
 
     /// Returns `None` if the read has failed, and the update may go on without it.
-    async fn first_read(&self, key: &Bytes) -> Result<Option<Versions>> {
+    async fn first_read(&self, key: &Bytes, known: &Known) -> Result<Option<Versions>> {
         if !self.allows_unread || !self.may_write_unread() || self.resolver.discards_siblings() {
-            return self.read_for_update(key).await.map(Some);
+            return self.read_for_update(key, known).await.map(Some);
         }
 
-        match self.with_half_timeout().read_for_update(key).await {
+        match self.with_half_timeout().read_for_update(key, known).await {
             Err(Error::NotApplied(_)) if self.keeps_siblings().await => Ok(None),
             read => read.map(Some),
         }
     }
 
-    async fn read_for_update(&self, key: &Bytes) -> Result<Versions> {
+    async fn read_for_update(&self, key: &Bytes, known: &Known) -> Result<Versions> {
         let read = self.read(key.clone(), &Context::new()).await?;
 
-        let could_lose = read.last_writer || self.resolver.discards_siblings() || self.keeps_ttl;
+        let keeps_ttl = self.keeps_ttl || known.inherits_from(&read.values);
+        let could_lose = read.last_writer || self.resolver.discards_siblings() || keeps_ttl;
         if !(read.degraded && could_lose) {
             return Ok(read);
         }
@@ -197,6 +211,11 @@ impl<T: Transport> Client<T> {
 
     /// Replaces the known values, and learns which the key has then.
     async fn write_merged(&self, key: &Bytes, merged: NewValue, known: &mut Known) -> Result<()> {
+        if let Some(version) = known.version {
+            known.context = self.replace(key.clone(), version, merged).await?.context;
+            return Ok(());
+        }
+
         let prepared = self.prepare_put(key.clone(), merged, &known.context, true);
         let completed = self.shared.call(prepared, &self.options).await?;
         let Reply::Put(reply) = completed.reply else {
@@ -209,7 +228,7 @@ impl<T: Transport> Client<T> {
 
         // The coordinator does not always know the siblings.
         if known.siblings == 0 {
-            match self.read_for_update(key).await {
+            match self.read_for_update(key, known).await {
                 Ok(read) => known.learn(read),
                 // The write is applied, which the error of the read would deny.
                 Err(_) => known.degraded = true,

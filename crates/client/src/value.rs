@@ -1,17 +1,23 @@
 //! Values, contexts and results.
 
 use bytes::Bytes;
-use dynamokv_api::{Value, Values};
+use dynamokv_api::versions::version_in;
+use dynamokv_api::{DataType, Value, Values};
 use dynamokv_quorum::Answer;
 use dynamokv_ring::NodeId;
+
+use crate::{Error, Result};
 
 /// The causal context of a read or a write. Opaque, valid for its key only; it can be stored and
 /// sent as bytes.
 ///
 /// A write with a context replaces the values that the context covers, and is concurrent with all
-/// others.
+/// others. For a linearizable key it is a condition: the key must not have changed since.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Context(Bytes);
+pub struct Context {
+    bytes: Bytes,
+    is_unconditional: bool,
+}
 
 impl Context {
     /// Creates an empty context. A write with it is concurrent with every other write.
@@ -22,17 +28,38 @@ impl Context {
     /// Restores a context from its bytes. A damaged context, or that of another key, is refused
     /// when it is used.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
-        Self(bytes.into())
+        Self {
+            bytes: bytes.into(),
+            is_unconditional: false,
+        }
     }
 
     /// Its bytes.
     pub fn as_bytes(&self) -> &Bytes {
-        &self.0
+        &self.bytes
     }
 
     /// Returns whether the context covers nothing.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bytes.is_empty()
+    }
+
+    /// Returns a context with which a write replaces a linearizable key whatever its version, as
+    /// [`put`](crate::Client::put) does. Its bytes stay the same.
+    #[must_use]
+    pub fn unconditional(self) -> Self {
+        Self {
+            is_unconditional: true,
+            ..self
+        }
+    }
+
+    /// Returns the version that a write with this context requires.
+    pub(crate) fn condition(&self, keyspace: &str, key: &[u8]) -> Option<u64> {
+        if self.is_unconditional || self.is_empty() {
+            return None;
+        }
+        version_in(&self.bytes, keyspace, key)
     }
 }
 
@@ -131,11 +158,14 @@ impl Versions {
         }
     }
 
-    /// Returns the value if there is exactly one.
-    pub fn one(&self) -> Option<&Value> {
-        match self.values.as_slice() {
-            [value] => Some(value),
-            _ => None,
+    /// Returns the only value; `None` if the key does not exist.
+    ///
+    /// # Errors
+    /// [`Error::Siblings`] if there are several.
+    pub fn value(&self) -> Result<Option<&Value>> {
+        match self.values.len() + usize::from(self.more) {
+            0 | 1 => Ok(self.values.first()),
+            count => Err(Error::Siblings { count }),
         }
     }
 
@@ -196,6 +226,9 @@ pub struct Written {
     /// Whether the read before the write was [degraded](Versions::degraded) or has failed. Values
     /// that it has not seen stay, unless the last writer wins.
     pub degraded: bool,
+    /// After a delete: the other data that the node has seen under the key.
+    /// [`delete_all`](crate::Client::delete_all) deletes that too.
+    pub remains: Vec<DataType>,
 }
 
 impl Written {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv_api::Method;
+use dynamokv_api::{DataType, Method};
 use dynamokv_proto::pb::{self, call::Operation, reply::Outcome};
 
 use crate::transport::{AttemptError, Cause, Reply, Request};
@@ -20,11 +20,26 @@ pub(crate) struct Received {
 }
 
 /// The fields of a [`pb::Reply`] that the responses of `Kv` lack.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Marks {
     pub(crate) degraded: bool,
     pub(crate) last_writer: bool,
     pub(crate) clock_ms: Option<u64>,
+    pub(crate) types: Vec<pb::DataTypes>,
+}
+
+impl Marks {
+    /// Returns what a delete has left under its key.
+    pub(crate) fn into_remains(mut self) -> Vec<DataType> {
+        self.types.pop().map(Into::into).unwrap_or_default()
+    }
+
+    pub(crate) fn attach_to(self, reply: &mut pb::Reply) {
+        reply.degraded = self.degraded;
+        reply.last_writer = self.last_writer;
+        reply.clock_ms = self.clock_ms;
+        reply.types = self.types;
+    }
 }
 
 impl Stamped {
@@ -47,6 +62,8 @@ impl Request {
             Self::ListKeys(list) => Operation::ListKeys(list),
             Self::ListPartitionKeys(list) => Operation::ListPartitionKeys(list),
             Self::Crdt(crdt) => Operation::Crdt(crdt),
+            Self::DeleteKey(delete) => Operation::DeleteKey(delete),
+            Self::ListKeysWithTypes(list) => Operation::ListKeysWithTypes(list),
             Self::Topology(_) | Self::Batch(_) => return pb::Call::default(),
         })
     }
@@ -112,6 +129,7 @@ impl Received {
             degraded: message.degraded,
             last_writer: message.last_writer,
             clock_ms: message.clock_ms,
+            types: message.types,
         };
         Ok(Self { reply, marks })
     }

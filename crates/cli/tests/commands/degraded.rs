@@ -1,6 +1,6 @@
 //! The command line and its client, while a key has too few owners.
 
-use dynamokv_client::{Client, Error, LastWriter, Reason, Updated};
+use dynamokv_client::{Change, Client, Error, LastWriter, Reason, Updated};
 
 use crate::program::{Dynamokv, exit};
 use crate::support::{TestNode, cluster, eventually, set_keyspace};
@@ -44,7 +44,9 @@ async fn kill_owners(
 }
 
 async fn update(client: &Client, key: &str) -> Result<Updated, Error> {
-    client.update(key.to_owned(), |_| Some("new".into())).await
+    client
+        .modify(key.to_owned(), |_| Change::Put("new".into()))
+        .await
 }
 
 async fn assert_no_update(client: &Client, key: &str) {

@@ -1,6 +1,8 @@
 //! The users' commands, run as a program against real nodes with the memory engine.
 
-use dynamokv_client::{Client, ClientConfig, Context, Error, NewValue, Options, QuorumMode};
+use dynamokv_client::{
+    Change, Client, ClientConfig, Context, Error, NewValue, Options, QuorumMode,
+};
 use dynamokv_rpc::pb::PutRequest;
 
 use crate::program::{Dynamokv, exit};
@@ -381,9 +383,9 @@ async fn every_client_can_read_merge_and_delete_a_key_above_the_limit() {
     let client = patient(&nodes).await;
     let all = client.get("report").await.unwrap();
     assert_eq!((all.values.len(), all.siblings, all.more), (5, 5, false));
-    let merged = client.update("report", |siblings| {
+    let merged = client.modify("report", |siblings| {
         let first = siblings.iter().map(|sibling| sibling.bytes[0]);
-        Some(NewValue::new(Vec::from_iter(first)))
+        Change::Put(NewValue::new(Vec::from_iter(first)))
     });
     assert_eq!(merged.await.unwrap().value, Some("abcde".into()));
 

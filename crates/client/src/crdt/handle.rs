@@ -3,15 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::crdt::{Action, Crdt, ELEMENTS_MAX, Element, Elements, Entry, Kind};
+use dynamokv_api::crdt::{Action, Crdt, ELEMENTS_MAX, Element, Elements, Entry, Expiry, Kind};
 use dynamokv_api::{Failure, Request};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 
 use super::ElementPage;
-use super::request::invalid;
-use crate::{Client, Details, Error, ErrorKind, Idempotency, Reason, Result, Transport, Watch};
+use super::request::{elements, prepare};
+use crate::prepare::invalid;
+use crate::{
+    Client, Details, Error, ErrorKind, Idempotency, Reason, Result, Transport, Watch, defaults,
+};
 
 /// Bytes of names after which the next request begins.
 const REQUEST_BYTES: usize = 512 << 10;
@@ -107,6 +111,31 @@ impl<T: Transport> Handle<T> {
         Ok(count)
     }
 
+    pub(super) async fn expire(&self, ttl: Duration) -> Result<bool> {
+        self.set_expiry(Expiry::After(ttl)).await
+    }
+
+    pub(super) async fn persist(&self) -> Result<bool> {
+        self.set_expiry(Expiry::Never).await
+    }
+
+    async fn set_expiry(&self, expiry: Expiry) -> Result<bool> {
+        Ok(self.call(Action::Expire(expiry)).await?.count > 0)
+    }
+
+    pub(super) async fn ttl(&self) -> Result<Option<Duration>> {
+        let found = self.call(Action::Kinds).await?;
+        let Some(expires_ms) = found.expires_ms.filter(|_| !found.kinds.is_empty()) else {
+            return Ok(None);
+        };
+
+        let no_clock = || Error::Precondition(Details::of(defaults::missing("exchange"), 1));
+        let clock_ms = found.clock_ms.ok_or_else(no_clock)?;
+        Ok(Some(Duration::from_millis(
+            expires_ms.saturating_sub(clock_ms),
+        )))
+    }
+
     pub(super) async fn page(&self, from: Bytes, limit: Option<u32>) -> Result<ElementPage> {
         self.call(Action::List { from, limit }).await.map(page_of)
     }
@@ -149,12 +178,14 @@ impl<T: Transport> Handle<T> {
     /// Sends one request.
     pub(super) async fn call(&self, action: Action) -> Result<Elements> {
         let client = &self.client;
-        let request = self.request(action).map_err(invalid)?;
+        let message = self
+            .request(action)
+            .and_then(TryInto::try_into)
+            .map_err(invalid)?;
+        let mut options = client.options.clone();
+        let prepared = prepare(client.token(&self.key), message, &mut options);
 
-        let response = client
-            .shared
-            .call_crdt(request, client.options.clone())
-            .await?;
+        let response = elements(client.shared.call(prepared, &options).await?)?;
         self.degraded.fetch_or(response.degraded, Relaxed);
         Ok(response)
     }
@@ -185,10 +216,10 @@ impl<T: Transport> Handle<T> {
                 "sort: an item cannot be a counter, set or map; use a handle without `items_of`"
             }
             Action::Add { .. } if client.ttl.is_some_and(|ttl| !ttl.is_zero()) => {
-                "ttl: counters cannot expire; add through a handle without `expiring_after`"
+                "ttl: an addition takes none; add through a handle without one, then call `expire`"
             }
             Action::Put { .. } if client.keeps_ttl => {
-                "keep_ttl: a member or field cannot keep its TTL; use `expiring_after` alone"
+                "keep_ttl: a member or field cannot keep its TTL; use `with_ttl` alone"
             }
             _ => return Ok(()),
         };

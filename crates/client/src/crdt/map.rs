@@ -1,5 +1,7 @@
 //! A map that merges itself.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Element, Entry};
 use futures_util::Stream;
@@ -13,7 +15,7 @@ use crate::{Grpc, Result, Transport, Watch};
 pub struct Map<T = Grpc>(pub(super) Handle<T>);
 
 impl<T: Transport> Map<T> {
-    /// Sets a field with the TTL of [`expiring_after`](crate::Client::expiring_after), and returns
+    /// Sets a field with the TTL of [`with_ttl`](crate::Client::with_ttl), and returns
     /// whether it is new. If several clients set it concurrently, the last writer wins.
     ///
     /// # Errors
@@ -82,6 +84,31 @@ impl<T: Transport> Map<T> {
     /// As for [`Set::add`](crate::Set::add).
     pub async fn delete(&self) -> Result<u64> {
         self.0.delete().await
+    }
+
+    /// Lets the whole map expire after `ttl`, 1 ms to 10 years. Returns whether it exists. Writes
+    /// keep the expiry, and of concurrent ones the latest wins.
+    ///
+    /// # Errors
+    /// As for [`Set::add`](crate::Set::add).
+    pub async fn expire(&self, ttl: Duration) -> Result<bool> {
+        self.0.expire(ttl).await
+    }
+
+    /// Removes the expiry of the map. Returns whether the map exists.
+    ///
+    /// # Errors
+    /// As for [`expire`](Self::expire). A keyspace with `--crdt-ttl` refuses it.
+    pub async fn persist(&self) -> Result<bool> {
+        self.0.persist().await
+    }
+
+    /// Returns the time until the map expires; `None` if it does not expire, or does not exist.
+    ///
+    /// # Errors
+    /// As for [`Counter::get`](crate::Counter::get).
+    pub async fn ttl(&self) -> Result<Option<Duration>> {
+        self.0.ttl().await
     }
 
     /// Returns whether any call of this handle had a [degraded](crate::Versions::degraded) read, so

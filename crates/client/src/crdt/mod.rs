@@ -12,7 +12,9 @@ use dynamokv_api::crdt::{Action, Element, Kind};
 pub use self::counter::Counter;
 use self::handle::Handle;
 pub use self::map::Map;
-pub(crate) use self::request::{bytes_of, is_repeatable_write, needs_long_attempts, unsupported};
+pub(crate) use self::request::{
+    bytes_of, elements, is_repeatable_write, needs_long_attempts, prepare,
+};
 pub use self::set::Set;
 use crate::{Client, Result, Transport};
 

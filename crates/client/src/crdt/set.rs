@@ -1,5 +1,7 @@
 //! A set that merges itself.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Entry};
 use futures_util::{Stream, TryStreamExt};
@@ -16,7 +18,7 @@ use crate::{Grpc, Result, Transport, Watch};
 pub struct Set<T = Grpc>(pub(super) Handle<T>);
 
 impl<T: Transport> Set<T> {
-    /// Adds members with the TTL of [`expiring_after`](crate::Client::expiring_after), and returns
+    /// Adds members with the TTL of [`with_ttl`](crate::Client::with_ttl), and returns
     /// how many are new.
     ///
     /// # Errors
@@ -78,6 +80,31 @@ impl<T: Transport> Set<T> {
     /// As for [`Set::add`](crate::Set::add).
     pub async fn delete(&self) -> Result<u64> {
         self.0.delete().await
+    }
+
+    /// Lets the whole set expire after `ttl`, 1 ms to 10 years. Returns whether it exists. Writes
+    /// keep the expiry, and of concurrent ones the latest wins.
+    ///
+    /// # Errors
+    /// As for [`Set::add`](crate::Set::add).
+    pub async fn expire(&self, ttl: Duration) -> Result<bool> {
+        self.0.expire(ttl).await
+    }
+
+    /// Removes the expiry of the set. Returns whether the set exists.
+    ///
+    /// # Errors
+    /// As for [`expire`](Self::expire). A keyspace with `--crdt-ttl` refuses it.
+    pub async fn persist(&self) -> Result<bool> {
+        self.0.persist().await
+    }
+
+    /// Returns the time until the set expires; `None` if it does not expire, or does not exist.
+    ///
+    /// # Errors
+    /// As for [`Counter::get`](crate::Counter::get).
+    pub async fn ttl(&self) -> Result<Option<Duration>> {
+        self.0.ttl().await
     }
 
     /// Returns whether any call of this handle had a [degraded](crate::Versions::degraded) read, so

@@ -41,7 +41,7 @@ enum Step {
 
 impl<T: Transport> Lease<T> {
     pub(super) fn new(client: &Client<T>, key: Bytes, holder: NewValue, ttl: Duration) -> Self {
-        let mut client = client.expiring_after(ttl);
+        let mut client = client.sending_ttl(ttl);
         client.options.idempotency = Idempotency::Automatic;
         client.keeps_ttl = false;
         client.repeats = None;

@@ -14,7 +14,7 @@ use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
 use crate::degraded::too_few_replicas;
-use crate::prepare::millis;
+use crate::prepare::{invalid, millis};
 use crate::retry::retry;
 use crate::shared::Shared;
 use crate::{
@@ -31,8 +31,7 @@ impl<T: Transport> Shared<T> {
         let token = Token::of(request.keyspace().as_bytes(), &request.key);
         let timeout = request.timeout.unwrap_or(self.config.timeout);
         let mode = request.mode;
-        let mut message =
-            encode(request).map_err(|failure| Error::Invalid(Details::of(failure, 0)))?;
+        let mut message = encode(request).map_err(invalid)?;
 
         let wait = Duration::from_millis(message.wait_ms.unwrap_or(0)).min(Watch::WAIT_MAX);
         let wait_end = Instant::now() + wait;
@@ -52,7 +51,9 @@ impl<T: Transport> Shared<T> {
 
             let failed = match reply.and_then(|reply| decode(reply, mode)) {
                 Ok(watched) => return Ok(watched),
-                Err(failed) if is_of_earlier_release(&failed) => unsupported(),
+                Err(failed) if is_of_earlier_release(&failed) => {
+                    AttemptError::unsupported("watches")
+                }
                 Err(failed) => failed,
             };
             // The stream may have ended for a reason of its own, so a probe judges the node.
@@ -155,10 +156,4 @@ fn decode(reply: pb::Reply, mode: QuorumMode) -> Result<Watched, AttemptError> {
 /// Such a node lacks the service `Store`, or takes a watch for a call without an operation.
 fn is_of_earlier_release(failed: &AttemptError) -> bool {
     failed.needs_fallback || older_peers::lacks_operation(&failed.failure)
-}
-
-fn unsupported() -> AttemptError {
-    let message = "its release has no watches; upgrade all nodes and gateways";
-    let failure = Failure::new(ErrorKind::Precondition, Reason::FeatureOff, message);
-    AttemptError::said(failure, None)
 }

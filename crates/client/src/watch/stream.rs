@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Request, Response};
+use dynamokv_api::{Failure, Request, Response};
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 
@@ -15,7 +15,7 @@ use super::WAIT;
 use crate::mutex::Mutex;
 use crate::prepare::mismatched_response;
 use crate::retry::Pauses;
-use crate::{Client, Error, Reason, Result, Transport};
+use crate::{Client, Details, Error, ErrorKind, Reason, Result, Transport};
 
 /// The states of what is watched: first the present one, then one after each change. Quick changes
 /// may arrive as one. Made by [`Client::watch`]; dropping it ends the wait.
@@ -26,7 +26,16 @@ use crate::{Client, Error, Reason, Result, Transport};
 #[must_use = "a watch does nothing until its next state is awaited"]
 pub struct Watch<S> {
     states: BoxStream<'static, Result<S>>,
-    outage: Arc<Mutex<Option<Error>>>,
+    condition: Arc<Mutex<Condition>>,
+}
+
+/// What the last request of a watch has found.
+#[derive(Default)]
+enum Condition {
+    #[default]
+    Current,
+    Behind,
+    Failed(Error),
 }
 
 impl<S> Watch<S> {
@@ -35,9 +44,23 @@ impl<S> Watch<S> {
         self.states.next().await
     }
 
-    /// Returns the last error while no node serves the watch, so that its state may be out of date.
+    /// Returns why its state may be out of date: no node serves the watch, or the nodes are
+    /// [behind](Self::is_behind).
     pub fn outage(&self) -> Option<Error> {
-        self.outage.lock().clone()
+        match &*self.condition.lock() {
+            Condition::Current => None,
+            Condition::Behind => {
+                let failure = Failure::new(ErrorKind::NotApplied, Reason::Unreadable, BEHIND);
+                Some(Error::NotApplied(Details::of(failure, 1)))
+            }
+            Condition::Failed(error) => Some(error.clone()),
+        }
+    }
+
+    /// Returns whether the nodes that answer lack a write that this watch has seen. It has no next
+    /// state until they have that write. A new watch follows what they have.
+    pub fn is_behind(&self) -> bool {
+        matches!(*self.condition.lock(), Condition::Behind)
     }
 }
 
@@ -53,7 +76,7 @@ impl<S: Send + 'static> Watch<S> {
         R: TryFrom<Response> + Send + 'static,
         F: Future<Output = Result<S>> + Send + 'static,
     {
-        let outage = Arc::default();
+        let condition = Arc::default();
         let follower = Follower {
             client: client.clone(),
             read,
@@ -62,7 +85,7 @@ impl<S: Send + 'static> Watch<S> {
                 Err(_) => ready(Err(mismatched_response(1))).boxed(),
             }),
             token: Bytes::new(),
-            outage: Arc::clone(&outage),
+            condition: Arc::clone(&condition),
         };
 
         let states = stream::try_unfold(follower, |mut follower| async move {
@@ -71,7 +94,7 @@ impl<S: Send + 'static> Watch<S> {
         });
         Self {
             states: states.boxed(),
-            outage,
+            condition,
         }
     }
 }
@@ -98,13 +121,17 @@ struct Follower<T, S> {
     convert: Box<Convert<T, S>>,
     /// Names the last state that the caller has got.
     token: Bytes,
-    outage: Arc<Mutex<Option<Error>>>,
+    condition: Arc<Mutex<Condition>>,
 }
 
 impl<T: Transport, S> Follower<T, S> {
     async fn next_state(&mut self) -> Result<S> {
         loop {
-            match self.ask(WAIT).await {
+            let wait = match *self.condition.lock() {
+                Condition::Behind => WAIT_WHILE_BEHIND,
+                _ => WAIT,
+            };
+            match self.ask(wait).await {
                 Ok(Some(state)) => return Ok(state),
                 Ok(None) => {}
                 Err(error) => {
@@ -130,14 +157,11 @@ impl<T: Transport, S> Follower<T, S> {
             } else {
                 Duration::ZERO
             };
-            *self.outage.lock() = Some(error);
+            *self.condition.lock() = Condition::Failed(error);
             tokio::time::sleep(least + pauses.next()).await;
 
             match self.ask(Duration::ZERO).await {
-                Ok(state) => {
-                    *self.outage.lock() = None;
-                    return Ok(state);
-                }
+                Ok(state) => return Ok(state),
                 Err(next) => error = next,
             }
         }
@@ -157,6 +181,10 @@ impl<T: Transport, S> Follower<T, S> {
         };
         // The token would otherwise keep the buffer of its whole message.
         self.token = Bytes::copy_from_slice(&watched.token);
+        *self.condition.lock() = match watched.behind {
+            true => Condition::Behind,
+            false => Condition::Current,
+        };
         Ok(state)
     }
 
@@ -168,3 +196,7 @@ impl<T: Transport, S> Follower<T, S> {
 }
 
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
+/// Nodes that catch up without a change tell so only at the end of a wait.
+const WAIT_WHILE_BEHIND: Duration = Duration::from_secs(2);
+const BEHIND: &str = "the nodes that answer are behind: they lack a write that this watch has seen; \
+    wait for the others, or start a new watch to follow what these have";

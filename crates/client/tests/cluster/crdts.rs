@@ -10,7 +10,7 @@ use futures_util::TryStreamExt;
 
 use crate::lossy::{self, Loss, Losses, Lossy};
 
-async fn start() -> (Vec<TestNode>, Client<Lossy>, Losses) {
+pub(crate) async fn start() -> (Vec<TestNode>, Client<Lossy>, Losses) {
     let nodes = cluster(3).await;
     let (client, losses) = lossy::connect(&nodes).await;
     eventually("CRDTs are on", async || client.types("k").await.is_ok()).await;
@@ -50,7 +50,7 @@ async fn an_addition_is_sent_again_only_after_a_certain_failure() {
     for unfit in [
         named,
         client.repeating(second),
-        client.expiring_after(second),
+        client.with_ttl(second).unwrap(),
         client.items_of("k"),
     ] {
         let added = unfit.counter("likes").add(1).await;

@@ -23,9 +23,9 @@ async fn add(client: &Client<impl Transport>, by: i64) -> Result<i64, Error> {
 #[tokio::test(start_paused = true)]
 async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
     let (_nodes, client, _) = linearizable().await;
-    assert_eq!(add(&client.expiring_after(HOUR), 5).await, Ok(5));
+    assert_eq!(add(&client.with_ttl(HOUR).unwrap(), 5).await, Ok(5));
     let first = client.get("n").await.unwrap().values.remove(0);
-    let later = client.expiring_after(2 * HOUR).keeping_ttl();
+    let later = client.with_ttl(2 * HOUR).unwrap().keeping_ttl();
     let second = later.increment("n", Increment::by(-7)).await.unwrap();
     let read = client.get("n").await.unwrap();
     assert_eq!((second.value, Some(second.version)), (-2, read.version));
@@ -108,7 +108,7 @@ async fn a_refusal_after_a_lost_attempt_is_definite() {
     let refused = client.create("k", "w").await;
     assert_eq!(refused, Err(Error::VersionDiffers { present }));
     losses.set(Loss::Response, 1);
-    assert_eq!(client.expiring_after(HOUR).touch("none").await, Ok(None));
+    assert_eq!(client.with_ttl(HOUR).unwrap().touch("none").await, Ok(None));
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ mod lossy;
 mod slow_line;
 mod updates;
 mod watches;
+mod whole_keys;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_client::{
-    Client, ClientConfig, Context, Error, LastWriter, NewValue, Operation, Options, Outcome,
-    QuorumMode, Value,
+    Change, Client, ClientConfig, Context, Error, LastWriter, NewValue, Operation, Options,
+    Outcome, QuorumMode, Value,
 };
 use dynamokv_proto::pb::ListKeysRequest;
 use dynamokv_proto::pb::kv_client::KvClient;
@@ -36,10 +37,10 @@ fn lines(values: &[Value]) -> BTreeSet<String> {
     lines.map(str::to_owned).collect()
 }
 
-fn with_line(values: &[Value], line: &str) -> Option<NewValue> {
+fn with_line(values: &[Value], line: &str) -> Change {
     let mut lines = lines(values);
     lines.insert(line.to_owned());
-    Some(Vec::from_iter(lines).join("\n").into())
+    Change::Put(Vec::from_iter(lines).join("\n").into())
 }
 
 async fn next_millisecond() {
@@ -58,7 +59,17 @@ async fn values_are_written_read_merged_and_deleted() {
     for value in ["one", "two", "three"] {
         let written = carts.put("ann", value).await.unwrap();
         assert!(carts.owners(b"ann").contains(&written.coordinator));
-        assert_eq!(carts.get("ann").await.unwrap().one().unwrap().bytes, value);
+        assert_eq!(
+            carts
+                .get("ann")
+                .await
+                .unwrap()
+                .value()
+                .unwrap()
+                .unwrap()
+                .bytes,
+            value
+        );
     }
     assert!(
         client.get("ann").await.unwrap().is_empty(),
@@ -77,11 +88,11 @@ async fn values_are_written_read_merged_and_deleted() {
     assert_eq!((both.values.len(), both.siblings), (2, 2));
     assert_eq!(both.values[0].content_type.as_deref(), Some("text/plain"));
     let last = carts.resolving(LastWriter).get("ann").await.unwrap();
-    assert_eq!(last.one().unwrap().bytes, "bread");
-    let updated = carts.update("ann", |siblings| with_line(siblings, "eggs"));
+    assert_eq!(last.value().unwrap().unwrap().bytes, "bread");
+    let updated = carts.modify("ann", |siblings| with_line(siblings, "eggs"));
     assert_eq!(updated.await.unwrap().rounds, 1);
     let merged = carts.get("ann").await.unwrap();
-    assert_eq!(merged.one().unwrap().bytes, "bread\neggs\nmilk");
+    assert_eq!(merged.value().unwrap().unwrap().bytes, "bread\neggs\nmilk");
 
     let strict = carts.with(Options {
         r: Some(3),
@@ -125,7 +136,7 @@ async fn concurrent_updates_lose_nothing() {
             let client = network::connect([seed]).await.unwrap();
             for number in 0..5 {
                 let line = format!("{writer}.{number}");
-                let updated = client.update("all", |siblings| with_line(siblings, &line));
+                let updated = client.modify("all", |siblings| with_line(siblings, &line));
                 match updated.await {
                     // It is there all the same.
                     Ok(_) | Err(Error::Contended { .. }) => {}
@@ -357,6 +368,6 @@ async fn a_pipeline_survives_a_node_that_dies() {
     }
     for number in 0..600 {
         let read = client.get(format!("key {number}")).await.unwrap();
-        assert_eq!(read.one().unwrap().bytes, number.to_string());
+        assert_eq!(read.value().unwrap().unwrap().bytes, number.to_string());
     }
 }

@@ -41,5 +41,5 @@ async fn a_large_value_gets_over_a_slow_line_in_the_time_that_the_caller_gives()
     let written = client.put("large", value.clone()).await.unwrap();
     assert_eq!(written.attempts, 1);
     let read = client.get("large").await.unwrap();
-    assert_eq!(read.one().unwrap().bytes, value);
+    assert_eq!(read.value().unwrap().unwrap().bytes, value);
 }

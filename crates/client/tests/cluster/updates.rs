@@ -1,6 +1,8 @@
 //! Updates that delete or leave their key, and writes that the caller names.
 
-use dynamokv_client::{Change, Increment};
+use std::time::Duration;
+
+use dynamokv_client::{Change, Context, Error, Increment, Operation};
 
 use crate::lossy::linearizable;
 
@@ -15,7 +17,7 @@ async fn an_update_leaves_or_deletes_its_key() {
             (Change::Delete, true, 0),
             (Change::Delete, false, 0),
         ] {
-            let updated = client.update_with("job", |_| change.clone()).await;
+            let updated = client.modify("job", |_| change.clone()).await;
             assert_eq!(updated.unwrap().deleted, deleted);
             assert_eq!(client.get("job").await.unwrap().values.len(), values);
         }
@@ -37,4 +39,70 @@ async fn a_job_that_is_delivered_twice_counts_once() {
     client.put("order", "later").await.unwrap();
     cancel.delete("order").await.unwrap();
     assert!(!client.get("order").await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_keeps_the_ttl_unless_its_handle_has_one() {
+    let (_nodes, exact, _) = linearizable().await;
+    let change = |_: &[_]| Change::Put("new".into());
+
+    for client in [exact.in_keyspace("default"), exact] {
+        let expiry = async || client.get("session").await.unwrap().values[0].expires_ms;
+        let expiring = client.with_ttl(Duration::from_secs(900)).unwrap();
+        expiring.put("session", "old").await.unwrap();
+        let before = expiry().await.unwrap();
+
+        client.modify("session", change).await.unwrap();
+        assert_eq!(expiry().await, Some(before));
+
+        client
+            .never_expiring()
+            .modify("session", change)
+            .await
+            .unwrap();
+        assert_eq!(expiry().await, None);
+        assert!(matches!(
+            client.with_ttl(Duration::ZERO),
+            Err(Error::Invalid(_))
+        ));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_context_makes_a_sibling_or_fails_as_a_condition() {
+    let (_nodes, exact, _) = linearizable().await;
+
+    // The key has never existed, and then is deleted.
+    for _ in 0..2 {
+        let absent = exact.get("k").await.unwrap().context;
+        let first = exact.put_with("k", "100", &absent).await.unwrap().context;
+        let second = exact.put_with("k", "150", &first).await.unwrap();
+        let present = second.version.unwrap();
+
+        for stale in [absent, first] {
+            let stale = Context::from_bytes(stale.as_bytes().clone());
+            let put = Operation::put("k", "90", stale.clone());
+            for error in [
+                exact.put_with("k", "90", &stale).await.unwrap_err(),
+                exact.delete_with("k", &stale).await.unwrap_err(),
+                exact.batch([put]).await.remove(0).unwrap_err(),
+            ] {
+                assert_eq!(error, Error::VersionDiffers { present });
+            }
+        }
+        exact.delete_with("k", &second.context).await.unwrap();
+        assert!(exact.put_with("k", "90", &second.context).await.is_err());
+    }
+    tokio::try_join!(exact.put("k", "a"), exact.put("k", "b")).unwrap();
+
+    let plain = exact.in_keyspace("default");
+    let absent = plain.get("k").await.unwrap();
+    assert_eq!(absent.value(), Ok(None));
+    for value in ["a", "b"] {
+        plain.put_with("k", value, &absent.context).await.unwrap();
+    }
+    assert_eq!(
+        plain.get("k").await.unwrap().value(),
+        Err(Error::Siblings { count: 2 })
+    );
 }

@@ -2,8 +2,14 @@
 
 use std::time::Duration;
 
-use dynamokv_api::{ErrorKind, Failure, Reason, Request, Store, Trusted, Values, Write};
-use dynamokv_client::{Client, ClientConfig, Context, Done, Error, Idempotency, Options, Written};
+use dynamokv_api::crdt::{Action, Crdt, Kind};
+use dynamokv_api::{
+    DeleteKey, DeleteRange, ErrorKind, Failure, Operation, Reason, Request, Response, Store,
+    Trusted, Values, Write,
+};
+use dynamokv_client::{
+    Client, ClientConfig, Context, Done, Error, Idempotency, ItemRange, Options, Written,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::direct::{DELAY, Direct, client_of};
@@ -182,4 +188,66 @@ async fn a_client_learns_the_clock_through_a_gateway() {
         assert_eq!(write(&client).await.unwrap().attempts, 1);
         assert_eq!(keyspace.deadlines().len(), sent);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_waits_for_its_unknown_attempt_where_siblings_are_kept() {
+    for call in ["set", "remove", "delete", "persist", "range", "key"] {
+        let keyspace = Keyspace::new();
+        let client = client_of(keyspace.clone()).await.in_keyspace(CARTS);
+        let cart = client.map("k");
+        let items = client.items_of("k");
+        keyspace.fail(1, unknown());
+
+        let is_done = match call {
+            "set" => cart.set("milk", "5").await.is_ok(),
+            "remove" => cart.remove(["milk"]).await.is_ok(),
+            "delete" => cart.delete().await.is_ok(),
+            "persist" => cart.persist().await.is_ok(),
+            "range" => items.delete_range(ItemRange::default()).await.is_ok(),
+            _ => client.delete_all("k").await.is_ok(),
+        };
+        assert!(is_done, "{call}");
+
+        let [Some(0), Some(unknown_ms), Some(_)] = keyspace.deadlines()[..] else {
+            panic!("{call} has other attempts");
+        };
+        assert!(unknown_ms < keyspace.clock_ms(), "{call}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_gives_a_removal_a_deadline_or_passes_that_of_its_caller_on() {
+    let removals: [Operation; 3] = [
+        Crdt::new(Kind::Set, Action::Remove(vec!["ada".into()])).into(),
+        DeleteRange::default().into(),
+        DeleteKey::default().into(),
+    ];
+    for removal in removals {
+        let keyspace = Keyspace::new();
+        let gateway = client_of(keyspace.clone()).await;
+        let mut request = Request::new(CARTS, "k", removal);
+
+        keyspace.fail(1, unknown());
+        gateway
+            .send::<Response>(&Trusted, request.clone())
+            .await
+            .unwrap();
+        assert!(keyspace.deadlines()[1].unwrap() < keyspace.clock_ms());
+
+        let soon = Some(keyspace.clock_ms() + 300);
+        *request.operation.deadline_of_removal().unwrap() = soon;
+        gateway.send::<Response>(&Trusted, request).await.unwrap();
+        assert_eq!(keyspace.deadlines(), [soon]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_that_fails_leaves_no_attempt_that_could_begin() {
+    let keyspace = Keyspace::new();
+    let client = client_of(keyspace.clone()).await.in_keyspace(CARTS);
+    keyspace.fail(1_000, unknown());
+
+    client.delete_all("k").await.unwrap_err();
+    assert!(keyspace.deadlines().pop().flatten().unwrap() < keyspace.clock_ms());
 }

@@ -19,24 +19,31 @@ use tonic::{Request, Status};
 
 use crate::keyspace::{CARTS, Keyspace, front_end, put};
 
-/// Returns a client that makes no retries.
-async fn connect(address: &str) -> Client {
-    let config = ClientConfig {
+/// Returns settings without retries.
+pub(crate) fn config() -> ClientConfig {
+    ClientConfig {
         timeout: PATIENCE,
         attempt_timeout: PATIENCE,
         connect_timeout: PATIENCE,
         attempts_max: 1,
         ..ClientConfig::default()
-    };
-    Client::connect_with(config, [address]).await.unwrap()
+    }
+}
+
+async fn connect(address: &str) -> Client {
+    Client::connect_with(config(), [address]).await.unwrap()
 }
 
 async fn serve(store: impl dynamokv_api::Store) -> (Client, RunningServer) {
+    let (address, server) = listen(store).await;
+    (connect(&address).await, server)
+}
+
+pub(crate) async fn listen(store: impl dynamokv_api::Store) -> (String, RunningServer) {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = port.local_addr().unwrap().to_string();
     let server = ServerBuilder::new(ServerConfig::default()).store(front_end(store));
-    let server = RunningServer::spawn(server, port, async {});
-    (connect(&address).await, server)
+    (address, RunningServer::spawn(server, port, async {}))
 }
 
 /// A node that has the service `Store` only once it is upgraded.
@@ -226,7 +233,7 @@ async fn a_node_without_the_service_fails_no_write() {
 async fn the_client_notices_an_upgrade() {
     let (node, client) = Node::start().await;
     let client = client.in_keyspace(CARTS);
-    let has_marks = async || client.get("k").await.unwrap().degraded;
+    let has_marks = async || client.get("k").await.is_ok_and(|read| read.degraded);
     assert!(!has_marks().await);
 
     node.is_upgraded.store(true, Relaxed);

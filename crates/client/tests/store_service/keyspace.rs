@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use dynamokv::rpc::KvFrontEnd;
+use dynamokv_api::crdt::Elements;
 use dynamokv_api::{
-    Caller, ErrorKind, Failure, Item, Items, NodeId, Operation, Outcome, Outcomes, Reason, Request,
-    Store, Trusted, Values, concurrently,
+    Caller, Deleted, ErrorKind, Failure, Item, Items, NodeId, Operation, Outcome, Outcomes, Reason,
+    Request, Store, Trusted, Values, concurrently,
 };
 use dynamokv_client::Context;
 use tokio::time::Instant;
@@ -45,23 +46,34 @@ impl Keyspace {
         std::mem::take(&mut self.deadlines.lock().unwrap())
     }
 
-    fn serve(&self, request: &Request) -> Outcome {
-        let is_probe = dynamokv_api::Probe::of(request).is_some();
+    fn write(&self, deadline_ms: Option<u64>, clock_ms: Option<u64>) -> Result<(), Failure> {
+        self.deadlines.lock().unwrap().push(deadline_ms);
+        match deadline_ms.zip(clock_ms) {
+            Some((deadline_ms, clock_ms)) if deadline_ms < clock_ms => Err(too_late(clock_ms)),
+            _ => self
+                .failures
+                .lock()
+                .unwrap()
+                .pop_front()
+                .map_or(Ok(()), Err),
+        }
+    }
+
+    fn serve(&self, mut request: Request) -> Outcome {
+        if let Some(deadline_ms) = request.operation.deadline_of_removal() {
+            self.write(*deadline_ms, Some(self.clock_ms()))?;
+        }
+
+        let is_probe = dynamokv_api::Probe::of(&request).is_some();
         let mut values = Values::new(request.key.clone(), Vec::new(), NodeId(1));
         values.last_writer = request.keyspace != CARTS;
         values.clock_ms = values.last_writer.then(|| self.clock_ms());
 
         match &request.operation {
-            Operation::Write(write) => {
-                self.deadlines.lock().unwrap().push(write.deadline_ms);
-                if let Some((deadline_ms, clock_ms)) = write.deadline_ms.zip(values.clock_ms)
-                    && deadline_ms < clock_ms
-                {
-                    return Err(too_late(clock_ms));
-                }
-                if let Some(failure) = self.failures.lock().unwrap().pop_front() {
-                    return Err(failure);
-                }
+            Operation::Write(write) => self.write(write.deadline_ms, values.clock_ms)?,
+            Operation::Crdt(_) => return Ok(Elements::default().into()),
+            Operation::DeleteRange(_) | Operation::DeleteKey(_) => {
+                return Ok(Deleted::new(0, None).into());
             }
             Operation::Range(_) => {
                 let item = Item::new("sort".into(), Vec::new(), Bytes::new(), false);
@@ -78,7 +90,7 @@ impl Keyspace {
 
 impl Store for Keyspace {
     fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
-        concurrently(requests, |request| async move { self.serve(&request) })
+        concurrently(requests, |request| async move { self.serve(request) })
     }
 }
 

@@ -14,9 +14,9 @@ pub(crate) async fn takeovers(holder: &Client, rival: &Client) -> Result<[f64; 3
 
 async fn takeover(holder: &Client, rival: &Client, key: &'static str) -> Result<f64> {
     let asked = Instant::now();
-    holder.expiring_after(TTL).create(key, "holder").await?;
+    holder.with_ttl(TTL)?.create(key, "holder").await?;
     loop {
-        match rival.expiring_after(TTL).create(key, "rival").await {
+        match rival.with_ttl(TTL)?.create(key, "rival").await {
             Ok(_) => return Ok(asked.elapsed().as_secs_f64()),
             Err(Error::VersionDiffers { .. }) if asked.elapsed() < 3 * TTL => {}
             Err(error) => return Err(error.into()),

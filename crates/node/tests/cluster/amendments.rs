@@ -80,10 +80,15 @@ async fn touch_changes_the_ttl_alone_and_keep_ttl_the_value() {
     let nodes = cluster(3).await;
     for client in each_kind(&nodes).await {
         let value = NewValue::new("a").with_content_type("text/plain");
-        client.expiring_after(MINUTE).put("k", value).await.unwrap();
+        client
+            .with_ttl(MINUTE)
+            .unwrap()
+            .put("k", value)
+            .await
+            .unwrap();
         let first = one(&client).await;
 
-        let renewing = client.expiring_after(HOUR);
+        let renewing = client.with_ttl(HOUR).unwrap();
         renewing.touch("k").await.unwrap().unwrap();
         let renewed = one(&client).await;
         assert!(renewed.expires_ms > first.expires_ms.map(|ms| ms + 3_000_000));
@@ -97,7 +102,7 @@ async fn touch_changes_the_ttl_alone_and_keep_ttl_the_value() {
         assert_eq!(rest(&renewed), rest(&first), "{client:?}");
 
         // A ttl of its own is only for a key without a value.
-        let keeping = client.expiring_after(MINUTE).keeping_ttl();
+        let keeping = client.with_ttl(MINUTE).unwrap().keeping_ttl();
         keeping.put("k", "b").await.unwrap();
         let blind = Context::new();
         client
@@ -111,7 +116,7 @@ async fn touch_changes_the_ttl_alone_and_keep_ttl_the_value() {
             ("c".into(), renewed.expires_ms)
         );
 
-        let lasting = client.expiring_after(Duration::ZERO);
+        let lasting = client.never_expiring();
         lasting.touch("k").await.unwrap().unwrap();
         keeping.put("k", "d").await.unwrap();
         assert_eq!(one(&client).await.expires_ms, None);
@@ -124,17 +129,17 @@ async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
     let check = async |client: Client| {
         client.put("deleted", "a").await.unwrap();
         client.delete("deleted").await.unwrap();
-        let brief = client.expiring_after(Duration::from_secs(5));
+        let brief = client.with_ttl(Duration::from_secs(5)).unwrap();
         brief.put("expired", "a").await.unwrap();
         let is_gone = async |key: &'static str| client.get(key).await.unwrap().is_empty();
         eventually("the value expires", async || is_gone("expired").await).await;
         for key in ["missing", "deleted", "expired"] {
-            assert_eq!(client.expiring_after(HOUR).touch(key).await, Ok(None));
+            assert_eq!(client.with_ttl(HOUR).unwrap().touch(key).await, Ok(None));
             let refused = client.keeping_ttl().put(key, "b").await.unwrap_err();
             assert_eq!(reason(&refused), Reason::NotFound);
             assert!(is_gone(key).await);
         }
-        let creating = client.expiring_after(HOUR).keeping_ttl();
+        let creating = client.with_ttl(HOUR).unwrap().keeping_ttl();
         creating.put("k", "b").await.unwrap();
         assert!(one(&client).await.expires_ms.is_some());
     };
@@ -145,7 +150,7 @@ async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
 async fn touch_renews_each_sibling_also_through_a_node_that_forwards() {
     let nodes = cluster(5).await;
     let client = connect(&nodes).await;
-    let expiring = client.expiring_after(MINUTE);
+    let expiring = client.with_ttl(MINUTE).unwrap();
     let blind = Context::new();
     for value in ["a", "b", "b"] {
         expiring.put_with("k", value, &blind).await.unwrap();
@@ -173,8 +178,13 @@ async fn touch_renews_each_sibling_also_through_a_node_that_forwards() {
 async fn keep_ttl_with_a_context_replaces_only_what_that_covers() {
     let nodes = cluster(3).await;
     let client = connect(&nodes).await;
-    let read = client.expiring_after(MINUTE).put("k", "a").await.unwrap();
-    let expiring = client.expiring_after(HOUR);
+    let read = client
+        .with_ttl(MINUTE)
+        .unwrap()
+        .put("k", "a")
+        .await
+        .unwrap();
+    let expiring = client.with_ttl(HOUR).unwrap();
     let blind = Context::new();
     expiring.put_with("k", "b", &blind).await.unwrap();
     let keeping = client.keeping_ttl();
@@ -190,9 +200,14 @@ async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
     set_keyspace(&nodes, "sessions", "keys-max=1 ttl-max-s=7200").await;
     let plain = connect(&nodes).await;
     let client = plain.in_keyspace("sessions");
-    client.expiring_after(MINUTE).put("k", "a").await.unwrap();
-    for ttl in [Duration::ZERO, 3 * HOUR] {
-        let refused = client.expiring_after(ttl).touch("k").await.unwrap_err();
+    client
+        .with_ttl(MINUTE)
+        .unwrap()
+        .put("k", "a")
+        .await
+        .unwrap();
+    for lasting in [client.never_expiring(), client.with_ttl(3 * HOUR).unwrap()] {
+        let refused = lasting.touch("k").await.unwrap_err();
         assert_eq!(reason(&refused), Reason::Ttl);
     }
     client.touch("k").await.unwrap().unwrap();
@@ -239,7 +254,7 @@ async fn a_touch_never_undoes_a_write_where_one_writer_wins() {
     let nodes = cluster(3).await;
     let [.., last, locks] = each_kind(&nodes).await;
     for client in [last, locks] {
-        let client = client.expiring_after(HOUR);
+        let client = client.with_ttl(HOUR).unwrap();
         for number in 0..20 {
             let value = number.to_string();
             let (put, _) = join(client.put("k", value.clone()), client.touch("k")).await;
@@ -259,7 +274,7 @@ async fn a_write_that_keeps_the_ttl_beats_a_touch_and_never_undoes_a_delete() {
     let nodes = cluster(3).await;
     let [.., last, locks] = each_kind(&nodes).await;
     for client in [last, locks] {
-        let expiring = client.expiring_after(HOUR);
+        let expiring = client.with_ttl(HOUR).unwrap();
         let keeping = client.keeping_ttl();
         let blind = Context::new();
         for _ in 0..40 {
@@ -287,7 +302,7 @@ async fn a_write_that_keeps_the_ttl_beats_a_touch_and_never_undoes_a_delete() {
 async fn only_the_holder_of_a_lock_renews_it() {
     let nodes = cluster(3).await;
     let [.., locks] = each_kind(&nodes).await;
-    let locks = locks.expiring_after(HOUR);
+    let locks = locks.with_ttl(HOUR).unwrap();
     let absent = Err(Error::VersionDiffers { present: 0 });
     assert_eq!(locks.touch_if("k", 7).await, absent);
     let first = locks.create("k", "a").await.unwrap().version.unwrap();
@@ -301,7 +316,7 @@ async fn only_the_holder_of_a_lock_renews_it() {
 async fn a_repeated_touch_leaves_a_later_value_as_it_is() {
     let nodes = cluster(3).await;
     for client in each_kind(&nodes).await {
-        let once = client.expiring_after(HOUR).with(Options {
+        let once = client.with_ttl(HOUR).unwrap().with(Options {
             idempotency: Idempotency::Key("once".into()),
             ..Options::default()
         });

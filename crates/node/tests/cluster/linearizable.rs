@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv::rpc::pb::{ReadLocalRequest, RemoveRequest};
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv::storage::{Engine, Family, FaultEngine};
-use dynamokv_client::{Client, Error, NewValue, Value};
+use dynamokv_client::{Change, Client, Error, NewValue, Value};
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use tonic::Status;
@@ -77,8 +77,9 @@ async fn one_client_wins_and_the_others_get_its_version() {
     })
     .await;
 
-    let longer = |values: &[Value]| Some(NewValue::new([&values[0].bytes[..], b"+"].concat()));
-    for updated in join_all((0..4).map(|_| client.update("key", longer))).await {
+    let longer =
+        |values: &[Value]| Change::Put(NewValue::new([&values[0].bytes[..], b"+"].concat()));
+    for updated in join_all((0..4).map(|_| client.modify("key", longer))).await {
         updated.unwrap();
     }
     assert_eq!(client.get("key").await.unwrap().values[0].bytes, "next++++");
@@ -280,7 +281,7 @@ async fn deleted_and_expired_keys_leave_no_record_and_their_versions_go_on() {
     })
     .await;
     let client = locks(&nodes).await;
-    let expiring = client.expiring_after(Duration::from_secs(5));
+    let expiring = client.with_ttl(Duration::from_secs(5)).unwrap();
     let first = expiring.create("expired", "x").await.unwrap();
     assert!(
         client.get("expired").await.unwrap().values[0]

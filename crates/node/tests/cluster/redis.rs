@@ -415,7 +415,7 @@ async fn with_one_owner_only_commands_that_write_what_they_read_fail() {
         mode: QuorumMode::Strict,
         ..Options::default()
     });
-    let writer = writer.expiring_after(Duration::from_secs(900));
+    let writer = writer.with_ttl(Duration::from_secs(900)).unwrap();
     eventually(
         "only the owners were asked, and all have answered",
         async || {

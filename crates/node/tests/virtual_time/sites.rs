@@ -106,7 +106,17 @@ async fn write(client: &Client<FromSite>, key: String) {
 }
 
 async fn read(client: &Client<FromSite>, key: String) {
-    assert_eq!(client.get(key).await.unwrap().one().unwrap().bytes, "v");
+    assert_eq!(
+        client
+            .get(key)
+            .await
+            .unwrap()
+            .value()
+            .unwrap()
+            .unwrap()
+            .bytes,
+        "v"
+    );
 }
 
 /// Starts clusters with two and with three nodes in each site.

@@ -1,0 +1,74 @@
+//! Calls on whole keys, through a transport that has neither `exchange` nor `open_stream`.
+
+use std::time::Duration;
+
+use dynamokv_client::{CrdtKind, DataType, Error};
+use dynamokv_testkit::eventually;
+use futures_util::TryStreamExt;
+
+use crate::crdts::start;
+
+#[tokio::test(start_paused = true)]
+async fn a_key_is_listed_with_its_types_and_deleted_whole() {
+    let (_nodes, client, _) = start().await;
+    let listed = async || {
+        client
+            .keys_with_types("")
+            .try_collect::<Vec<_>>()
+            .await
+            .unwrap()
+    };
+    client.map("ada").add("milk", 3).await.unwrap();
+    client.items_of("ada").put("order", "tea").await.unwrap();
+    client.put("ada", "profile").await.unwrap();
+
+    let all = [
+        DataType::Value,
+        DataType::Items,
+        DataType::Crdt(CrdtKind::Map),
+    ];
+    assert_eq!(listed().await[0].types, all);
+    assert_eq!(client.remains("ada").await.unwrap(), all[1..]);
+    assert_eq!(
+        client.delete("ada").await.unwrap().unwrap().remains,
+        all[1..]
+    );
+
+    let of_item = client.items_of("ada").delete_all("order").await;
+    assert!(matches!(of_item, Err(Error::Invalid(_))));
+    assert_eq!(client.delete_all("ada").await.unwrap().count, 2);
+    assert_eq!(listed().await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_map_gets_an_expiry_and_loses_it() {
+    let (_nodes, client, _) = start().await;
+    let hour = Duration::from_secs(3_600);
+    let cart = client.map("cart");
+    eventually("expiry is on", async || {
+        cart.expire(hour).await == Ok(false)
+    })
+    .await;
+
+    cart.add("milk", 3).await.unwrap();
+    assert!(matches!(
+        cart.expire(Duration::ZERO).await,
+        Err(Error::Invalid(_))
+    ));
+    assert_eq!(cart.expire(hour).await, Ok(true));
+    assert!(cart.ttl().await.unwrap() > Some(hour / 2));
+
+    assert_eq!(cart.persist().await, Ok(true));
+    assert_eq!(cart.ttl().await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_names_the_method_that_its_transport_lacks() {
+    let (_nodes, client, _) = start().await;
+
+    let error = client.watch("k").next().await.unwrap().unwrap_err();
+    assert!(
+        error.to_string().contains("Transport::open_stream"),
+        "{error}"
+    );
+}
