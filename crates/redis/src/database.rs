@@ -11,6 +11,9 @@ use crate::inquiry::{Inquiry, Size};
 use crate::keyspace::Keyspace;
 use crate::{Config, DEFAULT_KEYSPACE, database_keyspace, database_number};
 
+/// Uncreated keyspaces of which a port warns.
+const WARNINGS_MAX: usize = 64;
+
 pub(crate) struct Database {
     pub(crate) keyspace: String,
     /// `None` if the keyspace was selected by its name.
@@ -137,6 +140,9 @@ impl Keyspace<'_> {
                 )
             }
             Ok(facts) => {
+                if facts.keeps_siblings && !facts.is_created {
+                    self.warn_of_uncreated();
+                }
                 self.database.confirm(facts.keeps_siblings);
                 return Ok(None);
             }
@@ -161,6 +167,17 @@ impl Keyspace<'_> {
             self.report("select").await;
         }
         Ok(Some(obstacle))
+    }
+
+    /// Logs a name once that may be mistyped. It is not refused, since a keyspace need not be created.
+    fn warn_of_uncreated(&self) {
+        let mut warned = self.front.uncreated.lock();
+        if self.name != "default" && warned.len() < WARNINGS_MAX && warned.insert(self.name.into())
+        {
+            let help = "it keeps siblings, so two INCRs can return one number; check the name, and \
+                        refuse such names by `dynamokv settings require-keyspaces=on`";
+            tracing::warn!(keyspace = self.name, help, "uncreated keyspace selected");
+        }
     }
 
     /// Returns the numbered databases that were created, and in which the caller has a role.

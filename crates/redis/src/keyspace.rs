@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::crdt::Crdt;
 use dynamokv_api::{
-    Action, ErrorKind, Failure, Get, Mutation, Operation, Reason, Request, Response, Store, Ticket,
-    Values, Write,
+    Action, DeleteKey, ErrorKind, Failure, Get, Mutation, Operation, Reason, Request, Response,
+    Store, Ticket, Values, Write,
 };
 use dynamokv_outbox::Backoff;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol};
@@ -144,11 +145,13 @@ impl<'a> Keyspace<'a> {
                 return Err(Fault::not_applied(STALLED));
             }
 
-            if let Operation::Crdt(crdt) = &mut request.operation {
+            if let Operation::Crdt(Crdt { attempt, .. })
+            | Operation::DeleteKey(DeleteKey { attempt, .. }) = &mut request.operation
+            {
                 if is_late {
                     return Err(interrupted().into());
                 }
-                crdt.attempt.repeated = is_in_doubt;
+                attempt.repeated = is_in_doubt;
             }
             if let Operation::Mutation(mutation) = &mut request.operation {
                 if is_late {

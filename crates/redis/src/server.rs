@@ -1,5 +1,6 @@
 //! The front end, and a port that serves it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use dynamokv_api::{Slots, Store, adapt_store};
 use dynamokv_security::Guard;
 use dynamokv_serve::ports::{Port, Ports, Tcp};
 use dynamokv_serve::{Codec, Connection, Limit, Listener, PauseDetector, Running, Session};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -31,6 +33,8 @@ pub struct FrontEnd {
     /// `None` behind a server of the caller.
     pub(crate) connection_limit: Option<Limit>,
     pub(crate) reports: Reports,
+    /// The uncreated keyspaces of which the log has warned.
+    pub(crate) uncreated: Mutex<BTreeSet<String>>,
     pub(crate) cursors: Cursors,
     pub(crate) passes: Passes,
     pub(crate) started: Instant,
@@ -49,6 +53,7 @@ impl FrontEnd {
             connections: Connections::default(),
             connection_limit: None,
             reports: Reports::default(),
+            uncreated: Mutex::default(),
             cursors: Cursors::default(),
             passes: Passes::default(),
             started: Instant::now(),

@@ -16,7 +16,8 @@ const FORMS: &str = "INCR k;DECR k;INCRBY k v;DECRBY k v;GET k;MGET k k;SADD k n
     SISMEMBER k n;SMISMEMBER k n n;SMEMBERS k;SCARD k;SSCAN k 0;SSCAN k 0 MATCH a* COUNT 99;\
     SSCAN k x;HSET k n v;HSET k n v n v;HSET k n v n;HMSET k n v;HINCRBY k n v;HINCRBY k n v;\
     HGET k n;HMGET k n n n;HDEL k n n;HEXISTS k n;HSTRLEN k n;HLEN k;HKEYS k;HVALS k;HGETALL k;\
-    HSCAN k 0 MATCH ?;HSCAN k 0 COUNT v;DEL k;UNLINK k k;EXISTS k k;TOUCH k;TYPE k";
+    HSCAN k 0 MATCH ?;HSCAN k 0 COUNT v;DEL k;UNLINK k k;EXISTS k k;TOUCH k;TYPE k;\
+    EXPIRE k 900;EXPIRE k 800 NX;PEXPIRE k 700000 XX;EXPIRE k 0;EXPIREAT k 1;EXPIRE k 9 n;PERSIST k";
 const VALUES: &str = "0 1 7 -3 007 text '' 9223372036854775807 -9223372036854775808";
 
 async fn cluster() -> Vec<TestNode> {
@@ -219,14 +220,7 @@ async fn a_set_is_listed_while_its_replicas_differ() {
 async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     let nodes = cluster().await;
     let mut redis = at(&nodes[0]).await;
-    for sent in [
-        "SET k 1",
-        "SETNX k 1",
-        "SPOP k",
-        "EXPIRE k 9",
-        "RENAME k l",
-        "WATCH k",
-    ] {
+    for sent in ["SET k 1", "SETNX k 1", "SPOP k", "RENAME k l", "WATCH k"] {
         redis.check(sent, "-ERR…--kind linearizable").await;
     }
 
@@ -240,7 +234,7 @@ async fn what_needs_agreement_is_refused_and_each_remedy_works() {
         .await;
     let expected = "+OK; +QUEUED; -ERR…agreement; -EXECABORT…; $1 1";
     redis
-        .check("MULTI; INCR k; EXPIRE k 9; EXEC; GET k", expected)
+        .check("MULTI; INCR k; SPOP s; EXEC; GET k", expected)
         .await;
 
     // `INFO` leaves the number of keys out if its listings are slow.
@@ -255,4 +249,49 @@ async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     set_keyspace(&nodes, "locks", "linearizable").await;
     redis.check("SETNX k 5", ":1").await;
     other.check("INCR k", ":6").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_type_expires_with_the_replies_of_redis() {
+    let nodes = cluster().await;
+    set_keyspace(&nodes, "carts", "non-atomic").await;
+    let mut redis = at(&nodes[0]).await;
+    put(&nodes[0], "plain", None, "value").await;
+    redis
+        .check("INCR counter; SADD set m; HSET hash f v", ":1; :1; :1")
+        .await;
+
+    for key in ["plain", "counter", "set", "hash"] {
+        for (sent, expected) in [
+            (
+                "TTL k; PERSIST k; EXPIRE k 9 XX; EXPIRE k 9 GT",
+                ":-1; :0; :0; :0",
+            ),
+            ("EXPIRE k 990 NX; EXPIRE k 9 NX; TTL k", ":1; :0; :9…"),
+            ("EXPIRE k 590 GT; EXPIRE k 590 LT; PTTL k", ":0; :1; :5…"),
+            ("PERSIST k; EXPIRETIME k; PEXPIRE k 1", ":1; :-1; :1"),
+        ] {
+            redis.check(&sent.replace('k', key), expected).await;
+        }
+    }
+    eventually("all keys have expired", async || {
+        redis.say("EXISTS plain counter set hash").await == [":0"]
+    })
+    .await;
+
+    for (sent, expected) in [
+        (
+            "DBSIZE; KEYS *; TTL set; EXPIRE set 9; DEL set",
+            ":0; *0; :-2; :0; :0",
+        ),
+        ("INCR counter; TTL counter", ":1; :-1"),
+        (
+            "MULTI; INCR k; EXPIRE k 990; EXEC",
+            "+OK; +QUEUED; +QUEUED; *2 :1 :1",
+        ),
+        ("INCR k; TTL k; EXPIREAT k 1; GET k", ":2; :9…; :1; $-1"),
+        ("INCR k; TTL k; EXPIRE k -1; EXISTS k", ":1; :-1; :1; :0"),
+    ] {
+        redis.check(sent, expected).await;
+    }
 }

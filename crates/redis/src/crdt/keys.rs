@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
-use dynamokv_api::{Delete, Get, Mutation, Reason, Values};
+use dynamokv_api::{Delete, DeleteKey, Deleted, Get, Mutation, Reason, Values};
 use dynamokv_redis_core::Reply;
 
 use super::Run;
@@ -14,9 +14,13 @@ use crate::keyspace::Keyspace;
 impl Keyspace<'_> {
     /// Returns the types of a key: several only after concurrent writes.
     pub(crate) async fn kinds(&self, key: &Bytes) -> Result<Vec<Kind>, Fault> {
+        Ok(self.describe(key).await?.kinds)
+    }
+
+    /// Returns the types of a key with its expiry and the clock.
+    pub(super) async fn describe(&self, key: &Bytes) -> Result<Elements, Fault> {
         let question = Crdt::new(None, Action::Kinds);
-        let found: Elements = self.send(key.clone(), question.into()).await?;
-        Ok(found.kinds)
+        self.send(key.clone(), question.into()).await
     }
 }
 
@@ -62,18 +66,36 @@ impl Run<'_> {
     }
 
     pub(super) async fn delete(&mut self) -> Result<Reply, Fault> {
+        let mut next = Some(Bytes::new());
+        while let Some(from) = next {
+            self.check_time()?;
+            let mut delete = DeleteKey::default();
+            delete.from = from;
+            delete.spares_items = true;
+            delete.attempt.idempotency_key = self.idempotency_key();
+
+            let deleted: Deleted = match self.keyspace.send(self.key.clone(), delete.into()).await {
+                Err(fault) if fault.reason() == Some(Reason::FeatureOff) && !fault.is_unknown() => {
+                    return Box::pin(self.delete_each_type()).await;
+                }
+                deleted => deleted?,
+            };
+            self.has_written |= deleted.count > 0;
+            next = deleted.next;
+        }
+        Ok(Reply::Integer(self.has_written.into()))
+    }
+
+    /// For a gateway in front of nodes that have no [`DeleteKey`].
+    async fn delete_each_type(&mut self) -> Result<Reply, Fault> {
         let kinds = self.keyspace.kinds(self.key).await?;
 
         // The plain value goes first, or it would show for a moment.
         if self.has_plain().await? {
             let mut delete = Delete::default();
             delete.replace = true;
-            let mut mutation = Mutation::new(dynamokv_api::Action::Delete(delete));
-            mutation.attempt.idempotency_key = self.idempotency_key();
-
-            let key = self.key.clone();
-            self.keyspace.send::<Values>(key, mutation.into()).await?;
-            self.has_written = true;
+            self.change_plain(dynamokv_api::Action::Delete(delete))
+                .await?;
         }
 
         for kind in kinds {
@@ -90,11 +112,21 @@ impl Run<'_> {
         Ok(Reply::Integer(self.has_written.into()))
     }
 
+    pub(super) async fn change_plain(&mut self, action: dynamokv_api::Action) -> Result<(), Fault> {
+        let mut mutation = Mutation::new(action);
+        mutation.attempt.idempotency_key = self.idempotency_key();
+
+        let key = self.key.clone();
+        self.keyspace.send::<Values>(key, mutation.into()).await?;
+        self.has_written = true;
+        Ok(())
+    }
+
     async fn has_plain(&self) -> Result<bool, Fault> {
         Ok(!self.plain().await?.values.is_empty())
     }
 
-    async fn plain(&self) -> Result<Values, Fault> {
+    pub(super) async fn plain(&self) -> Result<Values, Fault> {
         let get = Get::default().into();
         self.keyspace.send(self.key.clone(), get).await
     }

@@ -5,6 +5,7 @@
 //! must not repeat, from the writes that it may.
 
 mod cursors;
+mod expiry;
 mod keys;
 mod read;
 mod write;
@@ -24,9 +25,10 @@ use crate::inquiry::NEEDS_AGREEMENT;
 use crate::keyspace::Keyspace;
 
 /// The commands on keys that such a keyspace serves.
-pub(crate) const COMMANDS: &str = "decr decrby del exists get hdel hexists hget hgetall hincrby \
-    hkeys hlen hmget hmset hscan hset hstrlen hvals incr incrby mget sadd scard sismember smembers \
-    smismember srem sscan touch type unlink";
+pub(crate) const COMMANDS: &str = "decr decrby del exists expire expireat expiretime get hdel \
+    hexists hget hgetall hincrby hkeys hlen hmget hmset hscan hset hstrlen hvals incr incrby mget \
+    persist pexpire pexpireat pexpiretime pttl sadd scard sismember smembers smismember srem sscan \
+    touch ttl type unlink";
 
 /// Limits of the arguments in one request, which must end within one timeout.
 const BATCH_ELEMENTS_MAX: usize = 256;
@@ -74,7 +76,7 @@ impl Keyspace<'_> {
             began: Instant::now(),
             has_written: false,
         };
-        let fault = match run.command(spec.name, &command.words()[2..]).await {
+        let fault = match run.command(command).await {
             Ok(reply) => return Ok(Some(reply)),
             Err(fault) => fault,
         };
@@ -103,8 +105,9 @@ impl Keyspace<'_> {
         self.report(NEEDS_AGREEMENT).await;
         Err(refusal(format!(
             "'{command}' is not served in the keyspace {}, which keeps siblings: without agreement \
-             between the replicas, counters, sets and hashes can only be read, added to and \
-             removed from; use a keyspace of `dynamokv keyspace create NAME --kind linearizable`",
+             between the replicas, counters, sets and hashes can only be read, added to, removed \
+             from and expired; use a keyspace of \
+             `dynamokv keyspace create NAME --kind linearizable`",
             self.name
         )))
     }
@@ -137,8 +140,11 @@ fn refusal(message: String) -> Fault {
 }
 
 impl Run<'_> {
-    /// Runs one of [`COMMANDS`]. `arguments` follow its first key; further keys equal that one.
-    async fn command(&mut self, name: &str, arguments: &[Bytes]) -> Result<Bytes, Fault> {
+    /// Runs one of [`COMMANDS`]. All its keys are equal.
+    async fn command(&mut self, command: &Command) -> Result<Bytes, Fault> {
+        let name = command.spec().name;
+        let arguments = &command.words()[2..];
+
         let reply = match (name, arguments) {
             ("incr", _) => self.add(Bytes::new(), 1).await?,
             ("decr", _) => self.add(Bytes::new(), -1).await?,
@@ -174,18 +180,25 @@ impl Run<'_> {
                 Reply::Integer(found.map_or(0, |_| 1 + arguments.len() as i64))
             }
             ("del" | "unlink", _) => self.delete().await?,
+            ("expire" | "pexpire" | "expireat" | "pexpireat" | "persist", _)
+            | ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => self.expiry(command).await?,
             _ => Reply::wrong_arity(name),
         };
         Ok(reply.encoded(self.keyspace.protocol))
     }
 
-    async fn send(&mut self, action: Action) -> Result<Elements, Fault> {
+    fn check_time(&self) -> Result<(), Fault> {
         if self.began.elapsed() > COMMAND_TIME_MAX {
             return Err(Fault::new(format!(
                 "ERR the command takes more than {} s; go in parts, as by SSCAN or HSCAN",
                 COMMAND_TIME_MAX.as_secs()
             )));
         }
+        Ok(())
+    }
+
+    async fn send(&mut self, action: Action) -> Result<Elements, Fault> {
+        self.check_time()?;
 
         let is_write = action.method().is_write();
         let mut crdt = Crdt::new(self.kind, action);

@@ -87,6 +87,14 @@ impl Memory {
                 };
                 return respond(facts.encode_to_vec().into());
             }
+            Operation::DeleteKey(_) => {
+                return Err(Failure::new(
+                    ErrorKind::Precondition,
+                    Reason::FeatureOff,
+                    "an earlier release",
+                ));
+            }
+            Operation::Write(write) if write.replace => return respond(Bytes::new()),
             Operation::Crdt(_) => return Ok(one_element().into()),
             Operation::Get(get) => (get.program, None),
             Operation::Write(write) if write.settle => {
@@ -211,6 +219,17 @@ async fn an_addition_is_sent_again_only_if_it_was_not_applied() {
             .await;
         assert_eq!(store.requests.lock().len(), 3);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_without_calls_on_whole_keys_delete_but_expire_nothing() {
+    let (mut redis, _) = connect();
+    redis
+        .check(
+            "SELECT siblings; DEL a; EXPIRE a 9",
+            "+OK; :1; -ERR…upgrade all nodes",
+        )
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
