@@ -42,6 +42,8 @@ pub(crate) enum CounterCommand {
     Get(Target),
     /// Deletes the counter; concurrent additions are kept
     Delete(Target),
+    #[command(flatten)]
+    Expiry(ExpiryCommand),
 }
 
 #[derive(Debug, Subcommand)]
@@ -79,6 +81,8 @@ pub(crate) enum SetCommand {
     Members(ListArgs),
     /// Removes all current members
     Delete(Target),
+    #[command(flatten)]
+    Expiry(ExpiryCommand),
 }
 
 #[derive(Debug, Subcommand)]
@@ -128,6 +132,24 @@ pub(crate) enum MapCommand {
     Fields(ListArgs),
     /// Removes all current fields
     Delete(Target),
+    #[command(flatten)]
+    Expiry(ExpiryCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ExpiryCommand {
+    /// Lets the whole key expire; later writes keep that time
+    Expire {
+        #[command(flatten)]
+        target: Target,
+        /// Time until the key expires, such as `30m` or `never`
+        #[arg(long, value_name = "TIME", value_parser = ttl)]
+        ttl: Duration,
+    },
+    /// Removes the expiry of the key
+    Persist(Target),
+    /// Prints the time until the key expires
+    Ttl(Target),
 }
 
 /// A counter, set or map, and the way to it.
@@ -184,6 +206,13 @@ impl Command {
                 &field.target
             }
             Self::Set(Set::Members(list)) | Self::Map(Map::Fields(list)) => &list.target,
+            Self::Counter(Counter::Expiry(command))
+            | Self::Set(Set::Expiry(command))
+            | Self::Map(Map::Expiry(command)) => match command {
+                ExpiryCommand::Expire { target, .. }
+                | ExpiryCommand::Persist(target)
+                | ExpiryCommand::Ttl(target) => target,
+            },
         }
     }
 

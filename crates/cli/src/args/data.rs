@@ -112,7 +112,8 @@ pub(crate) struct PutArgs {
     /// Do not read the key first: existing values stay as siblings
     #[arg(long, conflicts_with = "context")]
     pub(crate) blind: bool,
-    /// Replace only the values seen in the response that returned this context
+    /// Replace only the values seen in the response that returned this context; a linearizable key
+    /// must not have changed since
     #[arg(long, value_name = "BASE64")]
     pub(crate) context: Option<String>,
     /// Write only if the key does not exist; needs a linearizable keyspace
@@ -163,9 +164,13 @@ pub(crate) struct DeleteArgs {
     /// Delete only if the key has this version; needs a linearizable keyspace
     #[arg(long, value_name = "VERSION", conflicts_with = "context")]
     pub(crate) if_version: Option<u64>,
-    /// Delete only the values seen in the response that returned this context
+    /// Delete only the values seen in the response that returned this context; a linearizable key
+    /// must not have changed since
     #[arg(long, value_name = "BASE64")]
     pub(crate) context: Option<String>,
+    /// Delete all data of the key: its value, its items, and its counter, set or map
+    #[arg(long, conflicts_with_all = ONE_VALUE, conflicts_with_all = ["items", "from", "to"])]
+    pub(crate) all: bool,
     /// Delete the key's items instead of its value; --from and --to limit the range
     #[arg(long, conflicts_with_all = ONE_VALUE)]
     pub(crate) items: bool,
@@ -181,7 +186,7 @@ pub(crate) struct DeleteArgs {
     pub(crate) quorum: Quorum,
 }
 
-/// The options of `delete` that a range cannot have.
+/// The options of `delete` that a range or a whole key cannot have.
 const ONE_VALUE: [&str; 6] = [
     "sort",
     "context",
@@ -222,6 +227,9 @@ pub(crate) struct KeysArgs {
     /// List keys that hold items or a CRDT (counter, set or map), instead of plain values
     #[arg(long)]
     pub(crate) items: bool,
+    /// List every key with the types of its data: value, items, counter, set or map
+    #[arg(long, conflicts_with = "items")]
+    pub(crate) types: bool,
     /// List only keys that start with this text
     #[arg(long, value_name = "TEXT")]
     pub(crate) prefix: Option<KeyBytes>,

@@ -103,7 +103,7 @@ pub(crate) enum Command {
     Put(PutArgs),
     /// Changes the TTL of a key without changing its value
     Touch(TouchArgs),
-    /// Deletes the value of a key, or its items
+    /// Deletes the value of a key, its items, or all of its data
     Delete(DeleteArgs),
     #[command(flatten)]
     Crdt(crdt::Command),

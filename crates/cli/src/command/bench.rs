@@ -199,6 +199,7 @@ impl Target for Store {
     }
 
     async fn write(&self, key: Bytes, value: Bytes, context: Context) -> Result<Context, Failure> {
+        let context = context.unconditional();
         match self {
             Self::Unary(client) => {
                 let written = client.put_with(key, value, &context).await;
@@ -211,6 +212,7 @@ impl Target for Store {
     }
 
     async fn delete(&self, key: Bytes, context: Context) -> Result<Context, Failure> {
+        let context = context.unconditional();
         match self {
             Self::Unary(client) => {
                 let written = client.delete_with(key, &context).await;

@@ -1,19 +1,24 @@
 //! Commands for counters, sets and maps.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dynamokv::api::crdt::ELEMENTS_MAX;
 use dynamokv_client::{Client, CrdtKind, Element, ElementPage, Reason};
+use futures_util::future::{BoxFuture, FutureExt};
 
-use super::data::{OVER_QUOTA, client, failed, read_value};
+use super::data::{OVER_QUOTA, client, failed, read_value, with_ttl};
 use super::printed;
 use crate::args::KeyBytes;
-use crate::args::crdt::{Command, CounterCommand, ListArgs, MapCommand, SetCommand, Target};
+use crate::args::crdt::{
+    Command, CounterCommand, ExpiryCommand, ListArgs, MapCommand, SetCommand, Target,
+};
 use crate::content::Content;
 use crate::error::{Error, Result};
 use crate::output::{Format, Screen, note};
 use crate::view::crdt::{Answer, Answered, ShownElement};
 
-const DEGRADED: &str = "warning: the read is degraded: too few replicas have answered, so the \
+pub(super) const DEGRADED: &str = "warning: the read is degraded: too few replicas have answered, so the \
     command may have missed some writes";
 const BOTH_HALVES: &str = "warning: concurrent writes have given the field a number and a value; \
     `dynamokv map set` or `dynamokv map remove` replaces both";
@@ -23,10 +28,8 @@ const UNKNOWN_ADDITION: &str = "the addition may have been applied or may appear
 
 pub(super) async fn run(command: &Command, screen: &Screen) -> Result<()> {
     let target = command.target();
-    let mut client = client(&target.connect, &target.quorum).await?;
-    if let Some(ttl) = command.ttl() {
-        client = client.expiring_after(ttl);
-    }
+    let client = client(&target.connect, &target.quorum).await?;
+    let client = with_ttl(client, command.ttl());
 
     let run = Run {
         client,
@@ -44,15 +47,20 @@ pub(super) async fn run(command: &Command, screen: &Screen) -> Result<()> {
 /// Returns the type of a key that is known to be a counter, set or map, and the commands for it.
 pub(super) async fn advice(client: &Client, key: &KeyBytes) -> Option<(CrdtKind, String)> {
     let kind = *client.types(key.clone()).await.ok()?.first()?;
+    Some((kind, commands_for(kind)))
+}
+
+fn commands_for(kind: CrdtKind) -> String {
     let read = match kind {
         CrdtKind::Set => "members",
         CrdtKind::Map => "fields",
         _ => "get",
     };
 
-    let commands =
-        format!("`dynamokv {kind} {read} KEY` shows it, `dynamokv {kind} delete KEY` deletes it");
-    Some((kind, commands))
+    format!(
+        "`dynamokv {kind} {read} KEY` shows it, `dynamokv {kind} expire KEY --ttl TIME` sets its \
+         TTL, `dynamokv {kind} delete KEY` deletes it"
+    )
 }
 
 /// Tells of a counter, set or map that a command for values or items has left out.
@@ -60,6 +68,15 @@ pub(super) async fn mention(client: &Client, key: &KeyBytes) {
     if let Some((kind, commands)) = advice(client, key).await {
         note(&format!("the key has a {kind}: {commands}"));
     }
+}
+
+type Call<'a, A> = BoxFuture<'a, dynamokv_client::Result<A>>;
+
+/// The calls that counters, sets and maps have alike. Only the one that is awaited is sent.
+struct ExpiryCalls<'a> {
+    expire: &'a (dyn Fn(Duration) -> Call<'a, bool> + Sync),
+    persist: Call<'a, bool>,
+    ttl: Call<'a, Option<Duration>>,
 }
 
 /// One command in progress.
@@ -77,6 +94,14 @@ impl Run<'_> {
         let answer = match command {
             CounterCommand::Add { amount, .. } => counter.add(*amount).await.map(Answer::Number),
             CounterCommand::Get(_) => counter.get().await.map(Answer::Number),
+            CounterCommand::Expiry(command) => {
+                let calls = ExpiryCalls {
+                    expire: &|ttl| counter.expire(ttl).boxed(),
+                    persist: counter.persist().boxed(),
+                    ttl: counter.ttl().boxed(),
+                };
+                Ok(self.expiry(command, CrdtKind::Counter, calls).await?)
+            }
             CounterCommand::Delete(_) => counter.delete().await.map(u64::from).map(Answer::Removed),
         };
         self.show(self.advised(answer)?, counter.degraded())
@@ -100,6 +125,14 @@ impl Run<'_> {
             SetCommand::Members(args) => {
                 let members = self.list(args, |from, limit| set.page(from, limit)).await?;
                 Ok(Answer::Members(members))
+            }
+            SetCommand::Expiry(command) => {
+                let calls = ExpiryCalls {
+                    expire: &|ttl| set.expire(ttl).boxed(),
+                    persist: set.persist().boxed(),
+                    ttl: set.ttl().boxed(),
+                };
+                Ok(self.expiry(command, CrdtKind::Set, calls).await?)
             }
             SetCommand::Delete(_) => set.delete().await.map(Answer::Removed),
         };
@@ -136,9 +169,48 @@ impl Run<'_> {
                 let fields = self.list(args, |from, limit| map.page(from, limit)).await?;
                 Ok(Answer::Fields(fields))
             }
+            MapCommand::Expiry(command) => {
+                let calls = ExpiryCalls {
+                    expire: &|ttl| map.expire(ttl).boxed(),
+                    persist: map.persist().boxed(),
+                    ttl: map.ttl().boxed(),
+                };
+                Ok(self.expiry(command, CrdtKind::Map, calls).await?)
+            }
             MapCommand::Delete(_) => map.delete().await.map(Answer::Removed),
         };
         self.show(self.advised(answer)?, map.degraded())
+    }
+
+    async fn expiry(
+        &self,
+        command: &ExpiryCommand,
+        kind: CrdtKind,
+        calls: ExpiryCalls<'_>,
+    ) -> Result<Answer> {
+        let key = &self.target.key;
+        let (exists, ttl) = match *command {
+            ExpiryCommand::Persist(_)
+            | ExpiryCommand::Expire {
+                ttl: Duration::ZERO,
+                ..
+            } => (calls.persist.await, None),
+            ExpiryCommand::Expire { ttl, .. } => ((calls.expire)(ttl).await, Some(ttl)),
+            ExpiryCommand::Ttl(_) => {
+                let ttl = self.advised(calls.ttl.await)?;
+                let kinds = self.client.types(key.clone()).await;
+                (kinds.map(|kinds| kinds.contains(&kind)), ttl)
+            }
+        };
+
+        if !self.advised(exists)? {
+            let keyspace = self.client.keyspace();
+            let message = format!("no {kind} {key:?} was found in keyspace {keyspace:?}");
+            return Err(
+                Error::NotFound(message).with_hint("`dynamokv keys --types` lists all keys")
+            );
+        }
+        Ok(Answer::TtlMs(ttl.map(|ttl| ttl.as_millis() as u64)))
     }
 
     /// Returns the elements for JSON. Text is printed as it arrives: it may not fit into memory.
@@ -235,7 +307,7 @@ impl Run<'_> {
     }
 }
 
-fn hint_for_refusal(reason: Reason) -> &'static str {
+pub(super) fn hint_for_refusal(reason: Reason) -> &'static str {
     match reason {
         Reason::WrongType => {
             "use the command of that type: `dynamokv counter`, `set`, `map` or `get`"

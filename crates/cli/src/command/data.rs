@@ -11,18 +11,15 @@ use dynamokv_client::{
     Client, ClientConfig, Context, ItemRange, NewValue, Options, QuorumMode, Reason, Seen,
     Versions, Written,
 };
-use futures_util::StreamExt;
 
 use super::attempt::Attempt;
-use super::{crdt, delete_items, printed};
-use crate::args::{
-    DeleteArgs, GetArgs, Key, KeyBytes, KeysArgs, PutArgs, Quorum, RangeArgs, TouchArgs,
-};
-use crate::content::{Content, from_base64};
+use super::{crdt, delete_items, printed, whole_key};
+use crate::args::{DeleteArgs, GetArgs, Key, KeyBytes, PutArgs, Quorum, RangeArgs, TouchArgs};
+use crate::content::from_base64;
 use crate::error::{Error, Result};
 use crate::node::{Connect, warn_if_exposed};
 use crate::output::{Destination, Format, Screen, View, note};
-use crate::view::{Item, Items, Keys, Read, Wrote, counted};
+use crate::view::{Item, Items, Read, Wrote, counted};
 
 pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     let after = match &args.after {
@@ -79,12 +76,10 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
     let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
     let advise = |error| attempt.advise(error, target, condition.is_some());
     let value = value(args)?;
-    let (mut client, key) = object(&args.connect, &args.quorum, &args.key)
+    let (client, key) = object(&args.connect, &args.quorum, &args.key)
         .await
         .map_err(advise)?;
-    if let Some(ttl) = args.ttl {
-        client = client.expiring_after(ttl);
-    }
+    let mut client = with_ttl(client, args.ttl);
     if args.keep_ttl {
         client = client.keeping_ttl();
     }
@@ -101,7 +96,7 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
             let seen = seen.unwrap_or_default();
             is_degraded = seen.degraded;
             had_ttl = Some(seen.expiring > 0);
-            (seen.context, replaced)
+            (seen.context.unconditional(), replaced)
         }
     };
     // The reads for the warning may fail: the write does not need them.
@@ -134,12 +129,10 @@ pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
     let attempt = Attempt::new(&args.repeat);
     let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
     let advise = |error| attempt.advise(error, target, args.if_version.is_some());
-    let (mut client, key) = object(&args.connect, &args.quorum, &args.key)
+    let (client, key) = object(&args.connect, &args.quorum, &args.key)
         .await
         .map_err(advise)?;
-    if let Some(ttl) = args.ttl {
-        client = client.expiring_after(ttl);
-    }
+    let client = with_ttl(client, args.ttl);
     let writer = attempt.through(&client, options(&args.quorum));
     let written = match args.if_version {
         Some(version) => writer.touch_if(key.to_owned(), version).await.map(Some),
@@ -149,10 +142,17 @@ pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
     let Some(written) = written else {
         return Err(not_found(&client, &args.key).await);
     };
+
+    if written.version.is_none() && args.key.sort.is_none() {
+        crdt::mention(&client, key).await;
+    }
     show_write(screen, &client, ("renewed", &args.key), None, &written)
 }
 
 pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
+    if args.all {
+        return whole_key::delete(args, screen).await;
+    }
     if args.items {
         return delete_items::run(args, screen).await;
     }
@@ -176,21 +176,16 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
                 let written =
                     written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
                 let Some(written) = written else {
-                    return Err(not_found(&client, &args.key).await);
+                    return Err(nothing_to_delete(&client, &args.key).await);
                 };
                 return show_write(screen, &client, ("deleted", &args.key), None, &written);
             };
             // The first attempt may have deleted the value.
-            let is_missing = seen.values == 0 && !attempt.is_repeat;
-            if is_missing && has_items(&client, &args.key).await {
-                let message = format!("key {key:?} has no value, only items");
-                return Err(Error::NotFound(message).with_hint(ITEMS_LEFT));
-            }
-            if is_missing {
-                return Err(not_found(&client, &args.key).await);
+            if seen.values == 0 && !attempt.is_repeat {
+                return Err(nothing_to_delete(&client, &args.key).await);
             }
             is_degraded = seen.degraded;
-            (seen.context, Some(seen.values))
+            (seen.context.unconditional(), Some(seen.values))
         }
     };
     let writer = attempt.through(&client, options(&args.quorum));
@@ -202,11 +197,9 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
     written.degraded |= is_degraded;
 
-    if written.version.is_none() && has_items(&client, &args.key).await {
-        note(ITEMS_LEFT);
-    }
-    if written.version.is_none() && args.key.sort.is_none() {
-        crdt::mention(&client, key).await;
+    // The node names only what its own replica has.
+    if written.version.is_none() && written.remains.is_empty() {
+        written.remains = whole_key::remains(&client, key).await;
     }
     show_write(screen, &client, ("deleted", &args.key), replaced, &written)
 }
@@ -222,6 +215,9 @@ fn show_write(
     if written.degraded && screen.format == Format::Table {
         note(DEGRADED_WRITE);
     }
+    if let Some(advice) = whole_key::advice(&written.remains) {
+        note(&advice);
+    }
 
     let wrote = Wrote::new(
         what,
@@ -234,56 +230,12 @@ fn show_write(
     printed(screen.show(&wrote))
 }
 
-const ITEMS_LEFT: &str =
-    "the items of the key are left: `dynamokv delete KEY --items` deletes them";
-
-/// Returns whether an ordinary key is known to have items too.
-async fn has_items(client: &Client, Key { key, sort }: &Key) -> bool {
-    let items = client.items_of(key.clone());
-    let all = ItemRange::default();
-    sort.is_none()
-        && items
-            .range_page(&all, 1)
-            .await
-            .is_ok_and(|page| !page.items.is_empty())
-}
-
-pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
-    let name = &args.keyspace.name;
-    let client = connected(&args.connect).await?.in_keyspace(name);
-    let prefix = args.prefix.clone().unwrap_or_default();
-    let limit = args.limit.unwrap_or(usize::MAX);
-    let found = match args.items {
-        true => client.partition_keys(prefix).boxed(),
-        false => client.keys_with_prefix(prefix).boxed(),
-    };
-    let mut found = found.take(limit);
-
-    let mut keys = Vec::new();
-    let mut is_empty = true;
-    while let Some(key) = found.next().await {
-        is_empty = false;
-        let key = Content::of(&key.map_err(|error| failure("keys", &error))?);
-        match screen.format {
-            // Printed as they arrive: they may not fit into memory.
-            Format::Table => {
-                let line = key.as_key() + "\n";
-                printed(screen.write(line.as_bytes()))?;
-            }
-            Format::Json => keys.push(key),
+async fn nothing_to_delete(client: &Client, key: &Key) -> Error {
+    match whole_key::advice(&whole_key::remains(client, &key.key).await) {
+        Some(advice) => {
+            Error::NotFound(format!("key {:?} has no plain value", key.key)).with_hint(advice)
         }
-    }
-
-    if is_empty
-        && !args.items
-        && let Ok(page) = client.partition_keys_page(None, 1).await
-        && !page.keys.is_empty()
-    {
-        note("the keyspace has items, counters, sets or maps: `dynamokv keys --items` lists them");
-    }
-    match screen.format {
-        Format::Table => Ok(()),
-        Format::Json => printed(screen.show(&Keys::new(name, keys))),
+        None => not_found(client, key).await,
     }
 }
 
@@ -355,6 +307,16 @@ pub(super) async fn object<'a>(
 /// Returns a client with the options of the command line.
 pub(super) async fn client(connect: &Connect, quorum: &Quorum) -> Result<Client> {
     Ok(with_quorum(&connected(connect).await?, quorum))
+}
+
+/// Applies `--ttl`, whose `never` is parsed as zero.
+pub(super) fn with_ttl(client: Client, ttl: Option<Duration>) -> Client {
+    match ttl {
+        Some(ttl) => client
+            .with_ttl(ttl)
+            .unwrap_or_else(|_| client.never_expiring()),
+        None => client,
+    }
 }
 
 fn with_quorum(client: &Client, quorum: &Quorum) -> Client {
@@ -555,7 +517,7 @@ fn selected(args: &GetArgs, versions: &Versions) -> Result<bytes::Bytes> {
             let index = number.checked_sub(1).ok_or_else(invalid)?;
             versions.values.get(index).ok_or_else(invalid)?
         }
-        None => versions.one().ok_or_else(|| {
+        None => versions.value().ok().flatten().ok_or_else(|| {
             Error::Refused(format!(
                 "key {:?} has {count} concurrent values: select one with --sibling",
                 args.key.key

@@ -3,7 +3,7 @@
 use dynamokv_client::{Increment, Options};
 
 use super::attempt::Attempt;
-use super::data::{connected, failure};
+use super::data::{connected, failure, with_ttl};
 use super::printed;
 use crate::args::linearizable::{Command, IncrementArgs, SettleArgs};
 use crate::error::{Error, Result};
@@ -24,10 +24,7 @@ async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<()> {
     let advise = |error| attempt.advise(error, (&args.connect, keyspace, key), true);
 
     let client = connected(&args.connect).await.map_err(advise)?;
-    let mut client = client.in_keyspace(keyspace);
-    if let Some(ttl) = args.ttl {
-        client = client.expiring_after(ttl);
-    }
+    let client = with_ttl(client.in_keyspace(keyspace), args.ttl);
 
     let mut increment = Increment::by(args.by);
     increment.min = args.min;

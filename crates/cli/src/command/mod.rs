@@ -14,6 +14,7 @@ mod drop_keyspace;
 mod export;
 mod folder;
 mod import;
+mod keys;
 mod keyspace;
 mod late_keys;
 mod linearizable;
@@ -28,6 +29,7 @@ mod snapshot;
 mod token;
 mod transfers;
 mod watch;
+mod whole_key;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -44,7 +46,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Delete(args) => data::delete(&args, screen).await,
         Command::Crdt(command) => Box::pin(crdt::run(&command, screen)).await,
         Command::Linearizable(command) => linearizable::run(&command, screen).await,
-        Command::Keys(args) => data::keys(&args, screen).await,
+        Command::Keys(args) => keys::keys(&args, screen).await,
         Command::Range(args) => data::range(&args, screen).await,
         Command::Watch(args) => watch::watch(&args, screen).await,
         Command::Certs(command) => certs::certs(&command, screen).await,

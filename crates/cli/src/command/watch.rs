@@ -166,12 +166,13 @@ impl Run<'_> {
 /// Waits for the next state. An outage would otherwise look like a key that does not change.
 async fn next_telling_outages<S>(watch: &mut Watch<S>) -> Option<dynamokv_client::Result<S>> {
     let mut has_warned = false;
+    let mut was_behind = false;
     loop {
         let next = timeout(CHECK_EVERY, watch.next()).await;
 
         let outage = watch.outage();
         match &outage {
-            Some(error) if !has_warned => {
+            Some(error) if !has_warned || (watch.is_behind() && !was_behind) => {
                 note(&format!(
                     "warning: the watch is interrupted, and keeps trying: {error}"
                 ));
@@ -180,6 +181,7 @@ async fn next_telling_outages<S>(watch: &mut Watch<S>) -> Option<dynamokv_client
             _ => {}
         }
         has_warned = outage.is_some();
+        was_behind = watch.is_behind();
 
         if let Ok(next) = next {
             return next;

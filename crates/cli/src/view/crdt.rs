@@ -3,7 +3,7 @@
 use dynamokv_client::Element;
 use serde::Serialize;
 
-use super::yes_no;
+use super::{span, yes_no};
 use crate::content::Content;
 use crate::output::{Ink, View};
 
@@ -27,6 +27,8 @@ pub(crate) enum Answer {
     Added(u64),
     /// Number of removed counters, members or fields that existed.
     Removed(u64),
+    /// Time until the whole key expires; `None` if it does not.
+    TtlMs(Option<u64>),
     Field(ShownElement),
     Members(Vec<ShownElement>),
     Fields(Vec<ShownElement>),
@@ -80,6 +82,8 @@ impl View for Answered {
             Answer::Contains(is_member) => format!("{}\n", yes_no(*is_member)),
             Answer::Added(count) => format!("written, {count} new\n"),
             Answer::Removed(count) => format!("{count} removed\n"),
+            Answer::TtlMs(Some(ms)) => format!("expires in {}\n", span(*ms)),
+            Answer::TtlMs(None) => "never expires\n".to_owned(),
             // As for `get`, a text keeps its line breaks.
             Answer::Field(ShownElement {
                 number: None,
@@ -99,7 +103,7 @@ impl View for Answered {
 #[cfg(test)]
 impl Answered {
     /// Returns each kind of answer, with a command that gives it.
-    pub(super) fn examples() -> [(&'static str, Self); 8] {
+    pub(super) fn examples() -> [(&'static str, Self); 9] {
         let element = |name: &[u8], number, value: Option<&[u8]>| ShownElement {
             name: Content::of(name),
             number,
@@ -123,6 +127,7 @@ impl Answered {
             ("set contains", of(b"online", Answer::Contains(true))),
             ("set size", of(b"online", Answer::Size(1))),
             ("set members", of(b"online", Answer::Members(vec![ada]))),
+            ("map ttl", of(b"cart:ada", Answer::TtlMs(Some(1_800_000)))),
             ("map get", of(b"cart:ada", Answer::Field(milk()))),
             (
                 "map fields",

@@ -49,7 +49,7 @@ pub(crate) use ring::Ring;
 pub(crate) use settings::ClusterSettings;
 pub(crate) use status::Statuses;
 pub(crate) use transfers::{Transfer, Transfers};
-pub(crate) use value::{Keys, Read, Wrote};
+pub(crate) use value::{Keys, ListedKey, Read, Wrote};
 pub(crate) use workers::Workers;
 
 use std::fmt::Write as _;

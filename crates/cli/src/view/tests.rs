@@ -17,7 +17,6 @@ use super::{
     Load, Located, Members, Ordered, Preview, Read, Ring, Statuses, Transfers, Workers, Wrote,
 };
 use crate::args::groups::command_list;
-use crate::content::Content;
 use crate::error::Error;
 use crate::output::{Ink, Tone, View, json};
 
@@ -505,8 +504,11 @@ fn examples() -> Vec<(String, String)> {
     let two: &[&[u8]] = &[b"tea", b"milk\n"];
     examples.extend(both("get, one value", &Read::example(one)));
     examples.extend(both("get, two values", &Read::example(two)));
-    let keys = [&b"cart"[..], b"\xff\x00"].map(Content::of).to_vec();
-    examples.extend(both("keys", &Keys::new("default", keys)));
+    let keys = [&b"cart"[..], b"\xff\x00"].map(|key| super::ListedKey::new(key, &[]));
+    examples.extend(both("keys", &Keys::new("default", keys.into())));
+    let map = dynamokv_client::DataType::Crdt(dynamokv_client::CrdtKind::Map);
+    let typed = vec![super::ListedKey::new(b"cart:ada", &[map])];
+    examples.extend(both("keys --types", &Keys::new("default", typed)));
     examples.extend(both("range", &Items::example()));
     let deleted = super::DeletedItems::new("default", b"room:42", 2);
     examples.extend(both("delete --items", &deleted));

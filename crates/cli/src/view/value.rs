@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use dynamokv::api::NodeNames;
-use dynamokv_client::{Context, Value, Versions, Written};
+use dynamokv_client::{Context, DataType, Value, Versions, Written};
 use serde::Serialize;
 
 use super::{counted, span};
@@ -156,11 +156,42 @@ impl View for Read {
 #[derive(Debug, Serialize)]
 pub(crate) struct Keys {
     keyspace: String,
-    keys: Vec<Content>,
+    keys: Vec<ListedKey>,
+}
+
+/// A key of a listing.
+#[derive(Debug, Serialize)]
+pub(crate) struct ListedKey {
+    #[serde(flatten)]
+    key: Content,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    types: Vec<&'static str>,
+}
+
+impl ListedKey {
+    pub(crate) fn new(key: &[u8], types: &[DataType]) -> Self {
+        Self {
+            key: Content::of(key),
+            types: type_names(types),
+        }
+    }
+
+    /// The types come first, since a key may have spaces.
+    pub(crate) fn line(&self) -> String {
+        let key = self.key.as_key();
+        match self.types.is_empty() {
+            true => key + "\n",
+            false => format!("{:7}  {key}\n", self.types.join(",")),
+        }
+    }
+}
+
+fn type_names(types: &[DataType]) -> Vec<&'static str> {
+    types.iter().copied().map(DataType::name).collect()
 }
 
 impl Keys {
-    pub(crate) fn new(keyspace: &str, keys: Vec<Content>) -> Self {
+    pub(crate) fn new(keyspace: &str, keys: Vec<ListedKey>) -> Self {
         Self {
             keyspace: keyspace.to_owned(),
             keys,
@@ -170,7 +201,7 @@ impl Keys {
 
 impl View for Keys {
     fn human(&self, _: Ink) -> String {
-        self.keys.iter().map(|key| key.as_key() + "\n").collect()
+        self.keys.iter().map(ListedKey::line).collect()
     }
 }
 
@@ -191,6 +222,9 @@ pub(crate) struct Wrote {
     copies: usize,
     /// Whether too few replicas have answered the read before it.
     degraded: bool,
+    /// The other data of the key, which a delete has left.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remains: Vec<&'static str>,
     #[serde(skip)]
     names: NodeNames,
 }
@@ -220,6 +254,7 @@ impl Wrote {
             version: written.version,
             copies: copies.count(),
             degraded: written.degraded,
+            remains: type_names(&written.remains),
             names,
         }
     }
@@ -307,6 +342,7 @@ impl Wrote {
             version: None,
             names: example_names(),
             copies: 2,
+            remains: Vec::new(),
             degraded: false,
         }
     }

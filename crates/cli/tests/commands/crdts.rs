@@ -58,6 +58,12 @@ async fn all_types_are_used_through_a_gateway() {
         ("map get cart note --raw", "ring"),
         ("map fields cart", "milk  -2\nnote  ring"),
         ("map size cart", "2"),
+        ("map expire cart --ttl 5h", "expires in 5 hours"),
+        ("map ttl cart", "expires in 5 hours"),
+        ("map persist cart", "never expires"),
+        ("keys --types --prefix c", "map      cart"),
+        ("counter add visits", "1"),
+        ("delete visits --all", "1 removed"),
     ];
     expect(&shell, &steps).await;
     assert_eq!(
@@ -73,6 +79,13 @@ async fn all_types_are_used_through_a_gateway() {
         ("set add likes a", 6, "is a counter"),
         ("get likes", 3, "dynamokv counter get"),
         ("delete tags", 3, "dynamokv set delete"),
+        ("delete tags", 3, "delete KEY --all"),
+        ("delete tags --all --to b", 2, "--to"),
+        ("touch cart --ttl 1h", 3, "dynamokv map expire"),
+        ("counter ttl visits", 3, "no counter"),
+        ("put likes plain", 0, ""),
+        ("keys", 0, "keys --types"),
+        ("delete likes", 0, "the counter is left"),
         ("range cart", 0, "dynamokv map fields"),
         ("delete cart --items", 0, "dynamokv map delete"),
     ] {

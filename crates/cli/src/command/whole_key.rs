@@ -1,0 +1,56 @@
+//! Deletes all data of a key, and tells what the delete of its value leaves.
+
+use dynamokv_client::{Client, DataType, Reason};
+
+use super::data::{client, failed};
+use super::{crdt, printed};
+use crate::args::{DeleteArgs, KeyBytes};
+use crate::content::Content;
+use crate::error::{Error, Result};
+use crate::output::{Format, Screen, note};
+use crate::view::crdt::{Answer, Answered};
+
+pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
+    let client = client(&args.connect, &args.quorum).await?;
+    let key = &args.key.key;
+
+    let deleted = client.delete_all(key.clone()).await.map_err(|cause| {
+        let reason = cause.details().map(|details| details.reason);
+        match (failed(&client, &args.quorum, key, &cause), reason) {
+            (error @ Error::Unknown(_), _) => {
+                error.with_hint("retry the command to delete the rest")
+            }
+            (error, Some(reason @ Reason::FeatureOff)) => {
+                error.with_hint(crdt::hint_for_refusal(reason))
+            }
+            (error, _) => error,
+        }
+    })?;
+
+    if deleted.degraded && screen.format == Format::Table {
+        note(crdt::DEGRADED);
+    }
+    printed(screen.show(&Answered {
+        keyspace: client.keyspace().to_owned(),
+        key: Content::of(key.as_bytes()),
+        answer: Answer::Removed(deleted.count),
+        degraded: deleted.degraded,
+    }))
+}
+
+/// Returns what a key is known to hold beside its value.
+pub(super) async fn remains(client: &Client, key: &KeyBytes) -> Vec<DataType> {
+    client.remains(key.clone()).await.unwrap_or_default()
+}
+
+/// Names the data that a delete has left, and the commands for it; `None` if there is none.
+pub(super) fn advice(remains: &[DataType]) -> Option<String> {
+    let sentence = |left: &DataType| match left {
+        DataType::Crdt(kind) => {
+            format!("the {kind} is left: `dynamokv {kind} delete KEY` deletes it; ")
+        }
+        _ => "the items are left: `dynamokv delete KEY --items` deletes them; ".to_owned(),
+    };
+    let each: String = remains.iter().map(sentence).collect();
+    (!each.is_empty()).then(|| each + "`dynamokv delete KEY --all` deletes all data of the key")
+}
