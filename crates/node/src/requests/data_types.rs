@@ -30,6 +30,8 @@ pub(super) struct Search {
     pub(super) wanted: Option<DataType>,
     /// The current lifetime. The search reads it if it lies in the range.
     pub(super) lifetime: Lifetime,
+    /// Whether the key has expired, and no write has begun the next lifetime.
+    pub(super) has_ended: bool,
     pub(super) types: BTreeSet<DataType>,
     /// An item of the type that was found last.
     pub(super) example: Option<(ObjectKey, State)>,
@@ -69,6 +71,18 @@ impl Search {
             let Some(rest) = read.page.rest.and_then(|rest| self.unknown_part(rest)) else {
                 return Ok(self);
             };
+
+            // A huge expired set must not fail a listing. Its lifetime says whether it was written since.
+            if let Some((kind, _)) = element_of(&rest.from)
+                && self.lifetime.start_ms > 0
+                && time.is_half_over()
+            {
+                self.types
+                    .extend((!self.has_ended).then_some(DataType::Crdt(kind)));
+                self.is_degraded = true;
+                return Ok(self);
+            }
+
             request.range = rest;
             request.limit = (request.limit * 2).min(ITEMS_MAX);
             request.options = time.limit(options)?;
@@ -77,7 +91,9 @@ impl Search {
 
     fn note(&mut self, core: &DataPath, item: ObjectKey, mut state: State) -> Result<(), Error> {
         if is_lifetime(&item) {
-            self.lifetime = expiry::current(&core.clock, Lifetime::of(&state))?;
+            let stored = Lifetime::of(&state);
+            self.lifetime = expiry::current(&core.clock, stored)?;
+            self.has_ended = self.lifetime != stored;
             return Ok(());
         }
 

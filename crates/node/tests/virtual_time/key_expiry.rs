@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv::api::Reason;
-use dynamokv::api::crdt::{Action, Entry, Expiry, Kind};
+use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Expiry, Kind};
+use dynamokv::api::{Reason, Request};
 use dynamokv::storage::ItemRange;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
 use crate::cluster::{order, until};
@@ -263,4 +263,48 @@ async fn an_expiry_that_cannot_hold_is_refused() {
     }
     assert_eq!(shop.refusal(Kind::Map, expire(0)).await, Reason::Malformed);
     assert_eq!(shop.refusal(Kind::Set, expire(1)).await, Reason::WrongType);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_beside_a_delete_leaves_no_counter_without_its_expiry() {
+    let shop = Shop::open().await;
+    shop.map(OWNER, add("calls", 5)).await;
+    let expires_ms = shop.map(OWNER, expire(60)).await.expires_ms;
+
+    let slow = shop
+        .nodes
+        .iter()
+        .map(|node| (node.id(), Duration::from_millis(20)));
+    shop.network.read_delays.lock().extend(slow);
+    join(
+        shop.map(OWNER, delete()),
+        shop.map(OTHER_OWNER, add("calls", 1)),
+    )
+    .await;
+
+    assert_eq!(shop.cart(OWNER).await, "calls#1");
+    assert_eq!(shop.expires_ms().await, expires_ms);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_attempt_to_expire_spares_the_next_cart() {
+    let shop = Shop::open().await;
+    shop.map(OWNER, add("milk", 1)).await;
+
+    shop.cut(&[OWNER, STAND_IN]).await;
+    for (at, repeated) in [(OWNER, false), (OTHER_OWNER, true), (OTHER_OWNER, true)] {
+        let mut call = Crdt::new(Kind::Map, expire(20));
+        call.attempt.idempotency_key = "once".into();
+        call.attempt.repeated = repeated;
+        shop.ask::<Elements>(at, Request::new("shop", "cart", call))
+            .await
+            .unwrap();
+        pass(1).await;
+    }
+    shop.map(OTHER_OWNER, delete()).await;
+    shop.map(OTHER_OWNER, add("tea", 1)).await;
+
+    shop.cut(&[]).await;
+    pass(25).await;
+    assert_eq!(shop.cart(OWNER).await, "tea#1");
 }

@@ -19,7 +19,12 @@ use crate::{ObjectKey, Result, State, Value};
 /// The sort key of a lifetime. It comes before those of all elements.
 pub const LIFETIME_SORT: &[u8] = b"\xffcrdt\x01!";
 
-const CONTENT_TYPE: &str = "crdt/lifetime;";
+/// The beginning of the content type of each of its siblings.
+pub const LIFETIME: &str = "crdt/lifetime;";
+
+/// What a write has left is due without the usual wait, or a key that expires every few seconds would
+/// never be swept.
+const LEFTOVERS_EARLY_MS: u64 = 60_000;
 
 /// Returns whether the key is that of a lifetime.
 #[inline]
@@ -150,7 +155,7 @@ impl Lifetime {
             End::At(end_ms) => end_ms.to_string(),
             End::Never => "never".to_owned(),
         };
-        format!("{CONTENT_TYPE}{};{end};{}", self.start_ms, self.is_swept).into()
+        format!("{LIFETIME}{};{end};{}", self.start_ms, self.is_swept).into()
     }
 
     /// Returns from when on the item has something to remove: elements, or else itself. Returns
@@ -163,7 +168,7 @@ impl Lifetime {
         let lifetime = Self::of(state);
         let has_leftovers = lifetime.start_ms > 0 && !lifetime.is_swept;
         Some(match lifetime.expires_ms() {
-            Some(_) if has_leftovers => lifetime.start_ms,
+            Some(_) if has_leftovers => lifetime.start_ms.saturating_sub(LEFTOVERS_EARLY_MS),
             Some(end_ms) => end_ms,
             None => written_ms,
         })
@@ -175,7 +180,7 @@ impl Lifetime {
     }
 
     pub(super) fn decode(sibling: &Value) -> Option<Self> {
-        let text = sibling.content_type.as_ref()?.strip_prefix(CONTENT_TYPE)?;
+        let text = sibling.content_type.as_ref()?.strip_prefix(LIFETIME)?;
         let mut fields = text.split(';');
 
         Some(Self {

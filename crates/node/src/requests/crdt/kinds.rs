@@ -125,7 +125,7 @@ impl Run<'_> {
     }
 
     /// Returns the types of the key, in one of `shares` of the time. It may end at the `wanted` one.
-    async fn find_kinds(
+    pub(super) async fn find_kinds(
         &mut self,
         range: ItemRange,
         wanted: Option<Kind>,
@@ -134,6 +134,7 @@ impl Run<'_> {
         let search = Search {
             wanted: wanted.map(DataType::Crdt),
             lifetime: self.lifetime.current,
+            has_ended: self.lifetime.has_ended,
             ..Search::default()
         };
         let options = self.read_options(shares)?;

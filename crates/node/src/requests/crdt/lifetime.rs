@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use dynamokv_api::crdt::Expiry;
-use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, QuorumMode, ReplicaAnswer, ReplicaRead,
     ReplicaTransport, Terms,
@@ -24,6 +24,7 @@ use super::read::Purpose;
 use crate::base::lost;
 use crate::base::relayed::reported;
 use crate::cluster::settings::added::FORMAT_9;
+use crate::local::clock::Basis;
 use crate::repair::expiry;
 
 /// Greatest number of nodes that a write asks for an extension of an expired key.
@@ -71,6 +72,7 @@ impl Run<'_> {
         purpose: Purpose,
     ) -> Result<(), Error> {
         let is_sloppy = self.options.mode == QuorumMode::Sloppy;
+        let is_unread = reply.is_err();
         let mut state = match reply.map_err(|error| lost::explain(&self.core.cluster.view(), error))
         {
             Ok(reply) => {
@@ -93,9 +95,16 @@ impl Run<'_> {
         if !state.is_empty() {
             self.judge(&state)?;
         }
-        if self.lifetime.has_ended && purpose != Purpose::Answer {
+        if (self.lifetime.has_ended || is_unread) && purpose != Purpose::Answer {
             Box::pin(self.join_extensions(&mut state)).await?;
             self.judge(&state)?;
+
+            // No clock decides alone what is removed. The write goes on as if it had read no lifetime.
+            if self.lifetime.has_ended && self.core.clock.read().basis == Basis::Unheard {
+                state = State::new();
+                self.judge(&state)?;
+                self.response.degraded = true;
+            }
         }
 
         self.lifetime.state = Some(state);
@@ -147,8 +156,8 @@ impl Run<'_> {
         self.core.metadata.crdt_ttl(self.key.keyspace())
     }
 
-    /// Prepares the key for the writes of this request, once: removes what has expired, and stores
-    /// the lifetime that holds for them.
+    /// Prepares the key for the writes of this request, once: stores the lifetime that holds for
+    /// them, and removes what has expired.
     pub(super) async fn renew(&mut self) -> Result<(), Error> {
         if std::mem::replace(&mut self.lifetime.is_renewed, true) {
             return Ok(());
@@ -170,18 +179,23 @@ impl Run<'_> {
             return Ok(());
         }
 
+        let stored =
+            Box::pin(self.store(self.lifetime.current.ending(end), Attempt::default())).await;
+        stored.map_err(|error| self.before_the_write(error))?;
+
         if self.lifetime.has_ended && !planted::is(Bug::ExpiredKeyKept) {
             // The new start hides what a failure leaves, until the sweep removes it.
             let _ = Box::pin(self.remove_expired()).await;
         }
-        let stored = Box::pin(self.store_end(end)).await;
-        stored.map_err(|error| self.before_the_write(error))
+        Ok(())
     }
 
     /// Lets a key whose elements were all removed begin without its old end.
     pub(super) async fn vacate(&mut self) -> Result<(), Error> {
-        self.lifetime.is_vacant = true;
-        if self.lifetime.current.end == End::Unset {
+        // A concurrent addition has found the expiry, so its caller will set no new one.
+        if self.lifetime.current.end == End::Unset
+            || !self.find_kinds(all_elements(), None, 2).await?.is_empty()
+        {
             return Ok(());
         }
 
@@ -190,7 +204,8 @@ impl Run<'_> {
             .sliding_ttl()
             .map(|ttl| self.end_after(ttl))
             .transpose()?;
-        self.store_end(end.unwrap_or_default()).await
+        let lifetime = self.lifetime.current.ending(end.unwrap_or_default());
+        unless_full(self.store(lifetime, Attempt::default()).await)
     }
 
     async fn remove_expired(&self) -> Result<(), Error> {
@@ -240,11 +255,15 @@ impl Run<'_> {
         if is_past {
             let is_unfinished = self.delete_within(all_elements()).await?.is_some();
             if is_unfinished {
-                self.store_end(self.end_after(Duration::from_millis(1))?)
-                    .await?;
+                let ended = self
+                    .lifetime
+                    .current
+                    .ending(self.end_after(Duration::from_millis(1))?);
+                self.store(ended.at(u64::MAX), Attempt::default()).await?;
             }
         } else {
-            self.store_end(end).await?;
+            self.store(self.lifetime.current.ending(end), self.attempt.clone())
+                .await?;
         }
 
         self.response.count = 1;
@@ -266,10 +285,12 @@ impl Run<'_> {
             Expiry::At(end_ms) => {
                 Duration::from_millis(end_ms.saturating_sub(self.core.clock.now_ms()))
             }
-            _ if self.sliding_ttl().is_none() => return Ok(End::Never),
+            _ if self.sliding_ttl().is_none() && self.keyspace.ttl_max_s.is_none() => {
+                return Ok(End::Never);
+            }
             _ => {
                 let message = "persist: all counters, sets and maps of this keyspace expire, since \
-                               it has `--crdt-ttl`; give the key a long ttl instead";
+                               it has `--crdt-ttl` or `--ttl-max`; give the key a long ttl instead";
                 return Err(self.refusal(ErrorKind::Invalid, Reason::Ttl, message));
             }
         };
@@ -300,19 +321,29 @@ impl Run<'_> {
         Ok(End::At(from_ms.saturating_add(ttl.as_millis() as u64)))
     }
 
-    /// Replaces the lifetime that was read.
-    async fn store_end(&mut self, end: End) -> Result<(), Error> {
-        let lifetime = self.lifetime.current.ending(end);
+    /// Replaces the lifetime that was read. A later write that replaces this `attempt` replaces the
+    /// other attempts of its call too.
+    async fn store(&mut self, lifetime: Lifetime, attempt: Attempt) -> Result<(), Error> {
         let mut write = lifetime_write(&self.key, lifetime, self.time.limit(self.options)?)?;
+        write.idempotency_key = attempt.key();
         if let Some(state) = &self.lifetime.state {
             write.context = state.context().clone();
         }
 
         let mut terms = Terms::default();
+        terms.repeated = attempt.repeated;
         terms.deadline_ms = self.attempt.deadline_ms;
         self.core.coordinator.write(write, terms).await?;
 
         self.lifetime.current = lifetime;
         Ok(())
     }
+}
+
+/// Lets a removal succeed without its change of the lifetime, since a full node must take removals.
+pub(super) fn unless_full(changed: Result<(), Error>) -> Result<(), Error> {
+    changed.or_else(|error| match Failure::from(&error).reason {
+        Reason::DiskFull | Reason::MemoryFull => Ok(()),
+        _ => Err(error),
+    })
 }

@@ -135,7 +135,9 @@ impl Sweeper<'_> {
             read: options,
             w: options.quorum,
         };
-        let mut rest = has_expired.then(all_elements);
+
+        // A late write may have followed an earlier sweep, and must not outlast the lifetime.
+        let mut rest = (lifetime.start_ms > 0).then(all_elements);
         while let Some(range) = rest {
             rest = removal.page(range).await?;
         }

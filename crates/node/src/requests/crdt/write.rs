@@ -15,6 +15,7 @@ use dynamokv_storage::{ItemRange, Usage};
 use dynamokv_vclock::CausalContext;
 use futures_util::StreamExt;
 
+use super::lifetime::unless_full;
 use super::read::{Purpose, Seen, count_present};
 use super::{AT_ONCE, Run};
 use crate::base::relayed::reported;
@@ -65,7 +66,7 @@ impl Run<'_> {
         for names in names.chunks(AT_ONCE) {
             let seen = self.read(kind, names, Purpose::Remove).await?;
             if count_present(&seen) > 0 {
-                self.renew().await?;
+                unless_full(self.renew().await)?;
             }
             self.remove_seen(&seen).await?;
         }
@@ -249,7 +250,7 @@ impl Run<'_> {
         while let Err(refusal) = quotas.check_room(self.keyspace, self.key.keyspace(), growth) {
             let names = unread.next().ok_or(refusal)?;
             for seen in self.read(kind, names, Purpose::Write).await? {
-                growth -= Usage::of(&seen.key, &seen.state);
+                growth -= Usage::of(&seen.key, seen.expired.as_deref().unwrap_or(&seen.state));
             }
         }
         Ok(())
