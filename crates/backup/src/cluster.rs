@@ -118,6 +118,10 @@ pub enum Mode {
 }
 
 impl Mode {
+    pub(crate) fn overwrites(self) -> bool {
+        matches!(self, Self::Overwrite | Self::OverwriteKeepingLeases)
+    }
+
     /// Returns `fill`, `merge` or `overwrite`.
     pub fn name(self) -> &'static str {
         match self {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dynamokv_proto::pb::ReadRecordsRequest;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::manifest::CERTIFICATE;
+use crate::manifest::{CERTIFICATE, CRDT_TTL};
 use crate::{Backup, Cluster, Draft, Error, Found, Manifest, Repository, SHARDS, Shard};
 
 /// An unfinished backup is continued, and is not pruned, for so long after its last progress. A
@@ -162,7 +162,10 @@ impl<C: Cluster> Creation<'_, C> {
                 .retain(|name, _| selection.contains(name));
             catalog
                 .settings
-                .retain(|name, _| name.starts_with(CERTIFICATE));
+                .retain(|name, _| match name.strip_prefix(CRDT_TTL) {
+                    Some(keyspace) => selection.contains(keyspace),
+                    None => name.starts_with(CERTIFICATE),
+                });
             plan.restoring.retain(|name| selection.contains(name));
         }
         Ok(plan)

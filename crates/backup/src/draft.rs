@@ -25,7 +25,7 @@ impl Draft {
     ) -> Result<Self> {
         manifest.base = base.as_ref().map(|base| base.manifest.as_base());
         let place = parent.child(&manifest.name);
-        manifest::save(&place, PLAN, &manifest).await?;
+        manifest::save(&place, PLAN, manifest.format(), &manifest).await?;
         let progress = vec![Progress::default(); SHARDS as usize];
         Ok(Self::new(place, (manifest, progress), base, random))
     }
@@ -104,8 +104,9 @@ impl Draft {
         if let Some(other) = manifest::load::<Manifest>(&backup.place, MANIFEST).await? {
             backup.manifest = other.into();
         } else {
-            manifest::save_copy(&backup.place, backup.manifest()).await?;
-            manifest::save(&backup.place, MANIFEST, backup.manifest()).await?;
+            let own = backup.manifest();
+            manifest::save_copy(&backup.place, own).await?;
+            manifest::save(&backup.place, MANIFEST, own.format(), own).await?;
         }
         Ok(backup)
     }

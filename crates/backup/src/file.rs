@@ -11,7 +11,7 @@ use dynamokv_storage::ObjectKey;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{Error, FORMAT, Manifest, Place, Result, Shard};
+use crate::{Error, Manifest, Place, Result, Shard};
 
 /// What a file has of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ const LEVEL: i32 = 1;
 const CONTENT_BYTES_MAX: u64 = 1 << 30;
 
 fn first_line(backup: &str, name: &str) -> String {
-    format!("dynamokv backup {FORMAT} {backup}/{name}\n")
+    format!("dynamokv backup 1 {backup}/{name}\n")
 }
 
 /// Writes a file of records that each follow their length. Returns its size, and empties the buffer.

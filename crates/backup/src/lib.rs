@@ -12,6 +12,7 @@ mod prune;
 mod read;
 mod repository;
 mod restore;
+mod spans;
 mod write;
 
 pub use cluster::{Account, Cluster, Description, Mode};
@@ -23,6 +24,8 @@ pub use place::Place;
 pub use read::{Backup, Records};
 pub use repository::{Found, Repository};
 pub use restore::{Outcome, Restore, RestoreOptions, Target, abandon};
+#[doc(hidden)]
+pub use spans::Spans;
 pub use write::ShardWriter;
 
 pub use dynamokv_proto::pb;

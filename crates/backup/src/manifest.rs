@@ -10,8 +10,10 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{Error, Place, Result, file};
 
-/// The format that this release writes, and the latest that it reads.
-pub const FORMAT: u64 = 1;
+/// The latest format that this release reads. It writes the earliest one that a backup allows.
+pub const FORMAT: u64 = 2;
+/// The format of a backup in which no counter, set or map expires.
+pub(crate) const FIRST_FORMAT: u64 = 1;
 /// Number of equal parts of the ring, each with files of its own.
 pub const SHARDS: u32 = 16;
 
@@ -21,6 +23,8 @@ pub(crate) const PLAN: &str = "plan.json";
 pub(crate) const PRUNED: &str = "pruned";
 /// Begins the name of the setting that denies a certificate.
 pub(crate) const CERTIFICATE: &str = "certificate/";
+/// Begins the name of the setting that has the `crdt-ttl` of a keyspace, in seconds.
+pub(crate) const CRDT_TTL: &str = "crdt-ttl-s/";
 
 /// The description of a backup. Times are milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +110,19 @@ impl Catalog {
         )
     }
 
+    /// Returns the `crdt-ttl` of a keyspace as a word of its settings.
+    pub(crate) fn crdt_ttl_of(&self, name: &str) -> Option<String> {
+        let seconds = self.settings.get(&format!("{CRDT_TTL}{name}"))?;
+        Some(format!("crdt-ttl-s={seconds}"))
+    }
+
+    /// Returns whether all nodes read the [notes](dynamokv_storage::crdt::records) of records.
+    pub(crate) fn reads_notes(&self) -> bool {
+        self.settings
+            .get("format-9")
+            .is_some_and(|value| value == "on")
+    }
+
     pub(crate) fn is_linearizable(&self, name: &str) -> bool {
         self.settings_of(name)
             .is_some_and(|settings| settings.linearizable)
@@ -138,6 +155,9 @@ pub struct Shard {
     pub absent: BTreeSet<String>,
     /// Number of keys that are missing, since their only copies were damaged.
     pub lost: u64,
+    /// The keyspaces in which a counter, set or map expires as a whole, or has done so.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) expiring: BTreeSet<String>,
 }
 
 /// The files that one start of the command has written for a shard.
@@ -206,6 +226,25 @@ impl Manifest {
             || keyspace == "default"
     }
 
+    /// Returns whether counters, sets or maps of a keyspace expire as a whole.
+    pub(crate) fn has_key_expiry(&self, keyspace: &str) -> bool {
+        self.catalog.crdt_ttl_of(keyspace).is_some()
+            || self
+                .shards
+                .iter()
+                .any(|shard| shard.expiring.contains(keyspace))
+    }
+
+    /// Returns its format. Releases that read only the first would bring expired keys back.
+    pub(crate) fn format(&self) -> u64 {
+        let expiring = self.shards.iter().flat_map(|shard| &shard.expiring);
+        let mut names = expiring.chain(self.catalog.keyspaces.keys());
+        match names.any(|name| self.has_key_expiry(name)) {
+            true => FORMAT,
+            false => FIRST_FORMAT,
+        }
+    }
+
     /// Returns whether a keyspace was asked for.
     pub(crate) fn covers(&self, keyspace: &str) -> bool {
         self.selection.is_empty() || self.selection.contains(keyspace)
@@ -235,9 +274,14 @@ impl Manifest {
 }
 
 /// Writes a JSON file with format and checksum.
-pub(crate) async fn save(place: &Place, name: &str, content: &impl Serialize) -> Result<()> {
+pub(crate) async fn save(
+    place: &Place,
+    name: &str,
+    format: u64,
+    content: &impl Serialize,
+) -> Result<()> {
     let content = json!(content);
-    let file = json!({ "format": FORMAT, "checksum": checksum(&content), "content": content });
+    let file = json!({ "format": format, "checksum": checksum(&content), "content": content });
     place.put(name, format!("{file:#}\n").into()).await
 }
 
@@ -254,7 +298,7 @@ pub(crate) async fn load<T: DeserializeOwned>(place: &Place, name: &str) -> Resu
             let path = place.child(name).to_string();
             return Err(Error::LaterFormat { path, format });
         }
-        Some(format) if format < 1 || file["checksum"] != checksum(&file["content"]) => {
+        Some(format) if format < FIRST_FORMAT || file["checksum"] != checksum(&file["content"]) => {
             return Err(place.damaged(name, "is damaged: its checksum differs"));
         }
         Some(_) => {}

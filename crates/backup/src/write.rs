@@ -4,6 +4,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use dynamokv_proto::pb::{ReadRecordsResponse, Record};
+use dynamokv_storage::crdt::records::lifetime_in;
+use dynamokv_storage::crdt::{Lifetime, SORT_PREFIX};
 use dynamokv_storage::{decode_state, hide_expired, visible_values};
 use prost::Message;
 use prost::encoding::encode_varint;
@@ -101,7 +103,13 @@ impl<'a> ShardWriter<'a> {
             self.save_files().await?;
             self.progress.saved_ms = now_ms;
             let name = Progress::file_name(self.number);
-            manifest::save(&self.draft.place, &name, &self.progress).await?;
+            manifest::save(
+                &self.draft.place,
+                &name,
+                manifest::FIRST_FORMAT,
+                &self.progress,
+            )
+            .await?;
         }
         Ok(())
     }
@@ -116,6 +124,10 @@ impl<'a> ShardWriter<'a> {
             let all = &mut self.progress.shard.usage;
             *all.entry(record.keyspace.clone()).or_default() += usage;
         }
+        if lifetime(&record).is_some() {
+            self.progress.shard.expiring.insert(record.keyspace.clone());
+        }
+
         let old = match self.base {
             Some(_) => self.pass_base(Some(&file::position(&record)?)).await?,
             None => None,
@@ -204,8 +216,17 @@ fn with_state(record: Record, state: Bytes) -> Record {
     }
 }
 
+/// Returns the lifetime that the record of an element notes for its key.
+fn lifetime(record: &Record) -> Option<Lifetime> {
+    let note = record
+        .values
+        .first()
+        .filter(|_| record.sort.starts_with(SORT_PREFIX))?;
+    lifetime_in(note.content_type.as_ref()?)
+}
+
 /// Returns what a record has that a reader gets at a time; `None` if that is nothing.
-fn usage(record: &Record, now_ms: u64) -> Result<Option<Usage>> {
+pub(crate) fn usage(record: &Record, now_ms: u64) -> Result<Option<Usage>> {
     let sizes: Vec<usize> = if record.state.is_empty() {
         record
             .values
@@ -214,6 +235,10 @@ fn usage(record: &Record, now_ms: u64) -> Result<Option<Usage>> {
             .collect()
     } else {
         let state = hide_expired(decode_state(&record.state)?, now_ms);
+        let state = lifetime(record)
+            .unwrap_or_default()
+            .at(now_ms)
+            .hide(state)?;
         let bodies = visible_values(&state)
             .into_iter()
             .flat_map(|value| &value.body);

@@ -15,6 +15,9 @@ mod targets;
 
 use std::collections::BTreeMap;
 
+use dynamokv_proto::pb::Record;
+use dynamokv_storage::crdt::SORT_PREFIX;
+
 use self::additions::Additions;
 use self::claim::Claim;
 pub use self::claim::abandon;
@@ -22,7 +25,7 @@ pub use self::targets::Target;
 use self::targets::Targets;
 use crate::file::Kind;
 use crate::read::Entry;
-use crate::{Account, Backup, Cluster, Error, Manifest, Mode, Repository, SHARDS};
+use crate::{Account, Backup, Cluster, Error, Manifest, Mode, Repository, SHARDS, Spans, write};
 
 /// Number of records between two reports of the progress.
 const STEP_RECORDS: usize = 64;
@@ -181,7 +184,7 @@ impl Restore {
             return Err(Error::Disturbed(reason).into());
         }
 
-        let sent = self.copy(cluster, &mut outcome).await?;
+        let sent = self.copy(cluster, &mut outcome, now.reads_notes()).await?;
         outcome.account = cluster.flush().await?;
         claim::check(cluster, &self.claims()).await?;
         self.check_account(sent, &outcome)?;
@@ -234,8 +237,10 @@ impl Restore {
         &self,
         cluster: &mut C,
         outcome: &mut Outcome<C::Error>,
+        reads_notes: bool,
     ) -> Result<u64, C::Error> {
         let mut sent = 0_u64;
+        let mut spans = Spans::default();
         let expected = self.keys().max(1) as f64;
 
         for shard in 0..SHARDS {
@@ -257,7 +262,12 @@ impl Restore {
                 }
 
                 record.keyspace.clone_from(&target.name);
-                cluster.write(target.mode, record).await?;
+                if !self.resets_key(&record, cluster.now_ms())? {
+                    cluster.write(target.mode, record).await?;
+                } else if let Some(before) = spans.push(record) {
+                    cluster.write(self.options.mode, before).await?;
+                }
+
                 sent += 1;
                 if sent.is_multiple_of(STEP_RECORDS as u64) {
                     cluster.advance("restoring", STEP_RECORDS, (sent as f64 / expected).min(1.0));
@@ -267,7 +277,27 @@ impl Restore {
                 .gaps
                 .extend(records.into_gaps().map(|error| error.to_string()));
         }
+
+        if let Some(last) = spans.finish() {
+            cluster.write(self.options.mode, last).await?;
+            if !reads_notes {
+                cluster.tell(&format!(
+                    "warning: nodes of an earlier release keep the members and fields that were \
+                     added since the backup; {}, and restore again",
+                    targets::UPGRADE
+                ));
+            }
+        }
         Ok(sent)
+    }
+
+    /// Returns whether a record is a live element of a key that is to have no others than the backup.
+    fn resets_key(&self, record: &Record, now_ms: u64) -> Result<bool, Error> {
+        // A salvage would remove the elements whose records are lost.
+        let resets = self.options.mode.overwrites() && !self.options.salvage;
+        Ok(resets
+            && record.sort.starts_with(SORT_PREFIX)
+            && write::usage(record, now_ms)?.is_some())
     }
 
     /// Returns the number of live keys that the manifest states for the targets.

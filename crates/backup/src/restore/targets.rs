@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 
 use dynamokv_gossip_core::{ClusterSettings, KeyspaceSettings};
 use dynamokv_proto::pb::ReadRecordsRequest;
+use dynamokv_storage::crdt::LIFETIME_SORT;
 
 use super::RestoreOptions;
 use super::claim::Claims;
@@ -12,6 +13,8 @@ use crate::{Catalog, Cluster, Description, Error, Manifest, Mode, Result, Usage}
 
 const OTHER_NAME: &str =
     "restore it under another name with --keyspaces OLD=NEW, or drop the keyspace first";
+pub(super) const UPGRADE: &str =
+    "upgrade all nodes, and wait or run `dynamokv settings format-9=on`";
 const HAS_DATA: &str = "add --overwrite to undo later writes and deletes, or --merge to keep them; \
     --keyspaces OLD=NEW restores under another name";
 
@@ -125,6 +128,13 @@ pub(super) fn of(
             return Err(Error::refused(reason, OTHER_NAME));
         }
 
+        if backup.has_key_expiry(&old) && !catalog.reads_notes() {
+            let reason = format!(
+                "counters, sets or maps of keyspace {old:?} expire, which this cluster cannot do yet"
+            );
+            return Err(Error::refused(reason, UPGRADE));
+        }
+
         let needed = (needs_creation && name != "default").then(KeyspaceSettings::default);
         let creation = saved.or(needed).filter(|_| !exists);
         let must_be_empty = creation.is_some_and(|settings| settings.needs_new_keyspace());
@@ -135,7 +145,8 @@ pub(super) fn of(
         let target = Target {
             usage,
             mode: options.mode,
-            creation: creation.map(|settings| fitted(settings, present.replicas).to_string()),
+            creation: creation
+                .map(|settings| words(fitted(settings, present.replicas), &backup.catalog, &old)),
             replaces: false,
             is_linearizable,
             must_be_empty,
@@ -158,6 +169,12 @@ fn saved_settings(backup: &Manifest, name: &str) -> Result<Option<KeyspaceSettin
     saved.transpose().map_err(|error| {
         Error::refused(format!("keyspace {name:?}: {error}"), "use a later release")
     })
+}
+
+/// Returns settings as an admin command has them, with those that a catalog keeps apart.
+fn words(settings: KeyspaceSettings, catalog: &Catalog, name: &str) -> String {
+    let crdt_ttl = catalog.crdt_ttl_of(name).unwrap_or_default();
+    format!("{settings} {crdt_ttl}").trim().to_owned()
 }
 
 /// Lowers the quorums to the copies that the cluster keeps.
@@ -229,7 +246,7 @@ async fn scan<C: Cluster>(
             let content = contents
                 .entry(record.keyspace)
                 .or_insert(Content::Tombstones);
-            if !record.values.is_empty() {
+            if !record.values.is_empty() && record.sort != LIFETIME_SORT {
                 *content = Content::Values;
             }
         }
@@ -255,11 +272,12 @@ pub(super) fn warn(
 ) {
     for (old, Target { name, .. }) in targets {
         let saved = backup.catalog.settings_of(old).unwrap_or_default();
+        let saved = words(saved, &backup.catalog, old);
         if present
             .settings_of(name)
-            .is_some_and(|existing| existing != saved)
+            .is_some_and(|existing| words(existing, present, name) != saved)
         {
-            let saved = match saved.to_string().as_str() {
+            let saved = match saved.as_str() {
                 "" => "the defaults".to_owned(),
                 text => format!("`{text}`"),
             };

@@ -236,11 +236,11 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
     let manifest = folder.join(&full.name).join("manifest.json");
     let later = fs::read_to_string(&manifest)
         .unwrap()
-        .replace("\"format\": 1", "\"format\": 2");
+        .replace("\"format\": 1", "\"format\": 3");
     fs::write(&manifest, later).unwrap();
     let error = restored(folder, None).await.unwrap_err();
     assert!(
-        matches!(error, Error::LaterFormat { format: 2, .. }),
+        matches!(error, Error::LaterFormat { format: 3, .. }),
         "{error}"
     );
     assert_eq!(

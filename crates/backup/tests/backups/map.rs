@@ -4,9 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_backup::pb::{ReadRecordsRequest, ReadRecordsResponse, Record, RecordValue};
 use dynamokv_backup::{Account, Cluster, Description, Error, Mode, Result};
 use dynamokv_storage::ObjectKey;
+use dynamokv_storage::crdt::records::{FROM, KEPT, TO};
 
 /// The last write of a key.
 #[derive(Debug, Clone, Copy, Default)]
@@ -34,6 +36,8 @@ pub(crate) enum Bug {
     ClaimIgnored,
     /// A backup does not compare incarnations.
     DropUnnoticed,
+    /// An overwrite leaves the elements that the backup lacks.
+    SpanIgnored,
 }
 
 #[derive(Default)]
@@ -77,6 +81,26 @@ impl Map {
         self.end_claim(name);
     }
 
+    /// Deletes the elements that the span of a record does not keep.
+    fn clear_span(&self, record: &Record) {
+        let notes = |kind| {
+            let all = record.values.iter();
+            all.filter(move |it| it.content_type.as_deref() == Some(kind))
+                .map(|it| &it.value)
+        };
+        let Some((from, to)) = notes(FROM).zip(notes(TO)).next() else {
+            return;
+        };
+
+        let item = |sort| key_of(record).with_sort(Bytes::clone(sort)).unwrap();
+        let keys = self.keys.borrow().clone();
+        for (key, _) in keys.range(item(from)..item(to)) {
+            if notes(KEPT).all(|kept| key.sort() != Some(kept)) {
+                self.put(key.clone(), None);
+            }
+        }
+    }
+
     fn end_claim(&self, name: &str) {
         self.claims.borrow_mut().remove(name);
         self.restored
@@ -102,7 +126,11 @@ impl Map {
 }
 
 fn key_of(record: &Record) -> ObjectKey {
-    ObjectKey::new(&record.keyspace, record.key.clone()).unwrap()
+    let key = ObjectKey::new(&record.keyspace, record.key.clone()).unwrap();
+    match record.sort.is_empty() {
+        true => key,
+        false => key.with_sort(record.sort.clone()).unwrap(),
+    }
 }
 
 fn record_of(key: &ObjectKey, write: Write) -> Record {
@@ -114,6 +142,7 @@ fn record_of(key: &ObjectKey, write: Write) -> Record {
     Record {
         keyspace: key.keyspace().to_string(),
         key: key.key().clone(),
+        sort: key.sort().cloned().unwrap_or_default(),
         values: value.into_iter().collect(),
         ..Record::default()
     }
@@ -187,6 +216,10 @@ impl Cluster for Map {
                 record.values[0].value[..].try_into().unwrap(),
             )),
         };
+
+        if self.bug != Some(Bug::SpanIgnored) {
+            self.clear_span(&record);
+        }
 
         let found = self.get(&key);
         let is_repeat = !self.restored.get_mut().insert(key.clone());

@@ -1,6 +1,8 @@
 //! Random sequences of writes, deletes, drops, backups, prunes and restores, with interruptions, wrong
 //! clocks and damaged files. The oracle is a copy of the map from the beginning of each backup.
 //!
+//! Some keys are counters, sets and maps. The node has a model of how their numbers merge.
+//!
 //! `SEEDS=1000` in the environment runs more of them.
 
 use std::collections::BTreeMap;
@@ -11,6 +13,7 @@ use dynamokv_backup::{
     Account, CreateOptions, Error, Mode, Outcome, Restore, RestoreOptions, create,
 };
 use dynamokv_storage::ObjectKey;
+use dynamokv_storage::crdt::SORT_PREFIX;
 use fastrand::Rng;
 use tempfile::TempDir;
 
@@ -20,6 +23,8 @@ use crate::map::{Accident, Bug, Keys, Map};
 const SEEDS: u64 = 40;
 const STEPS: usize = 60;
 const KEYSPACES: [&str; 2] = ["carts", "sessions"];
+/// The ends of the sort keys of a counter, two members and two fields.
+const ELEMENTS: [&[u8]; 5] = [b"c", b"sa", b"sb", b"ma", b"mb"];
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The error is a broken promise.
@@ -66,7 +71,7 @@ impl Model {
             match self.rng.u8(..20) {
                 0..5 => self.write(keyspace),
                 5..8 => self.back_up(keyspace).await?,
-                8..16 => self.restore(keyspace).await?,
+                8..16 => self.restore_and_retry(keyspace).await?,
                 16 => self.map.drop_keyspace(keyspace),
                 17 => self.damage(),
                 18 => self
@@ -87,7 +92,11 @@ impl Model {
     fn write(&mut self, keyspace: &str) {
         let deletes = self.rng.choice([0.1, 0.1, 1.0]).unwrap();
         for _ in 0..self.rng.u8(1..40) {
-            let key = ObjectKey::new(keyspace, vec![self.rng.u8(..16)]).unwrap();
+            let mut key = ObjectKey::new(keyspace, vec![self.rng.u8(..16)]).unwrap();
+            if key.key()[0] < 4 {
+                let element = self.rng.choice(ELEMENTS).unwrap();
+                key = key.with_sort([SORT_PREFIX, element].concat()).unwrap();
+            }
             self.map
                 .put(key, (self.rng.f32() >= deletes).then(|| self.rng.u64(..)));
         }
@@ -193,13 +202,25 @@ impl Model {
         Ok(())
     }
 
-    async fn restore(&mut self, keyspace: &'static str) -> Verdict {
+    /// Before an unfinished restore is retried, clients may write and a backup may be due.
+    async fn restore_and_retry(&mut self, keyspace: &'static str) -> Verdict {
+        let modes = [Mode::Fill, Mode::Merge, Mode::Overwrite, Mode::Overwrite];
+        let mode = self.rng.choice(modes).unwrap();
+        self.restore(keyspace, mode).await?;
+
+        let is_unfinished = self.map.claims.borrow().contains_key(keyspace);
+        if is_unfinished && self.rng.u8(..3) == 0 {
+            self.write(keyspace);
+            self.back_up(keyspace).await?;
+            self.restore(keyspace, mode).await?;
+        }
+        Ok(())
+    }
+
+    async fn restore(&mut self, keyspace: &'static str, mode: Mode) -> Verdict {
         let mut options = RestoreOptions::default();
         options.keyspaces = vec![(keyspace.to_owned(), keyspace.to_owned())];
-        options.mode = self
-            .rng
-            .choice([Mode::Fill, Mode::Merge, Mode::Overwrite, Mode::Overwrite])
-            .unwrap();
+        options.mode = mode;
         options.salvage = self.rng.u8(..3) == 0;
         options.anew = self.rng.u8(..8) == 0;
         options.random = self.rng.u32(..);
@@ -224,7 +245,7 @@ impl Model {
 
         match outcome {
             Ok(outcome) if outcome.gaps.is_empty() => {
-                self.check(keyspace, &meant, options.mode, outcome.account)
+                self.check(keyspace, &meant, &options, outcome.account)
             }
             _ => Ok(()),
         }
@@ -242,7 +263,14 @@ impl Model {
     }
 
     /// Checks that each key of a backup is back, or was named as lost, or counted as kept back.
-    fn check(&self, keyspace: &str, backup: &str, mode: Mode, account: Account) -> Verdict {
+    fn check(
+        &self,
+        keyspace: &str,
+        backup: &str,
+        options: &RestoreOptions,
+        account: Account,
+    ) -> Verdict {
+        let mode = options.mode;
         let mut expected = self.copies[backup].clone();
         expected.retain(|key, write| {
             key.keyspace().as_str() == keyspace
@@ -261,6 +289,15 @@ impl Model {
                 kept += 1;
             }
         }
+
+        if mode == Mode::Overwrite && !options.salvage {
+            for (key, found) in self.map.keys.borrow().iter() {
+                let is_reset = expected.keys().any(|saved| saved.token() == key.token());
+                let is_added = found.value.is_some() && !expected.contains_key(key);
+                ensure(!(is_reset && is_added), "a key is not back")?;
+            }
+        }
+
         ensure(
             account.kept == kept && account.total() == expected.len() as u64,
             "the account is wrong",
@@ -304,7 +341,12 @@ async fn a_restore_that_succeeds_has_brought_back_the_backup_that_was_meant() {
 
 #[tokio::test]
 async fn each_planted_bug_is_caught() {
-    for bug in [Bug::RecordsSkipped, Bug::ClaimIgnored, Bug::DropUnnoticed] {
+    for bug in [
+        Bug::RecordsSkipped,
+        Bug::ClaimIgnored,
+        Bug::DropUnnoticed,
+        Bug::SpanIgnored,
+    ] {
         let mut seed = 0;
         while Model::new(seed, Some(bug)).run().await != Err("a key is not back".to_owned()) {
             seed += 1;
