@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use dynamokv::api::crdt::Kind;
-use dynamokv::storage::crdt::{NUMBER, parse_number};
+use dynamokv::storage::crdt::{End, LIFETIME_SORT, Lifetime, NUMBER, parse_number};
 use dynamokv_objects::crdt::{element_of, sort_key};
 use dynamokv_rows::{Element, Expiry, Record, Value};
+use dynamokv_rpc::pb::RecordValue;
 
 use crate::content::Content;
 
@@ -27,10 +28,7 @@ pub(crate) fn shown_sort(sort: &Bytes) -> Content {
 
 /// Turns an item that stores an element into that element. Other records stay as they are.
 pub(crate) fn from_item(mut record: Record) -> Record {
-    let Some((kind, name)) = record.sort.as_ref().and_then(element_of) else {
-        return record;
-    };
-    let Some(kind) = dynamokv_rows::Kind::named(kind.name()) else {
+    let Some((kind, name)) = record.sort.as_ref().and_then(row_kind) else {
         return record;
     };
 
@@ -51,15 +49,36 @@ pub(crate) fn from_item(mut record: Record) -> Record {
     record
 }
 
+/// Returns the type and the name in the row of the item with this sort key.
+fn row_kind(sort: &Bytes) -> Option<(dynamokv_rows::Kind, Bytes)> {
+    if sort == LIFETIME_SORT {
+        return Some((dynamokv_rows::Kind::Expiry, Bytes::new()));
+    }
+    let (kind, name) = element_of(sort)?;
+    Some((dynamokv_rows::Kind::named(kind.name())?, name))
+}
+
+/// Returns the value by which the record of an element says when its whole key expires.
+pub(crate) fn expiry_note(end_ms: Option<u64>) -> RecordValue {
+    let lifetime = Lifetime::default().ending(end_ms.map_or(End::Never, End::At));
+    RecordValue {
+        content_type: Some(lifetime.content_type().to_string()),
+        ..RecordValue::default()
+    }
+}
+
 /// Reverses [`from_item`].
 pub(crate) fn into_item(mut record: Record) -> Result<Record, String> {
     let Some(element) = record.element.take() else {
         return Ok(record);
     };
-    let kind = Kind::named(element.kind.name()).ok_or("the type is unknown to this program")?;
-    record.sort = Some(sort_key(kind, &element.name));
+    record.sort = Some(match Kind::named(element.kind.name()) {
+        Some(kind) => sort_key(kind, &element.name),
+        None if element.kind == dynamokv_rows::Kind::Expiry => LIFETIME_SORT.into(),
+        None => return Err("the type is unknown to this program".into()),
+    });
 
-    if kind == Kind::Set || element.value.is_some() {
+    if element.number.is_none() || element.value.is_some() {
         let mut value = Value::default();
         value.bytes = element.value.unwrap_or_default();
         value.expiry = element.expiry;

@@ -16,7 +16,7 @@ pub struct Element {
     pub value: Option<Bytes>,
     /// The number of a counter or a field. A field has a value, a number, or both.
     pub number: Option<i64>,
-    /// When the member or the value expires. A number never does.
+    /// When the member, the value or the whole key expires. A number alone never does.
     pub expiry: Expiry,
 }
 
@@ -31,6 +31,8 @@ pub enum Kind {
     Set,
     /// Fields.
     Map,
+    /// No type: the row says when the counter, set or map in the next rows expires as a whole.
+    Expiry,
 }
 
 impl Kind {
@@ -40,12 +42,13 @@ impl Kind {
             Self::Counter => "counter",
             Self::Set => "set",
             Self::Map => "map",
+            Self::Expiry => "expiry",
         }
     }
 
     /// Returns the type of this name, in any case.
     pub fn named(name: &str) -> Option<Self> {
-        let mut all = [Self::Counter, Self::Set, Self::Map].into_iter();
+        let mut all = [Self::Counter, Self::Set, Self::Map, Self::Expiry].into_iter();
         all.find(|kind| kind.name().eq_ignore_ascii_case(name))
     }
 
@@ -54,6 +57,7 @@ impl Kind {
             Self::Counter => "a counter has a number, and no member, field or value",
             Self::Set => "a row of a set has a member, and no field, number or value",
             Self::Map => "a row of a map has a field with a number or a value, and no member",
+            Self::Expiry => "an expiry has a time, and no member, field, number or value",
         }
     }
 }
@@ -84,22 +88,26 @@ impl Parts {
 
         let has_number = self.number.is_some();
         let has_value = self.value.is_some();
+        let is_time = self.expiry != Expiry::Unstated && self.value.iter().all(Bytes::is_empty);
         let name = match (kind, self.member, self.field) {
             (Kind::Counter, None, None) if has_number && !has_value => Bytes::new(),
             (Kind::Set, Some(member), None) if !has_number && !has_value => member,
             (Kind::Map, None, Some(field)) if has_number || has_value => field,
+            (Kind::Expiry, None, None) if is_time && !has_number => Bytes::new(),
             _ => return Err(format!("{}; correct the row, or its type", kind.rule())),
         };
 
         let expiry = match self.expiry {
             expiry if has_value || !has_number => expiry,
-            Expiry::At(_) => return Err("a number cannot expire; remove the expiry".into()),
+            Expiry::At(_) => {
+                return Err("a number cannot expire; give its key a row of the type expiry".into());
+            }
             _ => Expiry::Unstated,
         };
         Ok(Element {
             kind,
             name,
-            value: self.value,
+            value: self.value.filter(|_| kind != Kind::Expiry),
             number: self.number,
             expiry,
         })

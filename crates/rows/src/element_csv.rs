@@ -24,7 +24,7 @@ const COLUMNS: [&str; 7] = [
 pub(crate) fn labelled_rows(element: &Element) -> Vec<(&'static str, Value)> {
     let mut rows = Vec::new();
 
-    if element.kind == Kind::Set || element.value.is_some() {
+    if matches!(element.kind, Kind::Set | Kind::Expiry) || element.value.is_some() {
         let value = Value {
             bytes: element.value.clone().unwrap_or_default(),
             content_type: None,
@@ -91,7 +91,7 @@ fn parts_of(label: &str, name: Option<Bytes>, value: Value) -> Result<Parts, Str
             parts.member = parts.field.take();
             parts.value = Some(value.bytes).filter(|bytes| !bytes.is_empty());
         }
-        Some(Kind::Map) => parts.value = Some(value.bytes),
+        Some(Kind::Map | Kind::Expiry) => parts.value = Some(value.bytes),
         Some(Kind::Counter) | None => parts.number = Some(number(&value.bytes)?),
     }
     Ok(parts)

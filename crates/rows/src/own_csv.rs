@@ -36,7 +36,7 @@ pub(crate) fn write_element(
     element: &Element,
     delimiter: char,
 ) -> io::Result<()> {
-    let name = (element.kind != Kind::Counter).then_some(&element.name[..]);
+    let name = matches!(element.kind, Kind::Set | Kind::Map).then_some(&element.name[..]);
     let rows = element_csv::labelled_rows(element);
     let rows = rows.iter().map(|(label, value)| (label, value));
     write_rows(out, key, name, rows, delimiter)

@@ -34,6 +34,8 @@ pub(crate) fn write_element(out: &mut impl Write, key: &[u8], element: &Element)
     write_field(out, ",", "type", element.kind.name().as_bytes())?;
     match element.kind {
         Kind::Counter => {}
+        // Earlier releases refuse a whole file whose first row has no value.
+        Kind::Expiry => write_field(out, ",", "value", b"")?,
         Kind::Set => write_field(out, ",", "member", &element.name)?,
         Kind::Map => write_field(out, ",", "field", &element.name)?,
     }
@@ -104,8 +106,15 @@ struct Sibling {
 /// Returns whether the fields have a key and a value or element, as a line of an export has.
 pub(crate) fn resembles(names: &[String]) -> bool {
     let has = |wanted: &[&str]| names.iter().any(|name| wanted.contains(&name.as_str()));
-    let is_element =
-        has(&["type"]) && has(&["member", "member_base64", "field", "field_base64", "number"]);
+    let is_element = has(&["type"])
+        && has(&[
+            "member",
+            "member_base64",
+            "field",
+            "field_base64",
+            "number",
+            "expires_ms",
+        ]);
     has(&["key", "key_base64"]) && (is_element || has(&["values", "value", "value_base64"]))
 }
 

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::Token;
+use dynamokv::storage::crdt::LIFETIME_SORT;
+use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::{Expiry, Format, Record, Value, Writer};
 use dynamokv_rpc::pb;
 use tokio::sync::mpsc;
@@ -167,8 +169,21 @@ fn write(
     mut pages: mpsc::Receiver<Vec<pb::Record>>,
 ) -> io::Result<u64> {
     let mut count = 0;
+    let mut expiry = None;
     while let Some(page) = pages.blocking_recv() {
         for record in page.into_iter().filter(|record| !record.values.is_empty()) {
+            if record.sort == LIFETIME_SORT {
+                expiry = Some(record);
+                continue;
+            }
+
+            // The expiry of a key is written only if an element follows.
+            if let Some(expiry) = expiry.take()
+                && expiry.key == record.key
+                && element_of(&record.sort).is_some()
+            {
+                writer.write(&row_of(expiry))?;
+            }
             writer.write(&row_of(record))?;
             count += 1;
         }

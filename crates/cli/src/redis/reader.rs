@@ -56,6 +56,8 @@ pub(crate) struct Reader<'a> {
     connection: &'a mut Connection,
     value_bytes_max: usize,
     has_field_ttls: bool,
+    /// Whether the values are for a keyspace that keeps siblings.
+    as_elements: bool,
     attempts: u32,
     /// A key returns here if its type changes.
     unmeasured: Vec<Bytes>,
@@ -70,11 +72,13 @@ impl<'a> Reader<'a> {
         keys: Vec<Bytes>,
         value_bytes_max: usize,
         has_field_ttls: bool,
+        as_elements: bool,
     ) -> Self {
         Self {
             connection,
             value_bytes_max,
             has_field_ttls,
+            as_elements,
             attempts: 0,
             unmeasured: keys,
             small: VecDeque::new(),
@@ -116,6 +120,10 @@ impl<'a> Reader<'a> {
                 continue;
             };
             match Kind::named(&name) {
+                Some(Kind::List | Kind::SortedSet) if self.as_elements => {
+                    let cause = "lists and sorted sets need a linearizable keyspace";
+                    self.outcomes.push((key, Outcome::Left(cause.to_owned())));
+                }
                 Some(kind) => typed.push((key, kind)),
                 None if name == "none" => self.end(key, Ok(None)),
                 None => {
@@ -190,7 +198,8 @@ impl<'a> Reader<'a> {
 
         for (measured, replies) in group.into_iter().zip(replies.as_chunks().0) {
             let value = executed(replies).and_then(|[value, ttl]| {
-                let mut builder = Builder::new(measured.kind, self.value_bytes_max);
+                let mut builder =
+                    Builder::new(measured.kind, self.value_bytes_max, self.as_elements);
                 builder.add(strings(value)?)?;
                 builder.finish(ttl, read_at)
             });
@@ -238,7 +247,7 @@ impl<'a> Reader<'a> {
     /// Reads up to the end of the value, or up to its limit. The inner error concerns only this key.
     async fn read_pages(&mut self, measured: &Measured) -> Result<Result<Builder, Reply>> {
         let Measured { key, kind, .. } = measured;
-        let mut builder = Builder::new(*kind, self.value_bytes_max);
+        let mut builder = Builder::new(*kind, self.value_bytes_max, self.as_elements);
         let mut cursor = 0;
         loop {
             let command = kind.read_page(key, cursor, measured.elements_of_a_page());

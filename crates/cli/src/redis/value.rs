@@ -1,8 +1,10 @@
 //! The five types: the commands that read each from Redis, and those that build it as it is stored.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dynamokv::api::crdt;
 use dynamokv_redis_core::{Change, Command, Context, Key, Reply};
 
 use super::connection::{TOO_LONG, scanned, strings};
@@ -83,8 +85,7 @@ impl Kind {
 
 /// A value as a keyspace stores it.
 pub(crate) struct Value {
-    pub(crate) body: Bytes,
-    pub(crate) media_type: Option<String>,
+    pub(crate) form: Form,
     /// What was left of its TTL at `read_at`, or later.
     pub(crate) ttl: Option<Duration>,
     pub(crate) read_at: Instant,
@@ -92,24 +93,44 @@ pub(crate) struct Value {
     pub(super) fields: Vec<Bytes>,
 }
 
-/// Builds a value by the commands that a Redis client would send.
+pub(crate) enum Form {
+    Whole {
+        body: Bytes,
+        media_type: Option<String>,
+    },
+    /// The members of a set, or the fields of a map with their bytes.
+    Elements(crdt::Kind, BTreeMap<Bytes, Bytes>),
+}
+
+/// Builds a value by the commands that a Redis client would send, or collects its elements.
 pub(super) struct Builder {
     kind: Kind,
     key: Key,
     fields: Vec<Bytes>,
+    /// The type whose elements are collected, in place of building `key`.
+    crdt: Option<crdt::Kind>,
+    elements: BTreeMap<Bytes, Bytes>,
+    bytes_left: usize,
 }
 
 impl Builder {
     /// The stored value does not depend on the name of its key.
     const NAME: Bytes = Bytes::from_static(b"key");
 
-    pub(super) fn new(kind: Kind, bytes_max: usize) -> Self {
+    pub(super) fn new(kind: Kind, bytes_max: usize, as_elements: bool) -> Self {
         let mut context = Context::at(0);
         context.value_bytes_max = bytes_max;
         Self {
             kind,
             key: Key::new(Self::NAME, None, context),
             fields: Vec::new(),
+            crdt: match kind {
+                Kind::Set if as_elements => Some(crdt::Kind::Set),
+                Kind::Hash if as_elements => Some(crdt::Kind::Map),
+                _ => None,
+            },
+            elements: BTreeMap::new(),
+            bytes_left: bytes_max,
         }
     }
 
@@ -130,6 +151,10 @@ impl Builder {
             }
         };
 
+        if self.crdt.is_some() {
+            return self.collect(strings);
+        }
+
         for chunk in strings.chunks(STRINGS_AT_ONCE) {
             let mut words = on_key(name, &Self::NAME, &[]);
             words.extend_from_slice(chunk);
@@ -142,6 +167,18 @@ impl Builder {
         Ok(())
     }
 
+    fn collect(&mut self, strings: Vec<Bytes>) -> Result<(), Reply> {
+        let bytes = strings.iter().map(Bytes::len).sum();
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(TOO_LONG)?;
+
+        let mut strings = strings.into_iter().peekable();
+        while let Some(name) = strings.next() {
+            let bytes = strings.next_if(|_| self.kind == Kind::Hash);
+            self.elements.insert(name, bytes.unwrap_or_default());
+        }
+        Ok(())
+    }
+
     /// Returns the value, given the reply to a `PTTL` that was sent at `read_at`; `None` if the key
     /// is gone.
     pub(super) fn finish(self, ttl: Reply, read_at: Instant) -> Result<Option<Value>, Reply> {
@@ -150,16 +187,19 @@ impl Builder {
             Reply::Integer(ms) => u64::try_from(ms).ok().map(Duration::from_millis),
             other => return Err(other),
         };
-        let Change::Write {
-            body, media_type, ..
-        } = self.key.finish()
-        else {
-            return Ok(None);
+        let form = match (self.crdt, self.key.finish()) {
+            (Some(kind), _) => Form::Elements(kind, self.elements),
+            (
+                None,
+                Change::Write {
+                    body, media_type, ..
+                },
+            ) => Form::Whole { body, media_type },
+            (None, _) => return Ok(None),
         };
 
         Ok(Some(Value {
-            body,
-            media_type,
+            form,
             ttl,
             read_at,
             fields: self.fields,

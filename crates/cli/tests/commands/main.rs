@@ -5,6 +5,7 @@ mod activity;
 mod backups;
 mod cancels;
 mod certs;
+mod crdt_records;
 mod crdts;
 mod degraded;
 mod disasters;
@@ -23,6 +24,7 @@ mod memory;
 mod names;
 mod operators;
 mod orders;
+mod pairs;
 #[path = "../program/mod.rs"]
 mod program;
 mod redis_import;

@@ -431,3 +431,32 @@ async fn other_sources_get_advice() {
     let arguments = format!("redis://{} --wait-ms 50", silent.local_addr().unwrap());
     assert_says(&scene.import(&arguments, 4).await, "no answer within 50 ms");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_with_siblings_gets_counters_sets_and_maps() {
+    let mut scene = Scene::new(1, "").await;
+    scene.nodes[0]
+        .client()
+        .await_setting("format-9", Some("on"))
+        .await;
+    scene
+        .fill("SETEX n 900 7; SET m 1; SET text 007; HSET h a 2 b x; EXPIRE h 900; RPUSH l a")
+        .await;
+    scene.repeat(1_100, "'SADD', 's', i").await;
+    scene.target.check("SELECT default", "+OK").await;
+    let commands = "GET m; GET text; HGETALL h; SCARD s; TTL s; INCR n; HINCRBY h a 1";
+
+    let output = scene.import("redis://SOURCE -k default", 2).await;
+    assert_says(&output, "key \"l\": lists and sorted sets need");
+    scene.assert_same(commands).await;
+    for command in ["TTL n", "TTL h"] {
+        assert!((800..=900).contains(&number(&mut scene.target, command).await));
+    }
+
+    scene
+        .fill("DEL l; SET m word; HDEL h b; PERSIST h; SREM s 1 500")
+        .await;
+    scene.import("redis://SOURCE -k default", 0).await;
+    scene.assert_same(commands).await;
+    scene.assert_same("TTL h").await;
+}

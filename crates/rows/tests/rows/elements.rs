@@ -6,6 +6,7 @@ use crate::{assert_begin, keyed, read, records, shown, write};
 
 const JSON: &str = r#"{"key":"likes","type":"counter","number":-42}
 {"key":"online","type":"set","member":"ada","expires_ms":1000}
+{"key":"cart","type":"expiry","value":"","expires_ms":2000}
 {"key":"cart","type":"map","field":"milk","number":2}
 {"key":"cart","type":"map","field":"tea","number":1,"value":"green","expires_ms":null}
 "#;
@@ -18,6 +19,7 @@ fn all_forms_say_the_same() {
     let exported = "\u{feff}key,sort,value,content_type,expires,sibling\r\n\
                     likes,,'-42,,,counter\r\n\
                     online,ada,,,'1970-01-01T00:00:01.000Z,set\r\n\
+                    cart,,,,'1970-01-01T00:00:02.000Z,expiry\r\n\
                     cart,milk,'2,,,map-counter\r\n\
                     cart,tea,green,,,map\r\n\
                     cart,tea,'1,,,map-counter\r\n";
@@ -26,6 +28,7 @@ fn all_forms_say_the_same() {
     let by_hand = "Key;Type;Member;Field;Number;Value;Expires\n\
                    likes;Counter;;;-42;;\n\
                    online;set;ada;;;;1970-01-01T00:00:01Z\n\
+                   cart;expiry;;;;;2000ms\n\
                    cart;map;;milk; +2;;\n\
                    cart;map;;tea;1;green;\n";
     for file in [exported, by_hand] {

@@ -25,6 +25,9 @@ pub(super) async fn show(path: &Path, args: &ImportArgs, screen: &Screen) -> Res
         progress.advance(rows.len(), None);
         for row in rows {
             match row.record {
+                Ok(_) if row.key_expires_ms.is_some_and(|ms| past.contains(&ms)) => {
+                    preview.records.expired += 1
+                }
                 Ok(record) if record.values.iter().all(has_expired) => preview.records.expired += 1,
                 Ok(record) => preview.add(row.line, &record),
                 Err(cause) => {

@@ -1,6 +1,8 @@
 //! Writes the rows of a file or a pipe into a keyspace.
 
+use std::mem::replace;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_client::Reason;
@@ -8,14 +10,22 @@ use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::Format;
 use dynamokv_rpc::pb::Record;
 
-use super::input::Input;
+use super::input::{Input, Row};
 use super::rejects::Rejects;
+use super::target;
 use crate::args::ImportArgs;
 use crate::bulk::{Loader, Nodes, Pace, Progress};
 use crate::command::{connected, printed};
+use crate::element::expiry_note;
 use crate::error::{Error, Result};
 use crate::output::Screen;
 use crate::view::{Imported, Tally};
+
+/// The media types of the collections of Redis that are stored as one value.
+const COLLECTIONS: &str = "application/vnd.dynamokv.";
+const UNREADABLE: &str = "Redis clients cannot read this collection in a keyspace that keeps \
+    siblings; import it into a linearizable keyspace, or use `dynamokv import redis://HOST -k NAME` \
+    to turn hashes and sets into maps and sets";
 
 pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> Result<()> {
     let mut input = Input::open(path, args).await?;
@@ -29,19 +39,19 @@ pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> R
     let mut rejects = Rejects::new(args, Some(path), ending, input.header.clone())?;
 
     let method = super::method(args);
-    let mut loader = Loader::new(nodes, Pace::new(args.rate));
+    let mut loader = Loader::new(Arc::clone(&nodes), Pace::new(args.rate));
     let progress = Progress::new("importing", screen);
-    let mut has_elements = false;
+    let mut checks = Checks {
+        args,
+        nodes: &nodes,
+        has_elements: false,
+        has_expiries: false,
+        keeps_siblings: None,
+    };
     while let Some(rows) = input.next().await {
         progress.advance(rows.len(), None);
-        for row in rows {
-            if !has_elements
-                && let Ok(record) = &row.record
-                && element_of(&record.sort).is_some()
-            {
-                has_elements = true;
-                check_release(args, record).await?;
-            }
+        for mut row in rows {
+            checks.prepare(&mut row).await?;
 
             let source = (row.line, row.text);
             match row.record {
@@ -71,6 +81,48 @@ pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> R
             "correct them in {file}, and import that with the same options"
         ))),
         (None, None) => Ok(()),
+    }
+}
+
+/// Asks the cluster whether it can serve a kind of row, at the first row of that kind.
+struct Checks<'a> {
+    args: &'a ImportArgs,
+    nodes: &'a Nodes,
+    has_elements: bool,
+    has_expiries: bool,
+    keeps_siblings: Option<bool>,
+}
+
+impl Checks<'_> {
+    /// Completes the record of a row, or replaces it by the cause for which it is rejected.
+    async fn prepare(&mut self, row: &mut Row) -> Result<()> {
+        let Ok(record) = &mut row.record else {
+            return Ok(());
+        };
+        if element_of(&record.sort).is_some() && !replace(&mut self.has_elements, true) {
+            check_release(self.args, record).await?;
+        }
+
+        if let Some(end_ms) = row.key_expires_ms {
+            if !replace(&mut self.has_expiries, true) {
+                target::check_reads_notes(self.nodes).await?;
+            }
+            record
+                .values
+                .push(expiry_note(Some(end_ms).filter(|ms| *ms > 0)));
+        }
+
+        let mut media_types = record.values.iter().flat_map(|value| &value.content_type);
+        if media_types.any(|media_type| media_type.starts_with(COLLECTIONS)) {
+            if self.keeps_siblings.is_none() {
+                let facts = target::facts(self.nodes, &record.keyspace).await?;
+                self.keeps_siblings = Some(facts.keeps_siblings);
+            }
+            if self.keeps_siblings == Some(true) {
+                row.record = Err(UNREADABLE.to_owned());
+            }
+        }
+        Ok(())
     }
 }
 

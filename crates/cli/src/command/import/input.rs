@@ -5,12 +5,14 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use bytes::Bytes;
+use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv_rows::{Expiry, Format, Reader, Warning};
 use dynamokv_rpc::pb;
 use tokio::sync::mpsc;
 
 use super::ROW_BYTES_MAX;
 use super::duplicates::Duplicates;
+use super::key_expiry::KeyExpiry;
 use crate::args::ImportArgs;
 use crate::element;
 use crate::error::{Error, Result};
@@ -30,6 +32,7 @@ pub(super) struct Input {
     pub(super) duplicates: Duplicates,
     /// The cause for which the rows have ended before the input has.
     pub(super) failure: Option<Error>,
+    key_expiry: KeyExpiry,
     messages: mpsc::Receiver<Message>,
 }
 
@@ -37,10 +40,15 @@ pub(super) struct Row {
     pub(super) line: u64,
     pub(super) text: Bytes,
     pub(super) record: Result<pb::Record, String>,
+    /// When the whole key of an element expires, if the file says so; 0 means never.
+    pub(super) key_expires_ms: Option<u64>,
 }
 
 enum Message {
-    Rows(Vec<dynamokv_rows::Row>),
+    Rows {
+        rows: Vec<dynamokv_rows::Row>,
+        are_last: bool,
+    },
     End {
         warnings: Vec<Warning>,
         failure: Option<dynamokv_rows::Error>,
@@ -72,6 +80,7 @@ impl Input {
             header: reader.header(),
             duplicates: Duplicates::default(),
             failure: None,
+            key_expiry: KeyExpiry::default(),
             messages,
         };
         // No blocking task: the program must be able to end while a pipe is silent.
@@ -82,8 +91,16 @@ impl Input {
     /// Returns the next rows. After the last, it prints the warnings about the whole input.
     pub(super) async fn next(&mut self) -> Option<Vec<Row>> {
         match self.messages.recv().await {
-            Some(Message::Rows(rows)) => {
-                return Some(rows.into_iter().map(|row| self.convert(row)).collect());
+            Some(Message::Rows { rows, are_last }) => {
+                let mut converted = Vec::new();
+                for row in rows {
+                    let row = self.convert(row);
+                    self.key_expiry.pass(row, &mut converted);
+                }
+                if are_last {
+                    converted.extend(self.key_expiry.finish());
+                }
+                return Some(converted);
             }
             Some(Message::End { warnings, failure }) => {
                 for warning in warnings {
@@ -101,13 +118,16 @@ impl Input {
 
     fn convert(&mut self, row: dynamokv_rows::Row) -> Row {
         let record = record_of(&self.keyspace, row.record);
-        if let Ok(record) = &record {
+        if let Ok(record) = &record
+            && record.sort != LIFETIME_SORT
+        {
             self.duplicates.check(&self.name, row.line, record);
         }
         Row {
             line: row.line,
             text: row.text,
             record,
+            key_expires_ms: None,
         }
     }
 }
@@ -139,13 +159,20 @@ fn read(mut reader: Reader<impl Read>, to: &mpsc::Sender<Message>) -> Option<()>
 
         if chunk.len() >= CHUNK_ROWS || bytes >= CHUNK_BYTES {
             bytes = 0;
-            to.blocking_send(Message::Rows(std::mem::take(&mut chunk)))
-                .ok()?;
+            to.blocking_send(Message::Rows {
+                rows: std::mem::take(&mut chunk),
+                are_last: false,
+            })
+            .ok()?;
         }
     };
 
     let warnings = reader.warnings().to_vec();
-    to.blocking_send(Message::Rows(chunk)).ok()?;
+    to.blocking_send(Message::Rows {
+        rows: chunk,
+        are_last: true,
+    })
+    .ok()?;
     to.blocking_send(Message::End { warnings, failure }).ok()
 }
 

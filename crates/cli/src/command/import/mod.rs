@@ -4,6 +4,7 @@ mod dry_run;
 mod duplicates;
 mod file;
 mod input;
+mod key_expiry;
 mod redis;
 mod rejects;
 mod target;

@@ -11,9 +11,10 @@ use super::KEY_CHARACTERS_SHOWN;
 use super::rejects::Rejects;
 use super::target::{Target, is_database};
 use crate::args::ImportArgs;
-use crate::bulk::{Loader, Nodes, Pace, Progress};
+use crate::bulk::{Loader, Method, Nodes, Pace, Progress};
 use crate::command::printed;
 use crate::content::Content;
+use crate::element;
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 use crate::redis::{Connection, Info, Outcome, Reader, Url};
@@ -181,7 +182,7 @@ impl Import<'_> {
             if let Some(first) = keys.first() {
                 let target = match &mut target {
                     Some(target) => target,
-                    none => none.insert(Target::probe(&self.nodes, keyspace, first).await?),
+                    none => none.insert(Target::open(&self.nodes, keyspace, first).await?),
                 };
                 self.copy_keys(database, keys, target, &mut loader).await?;
             }
@@ -207,7 +208,13 @@ impl Import<'_> {
         loader: &mut Loader<()>,
     ) -> Result<()> {
         let limit = target.value_bytes_max;
-        let mut reader = Reader::new(&mut self.connection, keys, limit, self.has_field_ttls);
+        let mut reader = Reader::new(
+            &mut self.connection,
+            keys,
+            limit,
+            self.has_field_ttls,
+            target.keeps_siblings,
+        );
         while let Some(outcomes) = reader.next().await? {
             self.keys_read += outcomes.len() as u64;
             let share = self.keys_read as f64 / self.keys_expected.max(1) as f64;
@@ -216,8 +223,14 @@ impl Import<'_> {
             for (key, outcome) in outcomes {
                 match outcome {
                     Outcome::Read(value) => {
-                        let record = target.record(key, value);
-                        loader.add(super::method(self.args), record, ()).await?;
+                        for record in target.records(&key, value, self.args.ttl) {
+                            // `--ttl` is for whole keys, not for their members.
+                            let method = match record.sort.is_empty() {
+                                true => super::method(self.args),
+                                false => Method::Import(None),
+                            };
+                            loader.add(method, record, ()).await?;
+                        }
                     }
                     Outcome::Gone => loader.loaded.expired += 1,
                     Outcome::Left(cause) => reject(&mut self.rejects, database, &key, &cause)?,
@@ -230,8 +243,16 @@ impl Import<'_> {
 }
 
 fn reject_refused(rejects: &mut Rejects, database: u32, loader: &mut Loader<()>) -> Result<()> {
-    let mut refused = loader.loaded.refused.drain(..);
-    refused.try_for_each(|(record, (), cause)| reject(rejects, database, &record.key, &cause))
+    for (record, (), mut cause) in loader.loaded.refused.drain(..) {
+        if let Some(element) = element::describe(&record.sort) {
+            cause = format!(
+                "{}: {cause}",
+                Content::Text(element).abridged(KEY_CHARACTERS_SHOWN)
+            );
+        }
+        reject(rejects, database, &record.key, &cause)?;
+    }
+    Ok(())
 }
 
 fn reject(rejects: &mut Rejects, database: u32, key: &[u8], cause: &str) -> Result<()> {

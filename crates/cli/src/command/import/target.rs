@@ -3,6 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dynamokv::api::crdt::Kind;
+use dynamokv::storage::crdt::{NUMBER, parse_number};
+use dynamokv_backup::Spans;
+use dynamokv_objects::crdt::sort_key;
 use dynamokv_redis::inquiry::{Facts, Inquiry};
 use dynamokv_redis_core::{Answer, Command, Program, Protocol, Reply};
 use dynamokv_rpc::pb;
@@ -10,8 +14,9 @@ use prost::Message;
 
 use super::ROW_BYTES_MAX;
 use crate::bulk::{Nodes, Services};
+use crate::element::expiry_note;
 use crate::error::{Error, Result};
-use crate::redis::{Value, exceeded_limit, on_key};
+use crate::redis::{Form, Value, exceeded_limit, on_key};
 
 /// Ends the key of the probe, so that it is no key of a user.
 const PROBE_SUFFIX: &[u8] = b"\0dynamokv import probe";
@@ -23,16 +28,49 @@ const TTL_MAX: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);
 pub(super) struct Target {
     keyspace: String,
     pub(super) value_bytes_max: usize,
+    /// Whether integers, sets and hashes become counters, sets and maps.
+    pub(super) keeps_siblings: bool,
     /// The time of the cluster shortly before `probed_at`, since the Unix epoch.
     time: Duration,
     probed_at: Instant,
 }
 
 impl Target {
+    /// Finds out how a keyspace takes the keys of Redis, of which `first_key` is one.
+    pub(super) async fn open(nodes: &Nodes, keyspace: &str, first_key: &[u8]) -> Result<Self> {
+        let facts = facts(nodes, keyspace).await?;
+        if !facts.keeps_siblings {
+            return Self::probe(nodes, keyspace, first_key).await;
+        }
+
+        // Its kind decides which commands work, and cannot be changed once it has keys.
+        if !facts.is_created && keyspace != "default" {
+            let message = format!("keyspace {keyspace:?} was not created");
+            return Err(Error::Usage(message).with_hint(format!(
+                "run `dynamokv keyspace create {keyspace}` for counters, sets and maps; add \
+                 `--kind linearizable` for all types of Redis, or `--last-writer` for a cache"
+            )));
+        }
+        check_reads_notes(nodes).await?;
+
+        let read =
+            |node: Services, request| async { node.recovery().read_cluster_state(request).await };
+        let state = nodes
+            .call(None, &pb::ReadClusterStateRequest::default(), read)
+            .await?;
+        Ok(Self {
+            keyspace: keyspace.to_owned(),
+            value_bytes_max: ROW_BYTES_MAX,
+            keeps_siblings: true,
+            time: Duration::from_millis(state.now_ms),
+            probed_at: Instant::now(),
+        })
+    }
+
     /// Sends the keyspace a write of Redis that leaves no value. It creates the keyspace of a
     /// database, and is refused by one that Redis clients cannot use. Its key begins as `first_key`
     /// does, since the caller's role may be limited to a prefix.
-    pub(super) async fn probe(nodes: &Nodes, keyspace: &str, first_key: &[u8]) -> Result<Self> {
+    async fn probe(nodes: &Nodes, keyspace: &str, first_key: &[u8]) -> Result<Self> {
         let prefix = &first_key[..first_key.len().min(PROBE_PREFIX_BYTES_MAX)];
         let key = Bytes::from([prefix, PROBE_SUFFIX].concat());
         let commands = [
@@ -55,29 +93,98 @@ impl Target {
             keyspace: keyspace.to_owned(),
             // A last-writer keyspace has no `SETRANGE`. Its nodes refuse what is too large.
             value_bytes_max: exceeded_limit(refusal).unwrap_or(ROW_BYTES_MAX),
+            keeps_siblings: false,
             time: Duration::from_millis(end_ms.unsigned_abs().saturating_sub(PROBE_TTL_MS)),
             probed_at: Instant::now(),
         })
     }
 
-    /// Returns the record of a value. Its end is a time of the cluster, so neither a wait before the
-    /// write nor the time of day on another machine prolongs it.
-    pub(super) fn record(&self, key: Bytes, value: Value) -> pb::Record {
+    /// Returns the records that replace a key by a value. `ttl` is for a counter, set or map that
+    /// has none.
+    pub(super) fn records(
+        &self,
+        key: &Bytes,
+        value: Value,
+        ttl: Option<Duration>,
+    ) -> Vec<pb::Record> {
+        // An end is a time of the cluster, so neither a wait before the write nor the time of day
+        // on another machine prolongs it.
         let read_at = self.time + value.read_at.duration_since(self.probed_at);
-        let end = value.ttl.map(|ttl| read_at + ttl.min(TTL_MAX));
+        let end_ms = |ttl: Duration| (read_at + ttl.min(TTL_MAX)).as_millis() as u64;
+        let key_ttl = value.ttl.or(ttl.filter(|ttl| !ttl.is_zero()));
 
-        pb::Record {
+        let record = |sort, value, content_type, expires_ms| pb::Record {
             keyspace: self.keyspace.clone(),
-            key,
+            key: key.clone(),
+            sort,
             values: vec![pb::RecordValue {
-                value: value.body,
-                content_type: value.media_type,
-                expires_ms: end.map(|end| end.as_millis() as u64),
+                value,
+                content_type,
+                expires_ms,
                 time_ms: 0,
             }],
             ..pb::Record::default()
+        };
+        let element = |sort, bytes, content_type| {
+            let mut element = record(sort, bytes, content_type, None);
+            element.values.push(expiry_note(key_ttl.map(end_ms)));
+            element
+        };
+
+        let records = match value.form {
+            Form::Elements(kind, elements) => elements
+                .into_iter()
+                .map(|(name, bytes)| element(sort_key(kind, &name), bytes, None))
+                .collect(),
+            Form::Whole { body, .. } if self.keeps_siblings && parse_number(&body).is_some() => {
+                vec![element(
+                    sort_key(Kind::Counter, b""),
+                    body,
+                    Some(NUMBER.to_owned()),
+                )]
+            }
+            Form::Whole { body, media_type } => {
+                vec![record(
+                    Bytes::new(),
+                    body,
+                    media_type,
+                    value.ttl.map(end_ms),
+                )]
+            }
+        };
+        if !self.keeps_siblings {
+            return records;
         }
+
+        let mut spans = Spans::default();
+        let mut marked = Vec::from_iter(records.into_iter().filter_map(|it| spans.push(it)));
+        marked.extend(spans.finish());
+        marked
     }
+}
+
+/// Returns what a node says of a keyspace; the defaults if it refuses to tell this caller.
+pub(super) async fn facts(nodes: &Nodes, keyspace: &str) -> Result<Facts> {
+    let mut inquiry = Inquiry::default();
+    inquiry.accepts_siblings = true;
+
+    match send(nodes, keyspace, Bytes::new(), inquiry.into_program()).await {
+        Err(error) if error.is_not_done() => Err(error),
+        answer => Ok(answer.unwrap_or_default()),
+    }
+}
+
+/// Fails if a node may be of a release that cannot expire or replace a whole counter, set or map.
+pub(super) async fn check_reads_notes(nodes: &Nodes) -> Result<()> {
+    let is_on = |setting: &pb::ClusterSetting| setting.name == "format-9" && setting.value == "on";
+    if nodes.settings().await?.settings.iter().any(is_on) {
+        return Ok(());
+    }
+
+    let message = "this cluster cannot expire or replace a whole counter, set or map yet";
+    Err(Error::Refused(message.to_owned()).with_hint(
+        "upgrade all nodes, and wait or run `dynamokv settings format-9=on`; then retry the import",
+    ))
 }
 
 /// Returns whether Redis clients get a keyspace that has the name of a database as that database.

@@ -1,0 +1,114 @@
+//! Whole counters, sets and maps, with their expiry, in backups and files.
+
+use std::fs;
+
+use crate::backups::{export, fails, place, run};
+use crate::program::{Dynamokv, exit, single};
+use crate::support::TestNode;
+
+const CART: &str = r#"{"key":"cart","type":"expiry","value":"","expires_ms":4102444800000}
+{"key":"cart","type":"map","field":"milk","number":2}
+{"key":"cart","type":"map","field":"tea","value":"green","expires_ms":null}
+"#;
+
+async fn start() -> (TestNode, Dynamokv) {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    node.client().await_setting("format-9", Some("on")).await;
+    run(&shell, "keyspace create carts --crdt-ttl 1h").await;
+    (node, shell)
+}
+
+/// Returns the exit code, and the rejected rows.
+async fn import(shell: &Dynamokv, keyspace: &str, rows: &str) -> (i32, String) {
+    let (_folder, rejects) = place();
+    let args = ["import", "-k", keyspace, "--rejects", &rejects];
+    let output = shell.run_with_input(&args, rows.as_bytes()).await;
+    (
+        exit(&output),
+        fs::read_to_string(rejects).unwrap_or_default(),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
+    let (_folder, place) = place();
+    let (_node, shell) = start().await;
+    let member = |name| format!("{{\"key\":\"tags\",\"type\":\"set\",\"member\":\"{name}\"}}\n");
+    import(
+        &shell,
+        "app",
+        &String::from_iter((1..1_200).step_by(2).map(member)),
+    )
+    .await;
+    import(&shell, "app", CART).await;
+    run(&shell, "set remove -k app tags 7").await;
+    let saved = export(&shell, "app").await;
+    run(&shell, &format!("backup create --to {place}")).await;
+
+    import(&shell, "app", &String::from_iter((0..1_200).map(member))).await;
+    for line in [
+        "set add -k app tags z",
+        "map delete -k app cart",
+        "counter add -k app cart",
+    ] {
+        run(&shell, line).await;
+    }
+
+    run(
+        &shell,
+        &format!("backup restore --from {place} --yes --overwrite"),
+    )
+    .await;
+    assert_eq!(export(&shell, "app").await, saved);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_has_expiries_and_the_ttl_of_its_keyspace() {
+    let (_folder, place) = place();
+    let (_node, shell) = start().await;
+    import(&shell, "carts", CART).await;
+    run(
+        &shell,
+        &format!("backup create --to {place} --keyspaces carts"),
+    )
+    .await;
+
+    let verified = shell.text(&["backup", "verify", "--from", &place]).await;
+    assert!(verified.contains(" 2 keys"), "{verified}");
+    let folder = fs::read_dir(&place).unwrap().next().unwrap().unwrap();
+    let manifest = fs::read_to_string(folder.path().join("manifest.json")).unwrap();
+    assert!(manifest.contains(r#""format": 2"#));
+
+    let restore = format!("backup restore --from {place} --yes --keyspaces carts");
+    run(&shell, &format!("{restore}=copy")).await;
+    assert_eq!(export(&shell, "copy").await, CART);
+    run(&shell, "counter add -k copy likes").await;
+    assert_eq!(export(&shell, "copy").await.matches("expiry").count(), 2);
+
+    run(&shell, "keyspace create cache --last-writer").await;
+    for mode in ["", " --merge", " --overwrite"] {
+        let (code, said) = fails(&shell, &format!("{restore}=cache{mode}")).await;
+        assert!(code != 0 && said.contains("keeps siblings"), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_writes_nothing_that_has_expired_or_would_be_unreadable() {
+    let (_node, shell) = start().await;
+    import(&shell, "default", CART).await;
+    let csv = shell.text(&["export", "--format", "csv"]).await;
+    assert_eq!(import(&shell, "copy", &csv).await.0, 0);
+    assert_eq!(export(&shell, "copy").await, CART);
+
+    let expired = CART.replace("4102444800000", "1000");
+    assert_eq!(import(&shell, "carts", &expired).await.0, 0);
+
+    let lone_expiry = CART.lines().next().unwrap();
+    let redis_set =
+        r#"{"key":"s","value":"\u0001a","content_type":"application/vnd.dynamokv.set"}"#;
+    for row in [lone_expiry, redis_set] {
+        assert_eq!(import(&shell, "carts", row).await, (2, format!("{row}\n")));
+    }
+    assert_eq!(export(&shell, "carts").await, "");
+}
