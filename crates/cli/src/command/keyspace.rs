@@ -176,10 +176,9 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
         }
     }
 
-    let has_ttl = after.ttl_s.is_some() || after.ttl_max_s.is_some();
-    if has_ttl && Keyspaces::crdt_ttls(&answer).contains_key(&args.name) {
+    if after.ttl_s.is_some() && Keyspaces::crdt_ttls(&answer).contains_key(&args.name) {
         note(
-            "warning: with --ttl or --ttl-max, members and fields also expire one by one, and \
+            "warning: with --ttl, members and fields also expire one by one, and \
              additions to counters are refused; --crdt-ttl alone lets whole keys expire",
         );
     }

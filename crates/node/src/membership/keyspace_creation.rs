@@ -30,7 +30,7 @@ use crate::base::keyspaces::Defined;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::{Creations, Entry, Next, Proposer, Question, reachable};
 use crate::cluster::settings::attendance::{Attendance, Missing};
-use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Metadata, crdt_ttl, late_keys};
+use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Metadata, late_keys};
 use crate::registers::{Registers, catch_up, founding};
 
 /// Records read in one step.
@@ -301,7 +301,6 @@ async fn finish(
             } => {
                 let mut settings = defined.settings.unwrap_or_default();
                 settings.pending = false;
-                let settings = crdt_ttl::append(settings.to_string(), defined.crdt_ttl_s);
 
                 // A keyspace that has replaced another is in an incarnation without writes already.
                 let in_next_incarnation = in_next_incarnation && !defined.keeps_late_keys;
@@ -313,7 +312,7 @@ async fn finish(
                 let keeps_late_keys = defined.keeps_late_keys || in_next_incarnation && is_switched;
                 Next {
                     rank: incarnation,
-                    value: Some(late_keys::marked_if(keeps_late_keys, settings)),
+                    value: Some(late_keys::marked_if(keeps_late_keys, settings.to_string())),
                 }
             }
         };

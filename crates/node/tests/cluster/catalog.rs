@@ -650,12 +650,8 @@ async fn a_crdt_ttl_stays_until_a_command_names_it_or_drops_the_keyspace() {
         ("update -crdt-ttl-s", Some("keys-max=5"), None),
         ("update crdt-ttl-s=8", Some("keys-max=5"), Some("8")),
         ("drop", None, None),
-        (
-            "replace crdt-ttl-s=7 ttl-max-s=7",
-            Some("ttl-max-s=7"),
-            Some("7"),
-        ),
-        ("discard", Some("ttl-max-s=7"), Some("7")),
+        ("replace crdt-ttl-s=7 strict", Some("strict"), Some("7")),
+        ("discard", Some("strict"), Some("7")),
     ] {
         set(&nodes[0], "keyspace/k", command).await.expect(command);
         nodes[1].kill().await;
@@ -667,13 +663,13 @@ async fn a_crdt_ttl_stays_until_a_command_names_it_or_drops_the_keyspace() {
     }
 
     for (name, command, reason) in [
-        ("keyspace/k", "update crdt-ttl-s=8", "must not exceed"),
+        ("keyspace/l", "crdt-ttl-s=1 ttl-max-s=9", "one by one"),
         ("keyspace/k", "update crdt-ttl-s=0", "must be 1 to"),
         ("keyspace/k", "update last-writer", "has no counters"),
         ("keyspace/l", "linearizable crdt-ttl-s=1", "has no counters"),
-        ("keyspace/k", "drop -crdt-ttl-s", "known are"),
-        ("keyspace/k", "-crdt-ttl-s clear", "known are"),
-        ("keyspace/l", "-crdt-ttl-s replace", "known are"),
+        ("keyspace/k", "drop -crdt-ttl-s", "among the settings"),
+        ("keyspace/k", "-crdt-ttl-s clear", "among the settings"),
+        ("keyspace/l", "-crdt-ttl-s replace", "among the settings"),
     ] {
         let refused = set(&nodes[0], name, command).await.expect_err(command);
         assert!(refused.message().contains(reason), "{command}: {refused}");

@@ -5,10 +5,13 @@
 //! has the word. Earlier programs could not read it, so clients get it as a setting of its own, and
 //! a command that does not name it keeps it.
 
+use std::mem::discriminant;
+
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::AdminError;
 
 use super::added::FORMAT_9;
+use super::keyspace_command::KeyspaceCommand;
 use super::rules::invalid;
 
 /// The word in commands and entries. Clients see the setting as `crdt-ttl-s/KEYSPACE`.
@@ -17,7 +20,7 @@ pub(crate) const NAME: &str = "crdt-ttl-s";
 const SECONDS_MAX: u64 = 3_650 * 24 * 3_600;
 
 /// Returns the text of the other settings, followed by this one.
-pub(crate) fn append(settings: String, ttl_s: Option<u64>) -> String {
+pub(super) fn append(settings: String, ttl_s: Option<u64>) -> String {
     match ttl_s {
         Some(ttl_s) => format!("{settings} {NAME}={ttl_s}"),
         None => settings,
@@ -34,31 +37,39 @@ pub(super) fn split(text: &str) -> (&str, Option<u64>) {
 
 /// Applies the words `crdt-ttl-s=N` and `-crdt-ttl-s` of a command, and returns its other words.
 pub(super) fn take(command: &str, ttl_s: &mut Option<u64>) -> Result<String, AdminError> {
-    let mut words: Vec<&str> = command.split(' ').collect();
-    for word in &mut words {
+    if !command.contains(NAME) {
+        return Ok(command.to_owned());
+    }
+
+    let mut others = Vec::new();
+    for word in command.split_whitespace() {
         if word.strip_prefix('-') == Some(NAME) {
             *ttl_s = None;
         } else if word.starts_with(NAME) {
             let wrong = || invalid(format!("`{NAME}` must be 1 to {SECONDS_MAX} (10 years)"));
             *ttl_s = Some(seconds_in(word).ok_or_else(wrong)?);
         } else {
-            continue;
+            others.push(word);
         }
-
-        // Its spaces stay, or the rest could be a `drop` that has passed the check of roles.
-        *word = "";
     }
-    Ok(words.join(" "))
+    let others = others.join(" ");
+
+    // The caller's role was checked for the whole text, so the rest must not turn into a `drop`.
+    let verb = |text| discriminant(&KeyspaceCommand::of(Some(text)));
+    if verb(&others) != verb(command) {
+        return Err(invalid(format!("`{NAME}` must stand among the settings")));
+    }
+    Ok(others)
 }
 
 /// Checks that a keyspace can have the setting beside these others.
-pub(super) fn check(ttl_s: u64, settings: &KeyspaceSettings) -> Result<(), AdminError> {
+pub(super) fn check(settings: &KeyspaceSettings) -> Result<(), AdminError> {
     let obstacle = if settings.linearizable {
         "a linearizable keyspace has no counters, sets or maps; use `ttl-s` for its keys"
     } else if settings.last_writer {
         "a keyspace with `last-writer` has no counters, sets or maps; remove one of the two settings"
-    } else if settings.ttl_max_s.is_some_and(|max| ttl_s > max.get()) {
-        "must not exceed `ttl-max-s`"
+    } else if settings.ttl_max_s.is_some() {
+        "with `ttl-max-s`, members and fields expire one by one; use a keyspace without it"
     } else {
         return Ok(());
     };

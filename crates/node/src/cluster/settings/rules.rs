@@ -184,8 +184,8 @@ fn next_keyspace(
         return Ok(None);
     }
 
-    if let Some((ttl_s, settings)) = crdt_ttl_s.zip(value.as_ref()) {
-        crdt_ttl::check(ttl_s, &settings.parse().map_err(refusal)?)?;
+    if let Some(settings) = crdt_ttl_s.and(value.as_ref()) {
+        crdt_ttl::check(&settings.parse().map_err(refusal)?)?;
         if !assumed.is_on(base, FORMAT_9) {
             return Err(crdt_ttl::switched_off());
         }
