@@ -34,7 +34,11 @@ impl Observer for Observers {
         let hash = |state: Option<StateHash>| state.map(|state| state.0);
         self.trees
             .change(change.token, hash(change.old), hash(change.new));
-        self.subscribers.changed(change.token);
+
+        // The read of a watcher would repair a collected tombstone from the replica that drops it last.
+        if change.new.is_some() {
+            self.subscribers.changed(change.token);
+        }
     }
 
     fn damaged(&self, key: &ObjectKey) {

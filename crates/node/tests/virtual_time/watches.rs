@@ -4,12 +4,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::api::crdt::{Action, Crdt, Entry, Kind};
+use dynamokv::api::crdt::{Action, Crdt, Entry, Expiry, Kind};
 use dynamokv::api::{
     Failure, Get, ListKeys, Operation, Range, Reason, Request, Response, Store, Trusted, Value,
     Watch, Watched, Write,
 };
-use dynamokv::storage::ObjectKey;
+use dynamokv::storage::{self, ObjectKey};
+use dynamokv::vclock::{CausalContext, HybridTime};
+use dynamokv_objects::crdt::sort_key;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +20,7 @@ use crate::cluster::{Network, Node, members, order, set_keyspace, until};
 /// The nodes by their places in [`Cluster::nodes`].
 const OWNER: usize = 0;
 const OTHER_OWNER: usize = 1;
+const LAST_OWNER: usize = 2;
 const STAND_IN: usize = 4;
 
 const KEYSPACE: &str = "settings";
@@ -39,6 +42,7 @@ struct Watcher<'a> {
     at: usize,
     read: Request,
     token: Bytes,
+    is_behind: bool,
 }
 
 fn key() -> ObjectKey {
@@ -75,8 +79,33 @@ fn add(amount: i64) -> Request {
     request(Crdt::new(Kind::Counter, Action::Add { name, amount }))
 }
 
-/// Returns the values, members or numbers, sorted and with spaces between them.
+fn list(limit: Option<u32>) -> Request {
+    let from = Bytes::new();
+    request(Crdt::new(Kind::Set, Action::List { from, limit }))
+}
+
+fn contains(member: &'static str) -> Request {
+    request(Crdt::new(Kind::Set, Action::Get(vec![member.into()])))
+}
+
+fn insert(member: impl Into<Bytes>) -> Request {
+    let entries = vec![Entry::member(member)];
+    request(Crdt::new(Kind::Set, Action::Put { entries, ttl: None }))
+}
+
+fn expire(kind: Kind, expiry: Expiry) -> Request {
+    request(Crdt::new(kind, Action::Expire(expiry)))
+}
+
+/// Returns the values, members or numbers, sorted and with spaces between them. An ellipsis stands
+/// for a further page.
 fn text_of(response: Response) -> String {
+    let has_next = match &response {
+        Response::Items(page) => page.next.is_some(),
+        Response::Elements(page) => page.next.is_some(),
+        _ => false,
+    };
+
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let of_value = |value: &Value| text(&value.bytes);
     let mut parts: Vec<String> = match response {
@@ -99,6 +128,7 @@ fn text_of(response: Response) -> String {
         other => panic!("{other:?}"),
     };
     parts.sort();
+    parts.extend(has_next.then(|| "...".to_owned()));
     parts.join(" ")
 }
 
@@ -135,6 +165,7 @@ impl Cluster {
             at,
             read,
             token: Bytes::new(),
+            is_behind: false,
         };
         watcher.gets(present, AT_ONCE * 10).await;
         watcher
@@ -150,14 +181,29 @@ impl Watcher<'_> {
 
         let watched = Watched::try_from(self.cluster.send(self.at, request).await?)?;
         self.token = watched.token;
+        self.is_behind = watched.behind;
         Ok(watched.changed.map(text_of))
     }
 
     async fn gets(&mut self, expected: &str, within: Duration) {
         let began = Instant::now();
-        let next = self.next(Watch::WAIT_MAX).await.unwrap();
+        let mut next = self.next(Watch::WAIT_MAX).await.unwrap();
+        while self.is_behind && began.elapsed() < within {
+            next = self.next(Watch::WAIT_MAX).await.unwrap();
+        }
         assert_eq!(next.as_deref(), Some(expected));
         assert!(began.elapsed() <= within, "{:?}", began.elapsed());
+    }
+
+    /// Writes while the watcher waits, and expects no response before the wait ends.
+    async fn sleeps_through(&mut self, write: Request, wait: Duration) {
+        let cluster = self.cluster;
+        let later = async {
+            sleep(SECOND).await;
+            cluster.send(OWNER, write).await.unwrap();
+        };
+        assert_eq!(tokio::join!(self.next(wait), later).0, Ok(None));
+        assert!(!self.is_behind);
     }
 
     /// Writes while the watcher waits.
@@ -192,23 +238,11 @@ async fn a_put_a_delete_and_an_expiry_wake_the_watcher_of_a_key_of_each_kind() {
 #[tokio::test(start_paused = true)]
 async fn items_ranges_counters_and_sets_are_woken_by_a_write_and_by_a_clear() {
     let cluster = Cluster::open(SIBLINGS).await;
-    let list = Action::List {
-        from: Bytes::new(),
-        limit: None,
-    };
-    let put = Action::Put {
-        entries: vec![Entry::member("7")],
-        ttl: None,
-    };
-
     for (read, write) in [
         (of_item(get()), of_item(request(set("7")))),
         (request(Range::default()), of_item(request(set("7")))),
         (counter(), add(7)),
-        (
-            request(Crdt::new(Kind::Set, list)),
-            request(Crdt::new(Kind::Set, put)),
-        ),
+        (list(None), insert("7")),
     ] {
         let mut watcher = cluster.watch(STAND_IN, read, "").await;
         watcher.is_woken_by(write, "7", AT_ONCE).await;
@@ -355,4 +389,175 @@ async fn a_watch_obeys_the_rules_of_its_read() {
         false
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_watcher_of_a_full_page_learns_once_that_more_follows() {
+    let mut range = Range::default();
+    range.limit = Some(1);
+    let item = |name: &'static str| {
+        let mut put = request(set(name));
+        put.sort = Some(name.into());
+        put
+    };
+
+    let cluster = Cluster::open(SIBLINGS).await;
+    for (read, [first, second, third]) in [
+        (request(range), ["a", "b", "c"].map(item)),
+        (list(Some(1)), ["a", "b", "c"].map(insert)),
+    ] {
+        cluster.write(OWNER, first).await;
+        let mut watcher = cluster.watch(STAND_IN, read, "a").await;
+        watcher.is_woken_by(second, "a ...", AT_ONCE).await;
+        watcher.sleeps_through(third, 2 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_page_is_whole_or_fails() {
+    for (timeout, is_enough) in [(8 * SECOND, true), (3 * SECOND, false)] {
+        // Each member that one owner lacks is read on its own, 16 at a time.
+        let cluster = Cluster::open("read-quorum=3").await;
+        let mut watcher = cluster.watch(OWNER, list(None), "").await;
+        let names = Vec::from_iter((100..260).map(|number| number.to_string()));
+        for name in &names {
+            let key = key().with_sort(sort_key(Kind::Set, name.as_bytes()));
+            let member = storage::Value::new(HybridTime(1), "");
+            let store = cluster.nodes[OWNER].store();
+            store
+                .put(&key.unwrap(), member, &CausalContext::new(), |_| {})
+                .unwrap();
+        }
+        let slow = cluster.nodes.iter().map(|node| (node.id(), SECOND / 2));
+        cluster.network.read_delays.lock().extend(slow);
+
+        watcher.read.timeout = Some(timeout);
+        let page = watcher.next(Watch::WAIT_MAX).await;
+        assert_eq!(page.ok(), is_enough.then(|| Some(names.join(" "))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_that_is_ahead_of_all_reachable_nodes_is_told_at_a_slow_pace() {
+    let cluster = Cluster::open(SIBLINGS).await;
+    cluster.cut(&[OTHER_OWNER]);
+    cluster.write(OTHER_OWNER, request(set("apart"))).await;
+    let mut watcher = cluster.watch(OTHER_OWNER, get(), "apart").await;
+
+    watcher.at = OWNER;
+    for (wait, seconds) in [
+        (Watch::WAIT_MAX, 4..8),
+        (Watch::WAIT_MAX, 4..8),
+        (SECOND, 1..3),
+    ] {
+        let began = Instant::now();
+        assert_eq!(watcher.next(wait).await, Ok(None));
+        assert!(watcher.is_behind);
+        assert!(seconds.contains(&began.elapsed().as_secs()));
+    }
+
+    cluster.cut(&[]);
+    assert_eq!(watcher.next(10 * SECOND).await, Ok(None));
+    assert!(!watcher.is_behind);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_lags_is_no_alarm_even_while_another_is_down() {
+    for apart in [&[][..], &[LAST_OWNER]] {
+        let cluster = Cluster::open(SIBLINGS).await;
+        cluster.cut(apart);
+        until(async || cluster.nodes[OTHER_OWNER].view().live.len() == 5 - apart.len()).await;
+
+        let early = storage::Value::new(HybridTime(1), "early");
+        let store = cluster.nodes[OWNER].store();
+        store
+            .put(&key(), early, &CausalContext::new(), |_| {})
+            .unwrap();
+        let mut watcher = cluster.watch(OWNER, get(), "early").await;
+
+        watcher.at = OTHER_OWNER;
+        assert_eq!(watcher.next(Duration::ZERO).await, Ok(None));
+        assert!(!watcher.is_behind);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_does_not_repair_a_tombstone_that_is_being_collected() {
+    let cluster = Cluster::open("read-quorum=3").await;
+    cluster.write(OWNER, request(set("dark"))).await;
+    cluster.write(OWNER, request(set(""))).await;
+    let mut watcher = cluster.watch(STAND_IN, get(), "").await;
+    let counts = || {
+        cluster
+            .nodes
+            .each_ref()
+            .map(|node| node.store().tombstone_count())
+    };
+    until(async || counts() == [1, 1, 1, 0, 0]).await;
+
+    let collect = async {
+        for node in &cluster.nodes[..=LAST_OWNER] {
+            sleep(SECOND).await;
+            let dropped = node
+                .store()
+                .update_locked(&key(), |_, update| update.drop_record());
+            dropped.unwrap();
+        }
+    };
+    assert_eq!(tokio::join!(watcher.next(4 * SECOND), collect).0, Ok(None));
+    assert_eq!(counts(), [0; 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_follows_the_expiry_of_a_whole_key_and_the_write_after_it() {
+    for (kind, read, write) in [
+        (Kind::Counter, counter(), add(7)),
+        (Kind::Set, contains("7"), insert("7")),
+        (Kind::Set, list(None), insert("7")),
+    ] {
+        let after = |seconds: u32| expire(kind, Expiry::After(seconds * SECOND));
+        let cluster = Cluster::open(SIBLINGS).await;
+        cluster.write(OWNER, write.clone()).await;
+        let mut watcher = cluster.watch(STAND_IN, read, "7").await;
+
+        for reprieve in [expire(kind, Expiry::Never), after(100)] {
+            cluster.write(OWNER, after(2)).await;
+            watcher.sleeps_through(reprieve, 4 * SECOND).await;
+        }
+        watcher
+            .is_woken_by(after(2), "", 2 * SECOND + AT_ONCE)
+            .await;
+        watcher.is_woken_by(write, "7", AT_ONCE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sliding_expiry_is_no_change_until_it_passes() {
+    let cluster = Cluster::open(SIBLINGS).await;
+    order(&cluster.nodes[OWNER], KEYSPACE, "update crdt-ttl-s=3")
+        .await
+        .unwrap();
+    cluster.write(OWNER, insert("a")).await;
+    let mut watcher = cluster.watch(STAND_IN, contains("a"), "a").await;
+
+    for other in ["b", "c", "d"] {
+        watcher.sleeps_through(insert(other), 2 * SECOND).await;
+    }
+    watcher.gets("", 3 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_has_expired_on_one_side_returns_with_its_extension() {
+    let after = |seconds: u32| expire(Kind::Counter, Expiry::After(seconds * SECOND));
+    let cluster = Cluster::open(SIBLINGS).await;
+    cluster.write(OWNER, add(7)).await;
+    cluster.write(OWNER, after(5)).await;
+    let mut watcher = cluster.watch(OTHER_OWNER, counter(), "7").await;
+
+    cluster.cut(&[OTHER_OWNER]);
+    cluster.write(OWNER, after(50)).await;
+    watcher.gets("", 5 * SECOND).await;
+
+    cluster.cut(&[]);
+    watcher.gets("7", 30 * SECOND).await;
 }

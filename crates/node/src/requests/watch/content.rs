@@ -1,4 +1,6 @@
 //! What counts as a change of a response. Contexts, marks and the answers of replicas do not.
+//!
+//! Nor does the expiry time of a whole counter, set or map, which each of its writes may move.
 
 use dynamokv_api::{Response, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -8,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(super) struct Content {
     /// The same at each node.
     pub(super) digest: u64,
-    /// When the first value expires, in milliseconds since the Unix epoch.
+    /// When the first value or the whole key expires, in milliseconds since the Unix epoch.
     pub(super) expires_ms: Option<u64>,
 }
 
@@ -22,14 +24,17 @@ impl Content {
                     content.add(&item.sort);
                     content.add_values(&item.values, item.more, &item.context);
                 }
+                content.add_end(page.next.is_some());
             }
             Response::Elements(page) => {
+                content.expires_ms = page.expires_ms;
                 for element in &page.elements {
                     content.add(&element.name);
                     content.add_optional(element.bytes.as_ref());
                     content.add_optional(element.number.map(i64::to_le_bytes));
                     content.add_expiry(element.expires_ms);
                 }
+                content.add_end(page.next.is_some());
             }
             _ => {}
         }
@@ -44,6 +49,14 @@ impl Content {
             self.add_expiry(value.expires_ms);
         }
         self.add_optional(has_more.then_some(context));
+    }
+
+    /// The cursor itself differs between replicas. A last page adds nothing, so that it has the same
+    /// digest in earlier releases.
+    fn add_end(&mut self, has_next: bool) {
+        if has_next {
+            self.add("next");
+        }
     }
 
     fn add_expiry(&mut self, expires_ms: Option<u64>) {

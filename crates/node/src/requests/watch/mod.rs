@@ -3,7 +3,8 @@
 //! A [`waiter`] takes one of the [`places`], and subscribes to its key at all owners
 //! ([`subscriptions`], by a [`link`] to each). Then it [reads](read): at once, after each wake-up,
 //! when a value expires, and at the end of its wait. It answers once the [`content`] differs, unless
-//! the read is behind what the caller has [`seen`]. Waiters with the same read share a [`feed`].
+//! the read is behind what the caller has [`seen`]; if that lasts, it says so. Waiters with the same
+//! read share a [`feed`].
 //!
 //! Invariant: only the token and the reads decide what a caller gets. Wake-ups only save time.
 
@@ -40,6 +41,7 @@ pub(crate) struct Watches {
     reads: Counter,
     changed: Counter,
     unchanged: Counter,
+    behind: Counter,
     failed: Counter,
 }
 
@@ -52,6 +54,7 @@ impl Watches {
             reads: Counter::default(),
             changed: Counter::default(),
             unchanged: Counter::default(),
+            behind: Counter::default(),
             failed: Counter::default(),
         }
     }
@@ -61,6 +64,7 @@ impl Watches {
         let ended = [
             ("changed", &self.changed),
             ("unchanged", &self.unchanged),
+            ("behind", &self.behind),
             ("failed", &self.failed),
         ];
         let ended = ended.map(|(outcome, count)| ([("outcome", outcome)], count.get()));
@@ -89,6 +93,7 @@ impl Gate {
         watched.map(|mut watched| {
             match &mut watched {
                 Ok(watched) if watched.changed.is_some() => self.watches.changed.inc(),
+                Ok(watched) if watched.behind => self.watches.behind.inc(),
                 Ok(_) => self.watches.unchanged.inc(),
                 Err(failure) => {
                     self.name_nodes(failure);

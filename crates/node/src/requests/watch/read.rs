@@ -41,14 +41,14 @@ pub(super) struct Reading {
     pub(super) summary: Summary,
 }
 
-/// The result of a read of all owners.
+/// The result of a read of all live owners.
 #[derive(Clone)]
 pub(super) struct Audit {
     pub(super) reading: Arc<Reading>,
     pub(super) elsewhere: Elsewhere,
 }
 
-/// Whether nodes other than the owners have a copy.
+/// Whether nodes other than those owners have a copy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Elsewhere {
     No,
@@ -107,9 +107,10 @@ pub(super) async fn read(
     })?;
     let incarnation = admitted.key().map_or(0, |key| key.keyspace().incarnation());
     let now_ms = || hidden_until_ms(&core.clock).ok();
-    let visibility = Visibility {
+    let mut visibility = Visibility {
         last_writer: admitted.is_last_writer(),
         now_ms: now_ms().unwrap_or(0),
+        key_expires_ms: None,
     };
 
     // Boxed, so that the reads that queue at the throttle stay small.
@@ -124,9 +125,15 @@ pub(super) async fn read(
     let summary = Summary { digest, wakes, due };
     *feed.last.lock() = Some(summary);
 
+    let mut seen = Seen::new(digest, incarnation, state.unwrap_or_default());
+    if let Response::Elements(elements) = &response {
+        visibility.key_expires_ms = elements.expires_ms;
+        seen = seen.dated(now_ms().unwrap_or(0));
+    }
+
     Ok(Arc::new(Reading {
         response,
-        seen: Seen::new(digest, incarnation, state.unwrap_or_default()),
+        seen,
         visibility,
         summary,
     }))
@@ -147,7 +154,8 @@ fn time_until(expires_ms: u64, now_ms: Option<u64>) -> Duration {
     Duration::from_millis(now_ms.abs_diff(expires_ms).max(1)).min(longest)
 }
 
-/// Audits the record with this key. Returns `None` unless all its owners answer.
+/// Audits the record with this key. Returns `None` unless most of its owners are live, and
+/// all of those answer.
 pub(super) async fn audit(
     gate: &Gate,
     feed: &Feed,
@@ -162,19 +170,20 @@ pub(super) async fn audit(
     // A linearizable read needs no witnesses. Its token is from another keyspace of the same name.
     let mut elsewhere = Elsewhere::No;
     if !core.keyspaces.get(key.keyspace()).linearizable {
-        if !owners.iter().all(|owner| view.live.contains(owner)) {
+        let live = owners
+            .iter()
+            .filter(|owner| view.live.contains(owner))
+            .count();
+        if live <= owners.len() / 2 {
             return None;
         }
-        request.quorum = Some(owners.len() as u32);
+        request.quorum = request.quorum.max(Some(live as u32));
         request.mode = QuorumMode::Strict;
 
-        // A live node that is no member may have left, and still hand its copies over.
-        let members = view.current.members().iter().map(|member| member.id);
-        let nodes: BTreeSet<NodeId> = members.chain(view.live.iter().copied()).collect();
-        let others = nodes.into_iter().filter(|node| !owners.contains(node));
-        let _permit = gate.watches.throttle.enter(request.keyspace()).await;
-        let answers = join_all(others.map(|node| ask_for_copy(gate, &view, node, &key))).await;
-        elsewhere = answers.into_iter().fold(elsewhere, Ord::max);
+        elsewhere = match live == owners.len() {
+            true => ask_others(gate, &view, &key).await,
+            false => Elsewhere::Perhaps,
+        };
     }
 
     let reading = read(gate, feed, request).await.ok()?;
@@ -182,6 +191,19 @@ pub(super) async fn audit(
         elsewhere = Elsewhere::Perhaps;
     }
     Some(Audit { reading, elsewhere })
+}
+
+/// Asks all nodes that do not own the key for a copy.
+async fn ask_others(gate: &Gate, view: &View, key: &ObjectKey) -> Elsewhere {
+    // A live node that is no member may have left, and still hand its copies over.
+    let members = view.current.members().iter().map(|member| member.id);
+    let nodes: BTreeSet<NodeId> = members.chain(view.live.iter().copied()).collect();
+    let owners = view.read_ring().owners(key.token());
+    let others = nodes.into_iter().filter(|node| !owners.contains(node));
+
+    let _permit = gate.watches.throttle.enter(key.keyspace().as_str()).await;
+    let answers = join_all(others.map(|node| ask_for_copy(gate, view, node, key))).await;
+    answers.into_iter().fold(Elsewhere::No, Ord::max)
 }
 
 async fn ask_for_copy(gate: &Gate, view: &View, node: NodeId, key: &ObjectKey) -> Elsewhere {

@@ -16,7 +16,7 @@ use dynamokv_api::Failure;
 use dynamokv_storage::{
     ObjectKey, State, Value, decode_state, encode_state, hide_expired, join_states, keep_last_write,
 };
-use dynamokv_vclock::Dot;
+use dynamokv_vclock::{Dot, HybridTime};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const FORMAT: u8 = 1;
@@ -57,6 +57,8 @@ pub(super) struct Visibility {
     pub(super) last_writer: bool,
     /// Values that expire up to this time are hidden.
     pub(super) now_ms: u64,
+    /// When the whole counter, set or map expires.
+    pub(super) key_expires_ms: Option<u64>,
 }
 
 impl Seen {
@@ -75,6 +77,18 @@ impl Seen {
         }
     }
 
+    /// Gives the tombstones of an element the time at which they were seen. If one stands for a value
+    /// whose key had expired, that time tells a slower clock from an extension of the key.
+    pub(super) fn dated(self, now_ms: u64) -> Self {
+        let outline = self.outline.map(|_, mut value| {
+            if value.is_tombstone() {
+                value.time = value.time.max(HybridTime::new(now_ms, 0));
+            }
+            value
+        });
+        Self { outline, ..self }
+    }
+
     /// Judges a read. O(values x log values + entries).
     pub(super) fn judge(&self, read: &Self, visibility: Visibility) -> Verdict {
         if read.incarnation > self.incarnation {
@@ -89,11 +103,7 @@ impl Seen {
         let shown = dots(&read.outline, |value| !value.is_tombstone());
         let is_gone = |dot: &Dot| remaining.binary_search(dot).is_err();
         if shown.iter().any(is_gone) {
-            let soon_ms = visibility.now_ms.saturating_add(CLOCK_MARGIN_MS);
-            let expiring = dots(&read.outline, |value| value.is_expired(soon_ms));
-            let hidden = dots(&merged, Value::is_tombstone);
-            let has_expired = expiring.iter().any(|dot| hidden.binary_search(dot).is_ok());
-            return if has_expired {
+            return if expires_here_too(&merged, &read.outline, visibility) {
                 Verdict::Expired
             } else {
                 Verdict::Outdated
@@ -124,8 +134,7 @@ impl Seen {
             merged = keep_last_write(merged);
         }
 
-        let tombstones = read.values().filter(|(_, value)| value.is_tombstone());
-        let tombstones: BTreeMap<&Dot, &Value> = tombstones.collect();
+        let tombstones = tombstones(read);
         hide_expired(merged, visibility.now_ms).map(|dot, value| {
             tombstones
                 .get(dot)
@@ -171,6 +180,28 @@ impl Seen {
     }
 }
 
+/// Returns whether the merge hides a value of the read that has expired by another node's clock.
+fn expires_here_too(merged: &State, read: &State, visibility: Visibility) -> bool {
+    let soon_ms = visibility.now_ms.saturating_add(CLOCK_MARGIN_MS);
+    let key_end_ms = visibility
+        .key_expires_ms
+        .filter(|end_ms| *end_ms <= soon_ms);
+    let hidden = tombstones(merged);
+
+    let mut shown = read.values().filter(|(_, value)| !value.is_tombstone());
+    shown.any(|(dot, value)| {
+        hidden.get(dot).is_some_and(|seen| {
+            value.is_expired(soon_ms)
+                || key_end_ms.is_some_and(|end_ms| end_ms <= seen.time.millis())
+        })
+    })
+}
+
+fn tombstones(state: &State) -> BTreeMap<&Dot, &Value> {
+    let all = state.values();
+    all.filter(|(_, value)| value.is_tombstone()).collect()
+}
+
 /// Returns whether this is a tombstone that removes additions from a counter.
 fn subtracts(value: &Value) -> bool {
     value.is_tombstone() && value.content_type.is_some()
@@ -192,7 +223,7 @@ fn checksum(key: &ObjectKey, payload: &[u8]) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
 
-    use dynamokv_vclock::{ActorId, CausalContext, Epoch, HybridTime, Mark};
+    use dynamokv_vclock::{ActorId, CausalContext, Epoch, Mark};
     use proptest::prelude::*;
 
     use super::*;
@@ -200,6 +231,7 @@ mod tests {
     const SIBLINGS: Visibility = Visibility {
         last_writer: false,
         now_ms: 0,
+        key_expires_ms: None,
     };
 
     fn dot(write: u64) -> Dot {
@@ -282,7 +314,7 @@ mod tests {
 
                 let merged = watcher.with(&known);
                 let seen = Seen::open(token.clone(), &key).unwrap().unwrap();
-                let visibility = Visibility { last_writer, now_ms: 0 };
+                let visibility = Visibility { last_writer, ..SIBLINGS };
                 let verdict = seen.judge(&Seen::new(number, 0, state), visibility);
                 let has_replaced = !known.values().is_disjoint(&watcher.replaced);
                 prop_assert_eq!(verdict == Verdict::Outdated, has_replaced);
@@ -324,6 +356,22 @@ mod tests {
             live.judge(&removal, later),
             Verdict::Current(removal.into())
         );
+    }
+
+    #[test]
+    fn an_expired_key_may_return_by_an_extension_but_not_by_a_slower_clock() {
+        let expired = only(1, Value::tombstone(HybridTime(1))).dated(10);
+        for (key_expires_ms, verdict) in [
+            (Some(10), Verdict::Expired),
+            (Some(11), Verdict::Outdated),
+            (None, Verdict::Outdated),
+        ] {
+            let visibility = Visibility {
+                key_expires_ms,
+                ..SIBLINGS
+            };
+            assert_eq!(expired.judge(&only(1, value(1)), visibility), verdict);
+        }
     }
 
     #[test]

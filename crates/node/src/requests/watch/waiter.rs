@@ -33,6 +33,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const BEHIND_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause before the second of them. A write is usually still on its way to a replica.
 const BEHIND_FIRST: Duration = Duration::from_millis(50);
+/// A watch whose reads are behind for so long ends early, to say so. Callers watch again at once,
+/// so this is also the pace of their requests.
+const BEHIND_MAX: Duration = Duration::from_secs(4);
 
 /// A watch that is admitted and subscribed.
 pub(super) struct Waiter<'a> {
@@ -42,8 +45,8 @@ pub(super) struct Waiter<'a> {
     /// The key to which tokens are bound.
     key: ObjectKey,
     seen: Option<Seen>,
-    /// Whether the last read was behind that.
-    is_behind: bool,
+    /// Since when all reads have been behind that.
+    behind_since: Option<Instant>,
     feed: Arc<Feed>,
     /// The end of the wait.
     ends: Instant,
@@ -99,7 +102,7 @@ impl<'a> Waiter<'a> {
             read,
             key,
             seen,
-            is_behind: false,
+            behind_since: None,
             ends,
             deadline: ends.max(Instant::now()) + timeout,
             _place: place,
@@ -122,14 +125,21 @@ impl<'a> Waiter<'a> {
             reads += 1;
             match step {
                 Step::Show(response) => break Some(*response),
-                Step::Wait(_) if Instant::now() >= self.ends => break None,
+                Step::Wait(_) if self.is_over() => break None,
                 Step::Wait(summary) => known = Some(summary),
             }
         };
 
         self.caller.authorize(&self.read)?;
         let token = self.seen.as_ref().map(|seen| seen.seal(&self.key));
-        Ok(Watched::new(token.unwrap_or_default(), changed))
+        let mut watched = Watched::new(token.unwrap_or_default(), changed);
+        watched.behind = self.behind_since.is_some();
+        Ok(watched)
+    }
+
+    fn is_over(&self) -> bool {
+        let behind_for = self.behind_since.map(|since| since.elapsed());
+        Instant::now() >= self.ends || behind_for >= Some(BEHIND_MAX)
     }
 
     /// Waits until the result of a read may be out of date, after so many that found no change.
@@ -155,9 +165,11 @@ impl<'a> Waiter<'a> {
         if let Some(step) = self.advance(&reading, Elsewhere::Perhaps) {
             return Ok(step);
         }
-        if !self.is_behind && Instant::now() < self.ends {
-            self.is_behind = true;
-            return Ok(Step::Wait(reading.summary.due_within(BEHIND_FIRST)));
+        if self.behind_since.is_none() {
+            self.behind_since = Some(Instant::now());
+            if !self.is_over() {
+                return Ok(Step::Wait(reading.summary.due_within(BEHIND_FIRST)));
+            }
         }
 
         let shared = feed
@@ -181,7 +193,11 @@ impl<'a> Waiter<'a> {
             Some(Verdict::Current(merged)) => *merged,
             Some(Verdict::Lacking) if elsewhere == Elsewhere::Perhaps => return None,
             Some(Verdict::Outdated) if elsewhere != Elsewhere::No => return None,
-            Some(Verdict::Expired) => return None,
+            // No write is missing, and the next read is due when the value expires here.
+            Some(Verdict::Expired) => {
+                self.behind_since = None;
+                return Some(Step::Wait(reading.summary.due_within(BEHIND_INTERVAL)));
+            }
             // The caller has seen nothing, or what the cluster has forgotten.
             _ => reading.seen.clone(),
         };
@@ -192,7 +208,7 @@ impl<'a> Waiter<'a> {
             Step::Show(Box::new(reading.response.clone()))
         };
         self.seen = Some(next);
-        self.is_behind = false;
+        self.behind_since = None;
         Some(step)
     }
 
