@@ -3,25 +3,30 @@
 //! A run is a span of engine keys without a live item. Deletes and walks find runs, and the write of
 //! a live item splits its run. Runs are a cache: a forgotten one costs one walk over its records.
 //!
+//! A set whose members come and go has a run beside each member, so all keys share one budget of
+//! memory. It is kept by the Landlord algorithm: each use of a run sets its credit to its number of
+//! records. When memory is short, all runs pay the same rent, and those without credit are forgotten.
+//!
 //! An index of live items on disk would not do: RocksDB steps over each deleted entry of an index
 //! until it has compacted them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use bytes::{Buf, BufMut, Bytes};
 use dynamokv_ring::Token;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::identity::{Identity, Opened};
 use super::meta::{self, Owner};
 use super::stripes::{STRIPES, stripe};
 use crate::engine::{Batch, Engine};
 
-/// A shorter run is read, which is cheaper than a seek behind it.
-pub(super) const RECORDS_MIN: u32 = 8;
-/// Memory for the runs of one stripe; 16 MiB for all of them.
-const STRIPE_BYTES_MAX: usize = 64 << 10;
+/// A shorter run is neither learned nor saved: reading it costs about as much as a seek behind it.
+pub(super) const RECORDS_MIN: u32 = 2;
+/// Memory for all runs.
+const BYTES_MAX: usize = 16 << 20;
 /// Memory of a run beside its keys.
 const RUN_BYTES: usize = 160;
 const SAVED_ENTRY: &str = "dead-runs";
@@ -32,7 +37,7 @@ pub(super) struct Run {
     pub(super) start: Bytes,
     /// The first key after the run.
     pub(super) end: Bytes,
-    /// About how many records it has. Short runs are forgotten first.
+    /// About how many records it has.
     pub(super) records: u32,
     /// When its last value expired, in milliseconds since the Unix epoch; 0 if all are deleted.
     pub(super) expired_ms: u64,
@@ -93,13 +98,27 @@ pub(super) fn after(engine_key: &[u8]) -> Bytes {
 }
 
 /// The runs of a store, by the stripes of their tokens.
-pub(super) struct DeadRuns(Box<[Mutex<Runs>]>);
+pub(super) struct DeadRuns {
+    stripes: Box<[Mutex<Runs>]>,
+    /// The memory of all stripes.
+    bytes: AtomicUsize,
+    /// Held while rent is charged.
+    charging: Mutex<()>,
+}
 
 impl DeadRuns {
+    fn new() -> Self {
+        Self {
+            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            bytes: AtomicUsize::new(0),
+            charging: Mutex::default(),
+        }
+    }
+
     /// Loads the runs of the last clean stop, and adds their removal from the disk to `batch`. They
     /// are void if any release has opened the store in between.
     pub(super) fn open(engine: &dyn Engine, identity: &Identity, batch: &mut Batch) -> Self {
-        let runs = Self((0..STRIPES).map(|_| Mutex::default()).collect());
+        let runs = Self::new();
         let Some(saved) = meta::read(engine, Owner::Store, SAVED_ENTRY).transpose() else {
             return runs;
         };
@@ -109,7 +128,7 @@ impl DeadRuns {
             while let Some(run) = Run::decode(&mut saved)
                 && let Ok(token) = run.start.as_ref().try_get_u64()
             {
-                runs.of(Token(token)).add(run);
+                runs.with(Token(token), |runs| runs.add(run));
             }
         }
         runs
@@ -118,12 +137,10 @@ impl DeadRuns {
     /// Adds the runs to the batch of a clean stop, for the opening with this generation.
     pub(super) fn save(&self, generation: u64, batch: &mut Batch) {
         let mut saved = generation.to_be_bytes().to_vec();
-        for runs in &self.0 {
+        for runs in &self.stripes {
             let runs = runs.lock();
-            let long = runs
-                .by_start
-                .values()
-                .filter(|run| run.records >= RECORDS_MIN);
+            let all = runs.by_start.values().map(|kept| &kept.run);
+            let long = all.filter(|run| run.records >= RECORDS_MIN);
             long.for_each(|run| run.encode(&mut saved));
         }
         if saved.len() > size_of_val(&generation) {
@@ -131,9 +148,56 @@ impl DeadRuns {
         }
     }
 
-    pub(super) fn of(&self, token: Token) -> MutexGuard<'_, Runs> {
-        self.0[stripe(token)].lock()
+    /// Lets `work` use the runs of a token's stripe, and then keeps the budget.
+    pub(super) fn with<R>(&self, token: Token, work: impl FnOnce(&mut Runs) -> R) -> R {
+        let output = self.accounted(&self.stripes[stripe(token)], work);
+        while self.bytes.load(Relaxed) > BYTES_MAX
+            && let Some(_charging) = self.charging.try_lock()
+        {
+            self.charge_rent();
+        }
+        output
     }
+
+    fn accounted<R>(&self, stripe: &Mutex<Runs>, work: impl FnOnce(&mut Runs) -> R) -> R {
+        let mut runs = stripe.lock();
+        let before = runs.bytes;
+        let output = work(&mut runs);
+
+        if runs.bytes != before {
+            // The addition wraps too, so it also subtracts.
+            self.bytes
+                .fetch_add(runs.bytes.wrapping_sub(before), Relaxed);
+        }
+        output
+    }
+
+    /// Forgets an eighth of the runs. O(runs), with one stripe locked at a time.
+    #[cold]
+    fn charge_rent(&self) {
+        let mut credits = Vec::new();
+        for runs in &self.stripes {
+            credits.extend(runs.lock().by_start.values().map(|kept| kept.credit));
+        }
+        let mut surplus = credits.len().div_ceil(8);
+        let Some(last) = surplus.checked_sub(1) else {
+            return;
+        };
+
+        // Of the runs that can just pay, only so many go that the eighth is full.
+        let (poorer, &mut rent, _) = credits.select_nth_unstable(last);
+        surplus -= poorer.iter().filter(|credit| **credit < rent).count();
+        for runs in &self.stripes {
+            self.accounted(runs, |runs| runs.charge(rent, &mut surplus));
+        }
+    }
+}
+
+/// A run in memory.
+struct Kept {
+    run: Run,
+    /// Its records, less the rent since its last use.
+    credit: u32,
 }
 
 /// The live items that were written since a walk began, which its snapshot may lack.
@@ -142,7 +206,7 @@ pub(super) type Watch = Arc<Mutex<Vec<Bytes>>>;
 /// Runs that neither overlap nor touch.
 #[derive(Default)]
 pub(super) struct Runs {
-    by_start: BTreeMap<Bytes, Run>,
+    by_start: BTreeMap<Bytes, Kept>,
     bytes: usize,
     watches: Vec<Weak<Mutex<Vec<Bytes>>>>,
 }
@@ -173,10 +237,10 @@ impl Runs {
     /// Returns the last run that starts at or before a key.
     pub(super) fn at_or_before(&self, engine_key: &Bytes) -> Option<&Run> {
         let mut before = self.by_start.range::<Bytes, _>(..=engine_key);
-        before.next_back().map(|(_, run)| run)
+        before.next_back().map(|(_, kept)| &kept.run)
     }
 
-    /// Returns the first long run that a walk from `start` to `end`, or back, meets. Forgets runs
+    /// Returns the first run that a walk from `start` to `end`, or back, meets. Forgets runs
     /// whose values have not expired at `now_ms`, because the clock was set back.
     pub(super) fn next(
         &mut self,
@@ -186,17 +250,13 @@ impl Runs {
         now_ms: u64,
     ) -> Option<Run> {
         loop {
-            let first = self.at_or_before(start).map_or(start, |run| &run.start);
-            let runs = self.by_start.range::<Bytes, _>(first..end);
-            let mut long = runs
-                .map(|(_, run)| run)
-                .filter(|run| run.end > *start && run.records >= RECORDS_MIN);
-            let run = if reverse {
-                long.next_back()
-            } else {
-                long.next()
-            }?
-            .clone();
+            let around = self.at_or_before(start).filter(|run| run.end > *start);
+            let first = around.map_or(start, |run| &run.start).clone();
+            let mut met = self.by_start.range_mut::<Bytes, _>(&first..end);
+            let (_, kept) = if reverse { met.next_back() } else { met.next() }?;
+            kept.credit = kept.run.records;
+
+            let run = kept.run.clone();
             if run.expired_ms <= now_ms {
                 return Some(run);
             }
@@ -206,19 +266,12 @@ impl Runs {
 
     /// Adds a run, and merges it with those that it overlaps or touches.
     pub(super) fn add(&mut self, mut run: Run) {
-        let mut known = 0;
         while let Some(other) = self.at_or_before(&run.end).cloned()
             && other.end >= run.start
         {
             self.remove(&other.start);
-            // Both halves of a split run have its number, so a sum would count them twice.
-            known = other.records.max(known);
-            run.extend(Run {
-                records: 0,
-                ..other
-            });
+            run.extend(other);
         }
-        run.records = run.records.saturating_add(known);
         self.insert(run);
     }
 
@@ -228,38 +281,103 @@ impl Runs {
             return;
         };
         self.remove(&run.start);
+
+        // Where the records lie is unknown. Either half may have most, so it stays worth saving.
+        let is_inside = run.start < *engine_key && after(engine_key) < run.end;
+        let records = match is_inside && run.records >= 2 * RECORDS_MIN {
+            true => run.records / 2,
+            false => run.records,
+        };
         let halves = [
             (run.start.clone(), engine_key.clone()),
             (after(engine_key), run.end.clone()),
         ];
         for (start, end) in halves.into_iter().filter(|(start, end)| start < end) {
-            self.insert(Run { start, end, ..run });
+            self.insert(Run {
+                start,
+                end,
+                records,
+                ..run
+            });
         }
     }
 
     fn insert(&mut self, run: Run) {
         self.bytes += run.bytes();
-        self.by_start.insert(run.start.clone(), run);
-        if self.bytes <= STRIPE_BYTES_MAX {
-            return;
-        }
-        let mut longest_last: Vec<Run> = self.by_start.values().cloned().collect();
-        longest_last.sort_by_key(|run| run.records);
-        for run in longest_last {
-            if self.bytes > STRIPE_BYTES_MAX / 2 {
-                self.remove(&run.start);
-            }
-        }
+        let credit = run.records;
+        self.by_start
+            .insert(run.start.clone(), Kept { run, credit });
     }
 
     fn remove(&mut self, start: &Bytes) {
-        self.bytes -= self.by_start.remove(start).map_or(0, |run| run.bytes());
+        let removed = self.by_start.remove(start);
+        self.bytes -= removed.map_or(0, |kept| kept.run.bytes());
+    }
+
+    /// Forgets the runs that cannot pay the rent, and up to `surplus` that have no more than that.
+    fn charge(&mut self, rent: u32, surplus: &mut usize) {
+        self.by_start.retain(|_, kept| {
+            let is_surplus = kept.credit == rent && *surplus > 0;
+            if kept.credit < rent || is_surplus {
+                *surplus -= usize::from(is_surplus);
+                self.bytes -= kept.run.bytes();
+                return false;
+            }
+            kept.credit -= rent;
+            true
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Adds a run, of which about 1,000 fill the budget. Each number has a token of its own.
+    fn add(all: &DeadRuns, number: u64, records: u32) {
+        let run = Run {
+            records,
+            ..Run::of_record(long_key(number), 0)
+        };
+        all.with(Token(number), |runs| runs.add(run));
+    }
+
+    fn long_key(number: u64) -> Bytes {
+        number.to_be_bytes().repeat(1_024).into()
+    }
+
+    fn is_met(all: &DeadRuns, number: u64) -> bool {
+        let key = long_key(number);
+        let met = all.with(Token(number), |runs| {
+            runs.next(&key, &after(&key), false, 0)
+        });
+        met.is_some()
+    }
+
+    #[test]
+    fn within_the_budget_long_runs_and_used_ones_stay() {
+        let all = DeadRuns::new();
+        add(&all, 0, 1_000);
+        add(&all, 1, 3);
+        add(&all, 2, 4);
+
+        for number in 3..6_000 {
+            add(&all, number, 2);
+            assert!(is_met(&all, 1));
+            assert!(all.bytes.load(Relaxed) <= BYTES_MAX);
+        }
+        assert!(is_met(&all, 0));
+        assert!(!is_met(&all, 2));
+
+        let kept: usize = all
+            .stripes
+            .iter()
+            .map(|runs| runs.lock().by_start.len())
+            .sum();
+        let bytes = kept * Run::of_record(long_key(0), 0).bytes();
+        assert_eq!(all.bytes.load(Relaxed), bytes);
+        assert!(bytes > BYTES_MAX / 4 * 3);
+    }
 
     #[test]
     fn the_format_is_stable() {

@@ -4,7 +4,7 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use super::dead_runs::{RECORDS_MIN, Run, after};
+use super::dead_runs::{RECORDS_MIN, Run, Runs, after};
 use super::{ItemRange, ObjectStore, ScannedRecord};
 use crate::Result;
 use crate::engine::Family;
@@ -19,7 +19,7 @@ const EXPIRED_MS_MIN: u64 = 1_000;
 impl ObjectStore {
     /// As [`walk_items`](super::StoreSnapshot::walk_items), but skips most items whose values are
     /// all deleted, or expired at `now_ms`, in milliseconds since the Unix epoch. `look` gets such
-    /// items only where they lie between live ones in small numbers, or have not been met before.
+    /// items only where they lie alone between live ones, or have not been met before.
     /// O(items that are passed).
     ///
     /// # Errors
@@ -31,8 +31,8 @@ impl ObjectStore {
         now_ms: u64,
         mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<u64> {
-        let runs = || self.dead_runs.of(of.token());
-        let watch = runs().watch();
+        let token = of.token();
+        let watch = self.dead_runs.with(token, Runs::watch);
         let snapshot = self.snapshot();
         let (mut start, mut end) = range.engine_keys(of);
         let mut found = Found {
@@ -44,7 +44,8 @@ impl ObjectStore {
         let mut flow = ControlFlow::Continue(());
         while start < end {
             // Walk up to the next known run of dead items, and note new runs on the way.
-            let known = runs().next(&start, &end, range.reverse, now_ms);
+            let next = |runs: &mut Runs| runs.next(&start, &end, range.reverse, now_ms);
+            let known = self.dead_runs.with(token, next);
             let (from, to) = match &known {
                 Some(run) if range.reverse => (&run.end, &end),
                 Some(run) => (&start, &run.start),
@@ -74,7 +75,8 @@ impl ObjectStore {
         found.end_run();
         // After damage no run is learned: a damaged record may be a live item, which it would hide.
         if damaged == 0 {
-            runs().learn(found.runs, &watch);
+            self.dead_runs
+                .with(token, |runs| runs.learn(found.runs, &watch));
         }
         Ok(damaged)
     }
@@ -83,20 +85,20 @@ impl ObjectStore {
     pub(super) fn note_item(&self, item: &ObjectKey, engine_key: &Bytes, is_deleted: bool) {
         if !is_deleted {
             if !planted::is(Bug::DeadRunKept) {
-                self.dead_runs.of(item.token()).written(engine_key);
+                self.dead_runs
+                    .with(item.token(), |runs| runs.written(engine_key));
             }
         } else if let Ok(Some(run)) = self.run_up_to(item, engine_key) {
-            self.dead_runs.of(item.token()).add(run);
+            self.dead_runs.with(item.token(), |runs| runs.add(run));
         }
     }
 
     /// Returns the run from the record before a deleted item to that item; `None` if the item is
     /// in a run already.
     fn run_up_to(&self, item: &ObjectKey, engine_key: &Bytes) -> Result<Option<Run>> {
-        let mut start = item.items_prefix();
-        if let Some(run) = self.dead_runs.of(item.token()).at_or_before(engine_key) {
-            start = start.max(run.end.clone());
-        }
+        let last_end = |runs: &mut Runs| runs.at_or_before(engine_key).map(|run| run.end.clone());
+        let last_end = self.dead_runs.with(item.token(), last_end);
+        let start = item.items_prefix().max(last_end.unwrap_or_default());
         if start > *engine_key {
             return Ok(None);
         }
@@ -116,8 +118,8 @@ struct Found {
     runs: Vec<Run>,
     /// The run since the last live item. It counts only the records that were read.
     open: Option<Run>,
-    /// Whether the open run includes a known one.
-    has_known: bool,
+    /// The last known run that the open one includes.
+    known: Option<Run>,
     /// The start of an ascending walk, until it meets a live item.
     floor: Option<Bytes>,
 }
@@ -133,18 +135,16 @@ impl Found {
         }
     }
 
-    fn pass(&mut self, known: Run) {
-        self.has_known = true;
-        self.extend(Run {
-            records: 0,
-            ..known
-        });
+    fn pass(&mut self, mut known: Run) {
+        known.records = 0;
+        self.extend(known.clone());
+        self.known = Some(known);
     }
 
     fn end_run(&mut self) {
-        let is_long = |run: &Run| self.has_known || run.records >= RECORDS_MIN;
-        self.runs.extend(self.open.take().filter(is_long));
-        self.has_known = false;
+        let known = self.known.take();
+        let is_news = |run: &Run| known.map_or(run.records >= RECORDS_MIN, |known| known != *run);
+        self.runs.extend(self.open.take().filter(is_news));
         self.floor = None;
     }
 }

@@ -29,6 +29,7 @@ mod scan;
 mod stripes;
 #[cfg(test)]
 mod tests;
+mod tombstone_count;
 mod tombstones;
 mod walk;
 mod write;
@@ -64,6 +65,7 @@ use epochs::Epochs;
 use meta::Owner;
 use replaced_damage::ReplacedDamage;
 use stripes::Stripes;
+use tombstone_count::TombstoneCount;
 
 use crate::engine::{Batch, Engine, Family};
 use crate::key::ObjectKey;
@@ -98,6 +100,7 @@ pub struct ObjectStore {
     stripes: Stripes,
     cache: RecordCache,
     dead_runs: DeadRuns,
+    tombstone_count: TombstoneCount,
     epochs: Epochs,
     observer: Option<Box<dyn Observer>>,
     opened: Opened,
@@ -181,6 +184,7 @@ impl ObjectStore {
         Ok(Arc::new(Self {
             cache: RecordCache::new(options.cache_bytes),
             dead_runs,
+            tombstone_count: TombstoneCount::default(),
             options,
             sync,
             stripes: Stripes::new(),

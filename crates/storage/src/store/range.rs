@@ -77,6 +77,7 @@ impl ObjectStore {
         markers(&mut batch);
         self.cache.clear();
         let seq = self.drop_records(batch)?;
+        self.tombstone_count.restart();
         if let Some(observer) = &self.observer {
             observer.cleared(range);
         }
@@ -134,11 +135,14 @@ impl ObjectStore {
 
         let mut batch = Batch::new();
         let mut dropped = Vec::new();
+        let mut tombstones = Vec::new();
         let records = found.len() as u64;
         for (engine_key, stored) in found {
             match check::read_hashed(&engine_key, &stored) {
                 Ok((key, state, hash)) => {
-                    Indexed::of(&key, &state).stage_removal(&mut batch, &engine_key);
+                    let indexed = Indexed::of(&key, &state);
+                    indexed.stage_removal(&mut batch, &engine_key);
+                    tombstones.extend(indexed.is_deleted.then(|| engine_key.clone()));
                     dropped.push(Change {
                         token: key.token(),
                         old: Some(hash),
@@ -154,6 +158,9 @@ impl ObjectStore {
 
         self.cache.clear();
         let seq = self.drop_records(batch)?;
+        for engine_key in tombstones {
+            self.tombstone_count.change(&engine_key, -1);
+        }
         dropped
             .into_iter()
             .for_each(|change| self.notify_observer(change));

@@ -79,6 +79,8 @@ pub(super) struct Staged {
     pub(super) hash: StateHash,
     /// The key if it is an item, and whether that is deleted.
     item: Option<(ObjectKey, bool)>,
+    /// By how much the record changes the number of tombstones.
+    tombstones: i8,
 }
 
 impl ObjectStore {
@@ -329,6 +331,9 @@ impl ObjectStore {
         })?;
 
         if dropped.is_some() {
+            if is_deleted(&stored.state) {
+                key.with_encoded(|engine_key| self.tombstone_count.change(engine_key, -1));
+            }
             self.notify_observer(Change {
                 token: key.token(),
                 old: dropped,
@@ -416,6 +421,7 @@ impl ObjectStore {
             hash: encoded.hash,
             encoded,
             item: key.sort().map(|_| (key.clone(), indexed.is_deleted)),
+            tombstones: i8::from(indexed.is_deleted) - i8::from(before.is_deleted),
         })
     }
 
@@ -431,8 +437,12 @@ impl ObjectStore {
             encoded,
             hash,
             item,
+            tombstones,
         } in staged
         {
+            if tombstones != 0 && written.is_ok() {
+                self.tombstone_count.change(&engine_key, tombstones.into());
+            }
             if let Some((item, is_deleted)) = item.filter(|_| written.is_ok()) {
                 self.note_item(&item, &item.encode(), is_deleted);
             }

@@ -87,6 +87,7 @@ metrics! {
     HINTS_DELIVERED: Counter "hints_delivered" "Objects delivered as hints, by target"
 
     EXPIRED: Counter "expired_keys" "Eventually consistent keys whose expired values this node has deleted"
+    TOMBSTONES: Gauge "tombstones" "Deleted eventually consistent keys, items, members and fields whose records this node still has; counted anew after a start"
     TOMBSTONES_WAIT: Gauge "tombstones_wait_for" "1 for each node that must confirm tombstones before they can be deleted"
 
     EXCHANGE_LAG: Gauge "exchange_lag_seconds" "Longest time in seconds since anti-entropy compared a pair of replicas, among the pairs that this node leads"

@@ -17,6 +17,8 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     page.gauge(&metric::DISK_FULL, u32::from(is_full))?;
     page.gauge(&metric::WRITES_REFUSED, u32::from(store.poison().is_some()))?;
 
+    page.gauge(&metric::TOMBSTONES, store.tombstone_count())?;
+
     let counters = store.counters();
     page.counter(&metric::DAMAGED, counters.damaged_records)?;
     let losses = store.engine().losses();

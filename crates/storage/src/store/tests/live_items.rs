@@ -129,6 +129,45 @@ fn many_short_runs_do_not_displace_a_long_one() {
     assert_eq!(walked(&store, false, NOW_MS)[0], item(100));
 }
 
+/// Maps different numbers to different ones, in no order.
+fn scattered(numbers: Range<u16>) -> impl Iterator<Item = u16> {
+    numbers.map(|number| {
+        number
+            .wrapping_mul(40_503)
+            .rotate_left(7)
+            .wrapping_mul(25_173)
+    })
+}
+
+#[test]
+fn a_set_is_read_by_its_members_during_churn_and_after_a_stop() {
+    for (members, removed) in [(300, 30_000), (3_000, 9_000)] {
+        let disk = disk();
+        let store = open(&disk);
+        let read = |store: &ObjectStore| walked(store, false, NOW_MS).len() as u16;
+        let churn = |store: &ObjectStore, oldest: Range<u16>| {
+            let newest = oldest.start + members..oldest.end + members;
+            replace(store, scattered(newest), &value("x"));
+            replace(store, scattered(oldest), &tombstone());
+        };
+        replace(&store, scattered(0..removed), &tombstone());
+        replace(&store, scattered(removed..removed + members), &value("x"));
+        assert_eq!(read(&store), members);
+        churn(&store, removed..removed + 200);
+        assert_eq!(read(&store), members);
+
+        // Only tombstones that lie alone between two members are read again.
+        let most = members + members / 3;
+        store.close().unwrap();
+        assert!(read(&open(&disk)) <= most);
+
+        let crashed = open(&disk);
+        assert!(read(&crashed) > removed);
+        churn(&crashed, removed + 200..removed + 400);
+        assert!(read(&crashed) <= most);
+    }
+}
+
 #[derive(Debug, Clone)]
 enum Step {
     Write(Range<u16>, Value),

@@ -14,6 +14,7 @@ mod preload;
 mod ranges;
 mod rules;
 mod scan;
+mod tombstone_count;
 
 use std::pin::Pin;
 use std::sync::Arc;
