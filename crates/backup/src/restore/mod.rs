@@ -291,7 +291,7 @@ impl Restore {
         Ok(sent)
     }
 
-    /// Returns whether a record is a live element of a key that is to have no others than the backup.
+    /// Returns whether a record is a live element of a key that is reset as a whole.
     fn resets_key(&self, record: &Record, now_ms: u64) -> Result<bool, Error> {
         // A salvage would remove the elements whose records are lost.
         let resets = self.options.mode.overwrites() && !self.options.salvage;

@@ -108,7 +108,7 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
         0 => Error::Failed("the records listed as lost could not be restored".to_owned())
             .with_hint("an earlier backup may have them: restore it with --backup NAME --keyspaces OLD=NEW, and copy them"),
         count => Error::Refused(format!("the cluster has refused {count} records"))
-            .with_hint("raise the limit that the warnings name, and retry the command"),
+            .with_hint("remove the cause that the warnings name, and retry the command"),
     })
 }
 
