@@ -1,19 +1,19 @@
-// Lists the keys of a keyspace, those that have items, or the items of one key.
+// Lists the keys of a keyspace with their types, or the items of one key.
 
 /** @import { Child, Loaded, Page } from "./types.js" */
-import { call, load } from "./api.js";
+import { Refusal, call, load } from "./api.js";
 import { fromBase64, fromPercent, label, toBase64, toPercent, utf8 } from "./bytes.js";
 import { Crdts } from "./crdts.js";
 import { keyForm } from "./data.js";
 import { h, redraw, submitted } from "./dom.js";
 import { counted } from "./format.js";
-import { address, card, degraded, empty, field, keyLink, note, when } from "./parts.js";
+import { address, badge, card, degraded, empty, field, keyLink, note, when } from "./parts.js";
 
-/** @typedef {{ keys?: string[], items?: { sort: string }[], cursor?: string, degraded?: boolean }} Answer */
+/** @typedef {{ keys?: string[], types?: string[][], items?: { sort: string }[], cursor?: string, degraded?: boolean }} Answer */
 
 /** A listing that is read page by page. It does not change while it is looked at. */
 class Listing {
-  /** @type {Loaded<{ names: Uint8Array[], cursor: string | undefined, isDegraded: boolean }>} */
+  /** @type {Loaded<{ names: Uint8Array[], types: string[][], cursor: string | undefined, isDegraded: boolean }>} */
   pages = {};
 
   /** @param {string} path It ends with a query. */
@@ -22,13 +22,13 @@ class Listing {
   }
 
   async next() {
-    const { names = [], cursor = "", isDegraded = false } = this.pages.value ?? {};
+    const { names = [], types = [], cursor = "", isDegraded = false } = this.pages.value ?? {};
     /** @type {Promise<Answer>} */
     const answer = call(`${this.path}&limit=100${cursor && `&cursor=${cursor}`}`);
-    const longer = answer.then(({ keys, items, cursor, degraded = false }) => {
+    const longer = answer.then(({ keys, types: more = [], items, cursor, degraded = false }) => {
       const page = keys ?? items?.map((item) => item.sort) ?? [];
       // `.` and `..` are listed as a query.
-      return { names: [...names, ...page.map((name) => fromPercent(name.replace(/^\?key=/, "")))], cursor, isDegraded: isDegraded || degraded };
+      return { names: [...names, ...page.map((name) => fromPercent(name.replace(/^\?key=/, "")))], types: [...types, ...more], cursor, isDegraded: isDegraded || degraded };
     });
     await load(this.pages, longer);
     redraw();
@@ -44,9 +44,9 @@ class Listing {
    * @param {string} none
    */
   view(link, none) {
-    return when(this.pages, ({ names, cursor, isDegraded }) => [
+    return when(this.pages, ({ names, types, cursor, isDegraded }) => [
       isDegraded && degraded("Items"),
-      names.length > 0 ? h("ul.keys", {}, names.map((name) => h("li", {}, link(name)))) : !cursor && !isDegraded && empty(none),
+      names.length > 0 ? h("ul.keys", {}, names.map((name, at) => h("li", {}, link(name), types[at]?.map((type) => [" ", badge("plain", type)])))) : !cursor && !isDegraded && empty(none),
       cursor ? h("button", { onclick: () => this.next() }, "Show more") : names.length > 0 && note(counted(names.length, "in all", "in all")),
     ]);
   }
@@ -80,17 +80,22 @@ export function browse(fields) {
     };
   }
   const query = `?prefix=${toPercent(utf8(prefix))}`;
-  const [keys, parents] = [new Listing(`${base}/keys${query}`), new Listing(`${base}/items${query}`)];
+  let keys = new Listing(`${base}/keys${query}&types`);
+  /** @type {Listing | undefined} Nodes of earlier releases list the keys with items apart. */
+  let parents;
   const onsubmit = submitted((of) => (location.hash = address("browse", { keyspace, prefix: of("prefix") })));
   const ofKey = (/** @type {Uint8Array} */ name) => keyLink({ keyspace, key: toBase64(name), sort: "" });
   const ofItems = (/** @type {Uint8Array} */ name) => h("a.key", { href: address("browse", { keyspace, key: toBase64(name) }) }, label(name));
-  let hasAsked = false;
   return {
     title: keyspace,
     async load() {
-      // A linearizable keyspace has no items, and refuses the question.
-      await Promise.all([keys.begin(), hasAsked || parents.begin()]);
-      hasAsked = keys.pages.value !== undefined;
+      await keys.begin();
+      const { value, error } = keys.pages;
+      if (parents || value || !(error instanceof Refusal && [400, 409].includes(error.status))) return;
+
+      keys = new Listing(`${base}/keys${query}`);
+      parents = new Listing(`${base}/items${query}`);
+      await Promise.all([keys.begin(), parents.begin()]);
     },
     view: () => [
       crumbs.cloneNode(true),
@@ -99,9 +104,9 @@ export function browse(fields) {
         "Keys",
         note("in the order of the ring"),
         h("form.row", { onsubmit }, field("Keys that begin with", h("input", { name: "prefix", value: prefix })), h("button", {}, "List")),
-        keys.view(ofKey, prefix ? "No key begins with this." : "This keyspace has no plain keys."),
+        keys.view(ofKey, prefix ? "No key begins with this." : `This keyspace has no ${parents ? "plain " : ""}keys.`),
       ),
-      Boolean(parents.pages.value?.names.length) && card("Keys with items", note("also counters, sets and maps"), parents.view(ofItems, "")),
+      parents && Boolean(parents.pages.value?.names.length) && card("Keys with items", note("also counters, sets and maps"), parents.view(ofItems, "")),
       card("Open or write a key", null, keyForm(keyspace)),
     ],
   };

@@ -9,7 +9,7 @@ import { badge, card, degraded, failure, note, table } from "./parts.js";
 
 /** @typedef {"counter" | "set" | "map"} Type */
 /** @typedef {{ name?: string, name_base64?: string, text?: string, base64?: string, number?: string, expires_ms?: number }} Entry */
-/** @typedef {{ types?: Type[], number?: string, elements?: Entry[], cursor?: string, degraded?: boolean }} Answer */
+/** @typedef {{ types?: Type[], number?: string, elements?: Entry[], cursor?: string, expires_ms?: number, degraded?: boolean }} Answer */
 
 const PAGE_ELEMENTS = 50;
 /** A large page is read again only as often as this rate allows. */
@@ -94,8 +94,8 @@ export class Crdts {
   }
 
   /** @type {(cluster: Cluster, found: Answer & { type: Type }) => Child} */
-  #card(cluster, { type, number, elements = [], cursor, degraded: isDegraded }) {
-    const aside = note("merges itself");
+  #card(cluster, { type, number, elements = [], cursor, expires_ms, degraded: isDegraded }) {
+    const aside = note(["merges itself", expires_ms !== undefined && ` · the key expires in ${span(expires_ms - cluster.now_ms)}`]);
     const warning = isDegraded === true && degraded("Changes");
     if (type === "counter") return card("Counter", aside, warning, h("pre", { role: "group", "aria-label": "Number" }, number));
 

@@ -4,6 +4,7 @@
 import { call, load, operate } from "./api.js";
 import { fromBase64, indented, label, toHex, toPercent, toText } from "./bytes.js";
 import { Crdts } from "./crdts.js";
+import { Deletion } from "./deletion.js";
 import { h } from "./dom.js";
 import { Editor, bytesOf } from "./editor.js";
 import { count, counted, size, span, time } from "./format.js";
@@ -83,10 +84,15 @@ export function key(fields) {
   /** The copies at the last read, which is repeated only when they change: it repairs them, and may be large. */
   let readAt = "";
   /** @type {Loaded<{ items: unknown[] }>} A linearizable keyspace refuses the question. */
-  const items = {};
+  let items = {};
   let form = "text";
   const [editor, window] = [new Editor(name, () => (readAt = "")), new Window(8)];
-  const crdts = new Crdts(name);
+  let crdts = new Crdts(name);
+  const deletion = new Deletion(name, () => {
+    readAt = "";
+    items = {};
+    crdts = new Crdts(name);
+  });
   /** Editor and copies are those of the plain value, and would mislead for a key that has only a CRDT. */
   const isPlain = () => !crdts.exist() || Boolean(read.value?.values?.length);
 
@@ -128,6 +134,7 @@ export function key(fields) {
         crdts.view(cluster),
         isPlain() && card("Value", choice("Show as", ["text", "JSON", "hex"], form, (chosen) => (form = chosen)), when(read, (outcome) => values(cluster, outcome))),
         isPlain() && (found.may_write ? read.value && editor.view(read.value) : h("p.note", {}, "Your roles do not allow a write to this key.")),
+        found.may_write && !name.sort && deletion.view(crdts.exist() || Boolean(items.value?.items.length)),
         replicas(cluster, found, isPlain()),
       ]),
     ],

@@ -133,14 +133,23 @@ export function address(page, fields) {
   return `#/${page}?${new URLSearchParams(given).toString()}`;
 }
 
+/** A counter, member or field is an item. Its sort key is this, a byte for the type, and its name. */
+const CRDT_PREFIX = "\xffcrdt\x01";
+
+/** @param {string} sort In base64. */
+function isOfCrdt(sort) {
+  return atob(sort).startsWith(CRDT_PREFIX);
+}
+
 /** @param {Name} name */
 export function keyText({ key, sort }) {
-  return [key, sort].filter(Boolean).map((part) => label(fromBase64(part))).join(" › ");
+  const name = fromBase64(sort).subarray(isOfCrdt(sort) ? CRDT_PREFIX.length + 1 : 0);
+  return [fromBase64(key), name].filter((part) => part.length > 0).map((part) => label(part)).join(" › ");
 }
 
 /** @param {Name} name */
 export function keyLink({ keyspace, key, sort }, text = keyText({ keyspace, key, sort })) {
-  return h("a.key", { href: address("key", { keyspace, key, sort }) }, text);
+  return h("a.key", { href: address("key", { keyspace, key, sort: isOfCrdt(sort) ? "" : sort }) }, text);
 }
 
 /** @type {(cluster: Cluster, ids: string[]) => string} */

@@ -133,6 +133,7 @@ export interface Outcome {
   last_writer?: boolean;
   context?: string;
   etag?: string;
+  cursor?: string;
   problem?: { detail: string };
 }
 

@@ -53,9 +53,10 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   await go("Data");
   await see("1 of 10");
   await go("default");
-  await see("Keys with items");
+  await see(".. items");
   await inspect("browse");
   await go("..");
+  await go("List the items of this key");
   await go("a+b/%");
   await see("hello");
   await see("List the items of this key");
@@ -91,6 +92,36 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   assert.equal(await status("/api/cluster", { ...proof, origin: "http://other.example" }), 403);
   assert.equal(await status("/v1/keyspaces/locks/keys", {}), 404);
   assert.equal(await status("/playground", proof), 404);
+});
+
+test("a cart is listed with its type, shows its expiry, and is deleted whole", async (t) => {
+  const world = new World(t);
+  const node = await world.node("n1", "--single");
+  const cli = (...args) => run(...args, "--node", node.address);
+  await cli("keyspace", "create", "shop", "--crdt-ttl", "30d");
+  await cli("map", "add", "-k", "shop", "cart:ada", "milk", "3");
+  await cli("put", "-k", "shop", "cart:ada", "hello", "--sort", "note");
+  await cli("put", "-k", "shop", "drink", "tea");
+  const { page, inspect } = await world.open(`${node.url}/#/data`);
+  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  const go = (name) => page.getByRole("link", { name, exact: true }).first().click();
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+
+  await see("crdt-ttl-s=2592000");
+  await go("cart:ada › milk");
+  await see(/the key expires in (29|30) days/);
+  await go("shop");
+  await see("cart:ada items map");
+  await see("drink value");
+
+  await go("cart:ada");
+  await press("Delete the whole key…");
+  await inspect("key-whole");
+  await press("Yes, delete all of it");
+  await see("The whole key was deleted.");
+  await see("This key has no value.");
+  await go("shop");
+  await see("1 in all");
 });
 
 test("each role sees and does what it may", async (t) => {

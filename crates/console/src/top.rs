@@ -82,9 +82,15 @@ impl Top {
     fn of(answers: Vec<ReadUsageResponse>, settings: Vec<ClusterSetting>) -> Self {
         let mut sums = BTreeMap::from([("default".to_owned(), Sum::default())]);
         for setting in settings.into_iter().filter(|setting| setting.set) {
-            if let Some(name) = setting.name.strip_prefix("keyspace/") {
-                sums.entry(name.to_owned()).or_default().settings = Some(setting.value);
-            }
+            let (name, words) = match setting.name.split_once('/') {
+                Some(("keyspace", name)) => (name, setting.value),
+                Some((word @ "crdt-ttl-s", name)) => (name, format!("{word}={}", setting.value)),
+                _ => continue,
+            };
+
+            let sum = sums.entry(name.to_owned()).or_default();
+            let others = sum.settings.take().unwrap_or_default();
+            sum.settings = Some(format!("{words} {others}").trim().to_owned());
         }
 
         for usage in answers.iter().flat_map(|answer| &answer.keyspaces) {
