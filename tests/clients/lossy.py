@@ -74,25 +74,29 @@ class Link:
 
     def requests(self, server: socket.socket) -> None:
         with suppress(OSError):
-            while data := self.client.recv(1 << 16):
+            while data := self.receive():
                 is_write = any(mark in data for mark in (WRITE, RANGE, *ADDITIONS))
                 if is_write and self.losses.delays:
-                    server.sendall(self.held_back(data))
+                    self.hold_back()
+                    server.sendall(data)
                     return
                 self.has_write |= is_write
                 server.sendall(data)
             server.shutdown(socket.SHUT_RDWR)
 
-    def held_back(self, request: bytes) -> bytes:
-        self.delay = self.losses.delays.pop()
-        while select.select([self.client], [], [], SILENCE_S)[0]:
+    def receive(self) -> bytes:
+        data = self.client.recv(1 << 16)
+        # A head that went on without its body would start the timeout of the server.
+        while self.losses.delays and select.select([self.client], [], [], SILENCE_S)[0]:
             if not (more := self.client.recv(1 << 16)):
                 break
-            request += more
+            data += more
+        return data
 
+    def hold_back(self) -> None:
+        self.delay = self.losses.delays.pop()
         self.client.shutdown(socket.SHUT_RDWR)
         self.delay.released.wait()
-        return request
 
     def answers(self, server: socket.socket) -> None:
         stream = server.makefile("rb")
@@ -105,7 +109,7 @@ class Link:
             if self.is_http2:
                 data += stream.read(int.from_bytes(data[:3]))
             if self.delay:
-                if is_answer and self.delay.released.is_set():
+                if is_answer:
                     self.delay.answered.set()
                     return
                 continue
