@@ -211,14 +211,14 @@ impl Collector<'_> {
             self.presence = presence;
         }
 
-        let Some(schedule) = gc.schedule(&self.view) else {
-            return Ok(None);
-        };
-
         let counted = gc.store.count_tombstones(PAGE_ITEMS);
         let is_counting = counted
             .inspect_err(|error| self.worker.note(error))
             .unwrap_or(false);
+
+        let Some(schedule) = gc.schedule(&self.view) else {
+            return Ok(is_counting.then_some(Duration::ZERO));
+        };
 
         // Fill the agenda, and advance the tombstones that are due.
         let has_searched = search.step(gc, &self.view, &schedule, self.worker);
