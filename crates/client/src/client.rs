@@ -163,8 +163,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Returns a handle whose writes expire after `ttl`, whatever the keyspace says. It is rounded up
-    /// to milliseconds, and at most 10 years. Each write begins it anew.
+    /// Returns a handle whose writes expire after `ttl`, whatever the keyspace says. It is rounded
+    /// up to milliseconds, and at most 10 years. Each write begins it anew.
     ///
     /// # Errors
     /// [`Error::Invalid`] if it is zero, as a time is that has run out.

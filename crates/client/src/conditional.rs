@@ -53,8 +53,8 @@ impl<T: Transport> Client<T> {
     }
 
     /// Gives all values of a key the TTL of [`with_ttl`](Self::with_ttl), or else that
-    /// of the keyspace, without sending them. Returns `None` if the key has no value. For a counter,
-    /// set or map, call its [`expire`](crate::Map::expire).
+    /// of the keyspace, without sending them. Returns `None` if the key has no value. For a
+    /// counter, set or map, call its [`expire`](crate::Map::expire).
     ///
     /// # Errors
     /// [`Error::Invalid`] if neither has a TTL, and those of [`put_with`](Self::put_with).

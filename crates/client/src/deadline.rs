@@ -1,8 +1,8 @@
 //! Deadlines of the attempts of a write, by the clock of the cluster.
 //!
-//! A node refuses a removal, and any write to a last-writer keyspace, after its deadline. The client
-//! reports success only after the deadlines of all attempts with an unknown outcome. So no late
-//! attempt undoes a write that follows.
+//! A node refuses a removal, and any write to a last-writer keyspace, after its deadline. The
+//! client reports success only after the deadlines of all attempts with an unknown outcome. So no
+//! late attempt undoes a write that follows.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! The defaults of [`Transport::exchange`] and [`Transport::open_stream`].
 //!
 //! They call the required methods, whose types have no room for a deadline or a mark. Most such
-//! transports wrap a [`Grpc`](crate::Grpc), so these fields bypass the wrapper in a task-local value.
+//! transports wrap a [`Grpc`](crate::Grpc), so these fields bypass the wrapper in a task-local
+//! value.
 
 use std::cell::Cell;
 use std::sync::Once;

@@ -118,10 +118,10 @@ pub enum Cause {
 /// Sends requests to nodes: [`Grpc`](crate::Grpc), or another transport for a simulator or a test.
 ///
 /// The client sends operations by [`exchange`](Self::exchange) and
-/// [`open_stream`](Self::open_stream): implement both. Their defaults use the messages of `Kv`, which
-/// carry neither the deadline of a write nor the mark of a degraded read. These survive only in a
-/// single call that is passed on to a [`Grpc`](crate::Grpc) in the same task. Otherwise a warning is
-/// logged. A watch fails, and names the missing method.
+/// [`open_stream`](Self::open_stream): implement both. Their defaults use the messages of `Kv`,
+/// which carry neither the deadline of a write nor the mark of a degraded read. These survive only
+/// in a single call that is passed on to a [`Grpc`](crate::Grpc) in the same task. Otherwise a
+/// warning is logged. A watch fails, and names the missing method.
 ///
 /// Dropping a returned future cancels the request; the node may still apply it.
 pub trait Transport: Send + Sync + 'static {

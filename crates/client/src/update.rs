@@ -80,9 +80,9 @@ impl Known {
 
 impl<T: Transport> Client<T> {
     /// Reads a key and makes the change that `decide` returns. `decide` gets no values if the key
-    /// does not exist, and several after concurrent writes. The key keeps its TTL, unless the handle
-    /// [has one](Self::with_ttl). If another write came in between, both are merged again, up to
-    /// [`ClientConfig::update_rounds_max`](crate::ClientConfig::update_rounds_max) times.
+    /// does not exist, and several after concurrent writes. The key keeps its TTL, unless the
+    /// handle [has one](Self::with_ttl). If another write came in between, both are merged again,
+    /// up to [`ClientConfig::update_rounds_max`](crate::ClientConfig::update_rounds_max) times.
     ///
     /// So concurrent updates lose nothing and end in one value. If coordinators learn of each
     /// other's writes too late, siblings remain until the next update.

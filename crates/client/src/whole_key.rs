@@ -14,8 +14,8 @@ impl<T: Transport> Client<T> {
     /// response was lost.
     ///
     /// # Errors
-    /// See [`Error`](crate::Error). The outcome is *unknown* if a part may be deleted. The call can be
-    /// retried. Nodes of earlier releases refuse it with [`Reason::FeatureOff`].
+    /// See [`Error`](crate::Error). The outcome is *unknown* if a part may be deleted. The call can
+    /// be retried. Nodes of earlier releases refuse it with [`Reason::FeatureOff`].
     pub async fn delete_all(&self, key: impl Into<Bytes>) -> Result<Deleted> {
         if self.partition_key.is_some() {
             let message =

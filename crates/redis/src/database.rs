@@ -169,7 +169,8 @@ impl Keyspace<'_> {
         Ok(Some(obstacle))
     }
 
-    /// Logs a name once that may be mistyped. It is not refused, since a keyspace need not be created.
+    /// Logs a name once that may be mistyped. It is not refused, since a keyspace need not be
+    /// created.
     fn warn_of_uncreated(&self) {
         let mut warned = self.front.uncreated.lock();
         if self.name != "default" && warned.len() < WARNINGS_MAX && warned.insert(self.name.into())

@@ -18,8 +18,8 @@ use crate::error::{Error, Result};
 use crate::output::{Format, Screen, note};
 use crate::view::crdt::{Answer, Answered, ShownElement};
 
-pub(super) const DEGRADED: &str = "warning: the read is degraded: too few replicas have answered, so the \
-    command may have missed some writes";
+pub(super) const DEGRADED: &str = "warning: the read is degraded: too few replicas have answered, \
+    so the command may have missed some writes";
 const BOTH_HALVES: &str = "warning: concurrent writes have given the field a number and a value; \
     `dynamokv map set` or `dynamokv map remove` replaces both";
 const UNKNOWN_ADDITION: &str = "the addition may have been applied or may appear later, so a \

@@ -468,6 +468,9 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
         {
             Error::Refused(message).with_hint(OVER_QUOTA)
         }
+        Cause::Precondition(details) if details.reason == Reason::FeatureOff => {
+            Error::Refused(message).with_hint(crdt::hint_for_refusal(details.reason))
+        }
         Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",
         ),

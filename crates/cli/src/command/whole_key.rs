@@ -1,6 +1,6 @@
 //! Deletes all data of a key, and tells what the delete of its value leaves.
 
-use dynamokv_client::{Client, DataType, Reason};
+use dynamokv_client::{Client, DataType};
 
 use super::data::{client, failed};
 use super::{crdt, printed};
@@ -14,17 +14,10 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     let client = client(&args.connect, &args.quorum).await?;
     let key = &args.key.key;
 
-    let deleted = client.delete_all(key.clone()).await.map_err(|cause| {
-        let reason = cause.details().map(|details| details.reason);
-        match (failed(&client, &args.quorum, key, &cause), reason) {
-            (error @ Error::Unknown(_), _) => {
-                error.with_hint("retry the command to delete the rest")
-            }
-            (error, Some(reason @ Reason::FeatureOff)) => {
-                error.with_hint(crdt::hint_for_refusal(reason))
-            }
-            (error, _) => error,
-        }
+    let deleted = client.delete_all(key.clone()).await;
+    let deleted = deleted.map_err(|error| match failed(&client, &args.quorum, key, &error) {
+        error @ Error::Unknown(_) => error.with_hint("retry the command to delete the rest"),
+        error => error,
     })?;
 
     if deleted.degraded && screen.format == Format::Table {

@@ -53,8 +53,8 @@ impl<T: Transport> Counter<T> {
         Ok(self.0.delete().await? > 0)
     }
 
-    /// Lets the whole counter expire after `ttl`, 1 ms to 10 years. Returns whether it exists. Writes
-    /// keep the expiry, and of concurrent ones the latest wins.
+    /// Lets the whole counter expire after `ttl`, 1 ms to 10 years. Returns whether it exists.
+    /// Writes keep the expiry, and of concurrent ones the latest wins.
     ///
     /// # Errors
     /// As for [`Set::add`](crate::Set::add).

@@ -198,5 +198,5 @@ impl<T: Transport, S> Follower<T, S> {
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
 /// Nodes that catch up without a change tell so only at the end of a wait.
 const WAIT_WHILE_BEHIND: Duration = Duration::from_secs(2);
-const BEHIND: &str = "the nodes that answer are behind: they lack a write that this watch has seen; \
-    wait for the others, or start a new watch to follow what these have";
+const BEHIND: &str = "the nodes that answer are behind: they lack a write that this watch has \
+    seen; wait for the others, or start a new watch to follow what these have";

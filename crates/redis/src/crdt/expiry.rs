@@ -1,5 +1,5 @@
-//! `EXPIRE`, `TTL` and their kin. They run on a stand-in that has only the expiry of the key, and so
-//! follow the rules of all other keyspaces. Their change then becomes a request.
+//! `EXPIRE`, `TTL` and their kin. They run on a placeholder that has only the expiry of the key,
+//! and so follow the rules of all other keyspaces. Their change then becomes a request.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ impl Run<'_> {
         })?;
         let kind = found.kinds.first().copied();
         let entry = match kind {
-            Some(_) => Some(stand_in(found.expires_ms)),
-            None => self.plain_stand_in().await?,
+            Some(_) => Some(placeholder(found.expires_ms)),
+            None => self.plain_placeholder().await?,
         };
 
         let mut key = Key::new(self.key.clone(), entry, Context::at(now_ms));
@@ -39,14 +39,16 @@ impl Run<'_> {
     }
 
     /// A key with siblings exists until the last one expires.
-    async fn plain_stand_in(&self) -> Result<Option<Entry>, Fault> {
+    async fn plain_placeholder(&self) -> Result<Option<Entry>, Fault> {
         let ends = self
             .plain()
             .await?
             .values
             .into_iter()
             .map(|value| value.expires_ms);
-        Ok(ends.max_by_key(|end| end.unwrap_or(u64::MAX)).map(stand_in))
+        Ok(ends
+            .max_by_key(|end| end.unwrap_or(u64::MAX))
+            .map(placeholder))
     }
 
     /// Returns whether the key still exists.
@@ -76,6 +78,6 @@ impl Run<'_> {
     }
 }
 
-fn stand_in(expires_ms: Option<u64>) -> Entry {
+fn placeholder(expires_ms: Option<u64>) -> Entry {
     Entry::new(Bytes::new(), None, expires_ms)
 }
