@@ -371,3 +371,58 @@ async fn only_a_last_writer_keyspace_refuses_a_write_after_its_deadline() {
     }
     assert_eq!(http::get(address, session).await.1, "1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_context_of_a_linearizable_key_is_a_condition_in_each_route() {
+    let mut founder = config("n1");
+    founder.bootstrap = true;
+    founder.http_listen = Some("127.0.0.1:0".to_owned());
+    let mut nodes = vec![TestNode::start(founder).await];
+    grow(&mut nodes, 3).await;
+    set_keyspace(&nodes, "exact", "linearizable").await;
+
+    a_balance(nodes[0].running().http_address().unwrap()).await;
+    a_balance(gateway(&nodes).await.http_address()).await;
+}
+
+/// Changes a linearizable key that is missing, and leaves it so.
+async fn a_balance(address: &str) {
+    let send = async |method: &str, rest: &str, headers: &[(&str, &str)], body: &str| {
+        let path = format!("/v1/keyspaces/exact/{rest}");
+        http::send(address, method, &path, headers, body).await
+    };
+
+    let missing = send("GET", "keys/a", &[], "").await;
+    let unwritten = [("dynamokv-context", missing.header("dynamokv-context"))];
+    assert_eq!(send("PUT", "keys/a", &unwritten, "100").await.status, 204);
+    assert_eq!(send("PUT", "keys/a", &unwritten, "100").await.status, 412);
+
+    for (method, rest, body, op) in [
+        ("PUT", "keys/a", "90", r#""put", "text": "90""#),
+        (
+            "PUT",
+            "keys/a?replace=true",
+            "90",
+            r#""put", "text": "90", "replace": true"#,
+        ),
+        ("PATCH", "keys/a?ttl_ms=0", "", r#""touch", "ttl_ms": 0"#),
+        ("POST", "keys/a?increment=1", "", r#""increment""#),
+        ("DELETE", "keys/a", "", r#""delete""#),
+    ] {
+        let read = send("GET", "keys/a", &[], "").await;
+        let context = read.header("dynamokv-context");
+        let written = send("PUT", "keys/a", &[], "150").await;
+
+        let stale = ("dynamokv-context", context);
+        for headers in [&[stale][..], &[stale, ("if-match", "*")]] {
+            assert_eq!(send(method, rest, headers, body).await.status, 412, "{op}");
+        }
+        let one = format!(r#"{{"op": {op}, "key": "a", "context": "{context}"}}"#);
+        let all = format!(r#"{{"operations": [{one}]}}"#);
+        let batch = send("POST", "batch", &[], &all).await;
+        assert!(batch.body.contains("version_differs"), "{}", batch.body);
+
+        let fresh = [("dynamokv-context", written.header("dynamokv-context"))];
+        assert!(send(method, rest, &fresh, body).await.status < 300, "{op}");
+    }
+}
