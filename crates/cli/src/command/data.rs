@@ -8,8 +8,8 @@ use std::time::Duration;
 use dynamokv::api::NodeNames;
 use dynamokv::ring::Placement;
 use dynamokv_client::{
-    Client, ClientConfig, Context, ItemRange, NewValue, Options, QuorumMode, Reason, Seen,
-    Versions, Written,
+    Client, ClientConfig, Context, DataType, ItemRange, NewValue, Options, QuorumMode, Reason,
+    Seen, Versions, Written,
 };
 
 use super::attempt::Attempt;
@@ -488,11 +488,16 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
 }
 
 async fn not_found(client: &Client, Key { key, sort }: &Key) -> Error {
-    if sort.is_none()
-        && let Some((kind, commands)) = crdt::advice(client, key).await
-    {
-        let message = format!("key {key:?} is a {kind}, and has no plain value");
-        return Error::NotFound(message).with_hint(commands);
+    if sort.is_none() {
+        if let Some((kind, commands)) = crdt::advice(client, key).await {
+            let message = format!("key {key:?} is a {kind}, and has no plain value");
+            return Error::NotFound(message).with_hint(commands);
+        }
+        if whole_key::remains(client, key).await == [DataType::Items] {
+            let message = format!("key {key:?} has items, and no plain value");
+            return Error::NotFound(message)
+                .with_hint("`dynamokv range KEY` shows them, and --sort names one");
+        }
     }
 
     let keyspace = client.keyspace();
