@@ -62,6 +62,7 @@ test-clients: python-client
 	target/python/bin/python tests/clients/test_python_failures.py
 	target/python/bin/python tests/clients/test_reference.py
 	target/python/bin/python tests/clients/conformance.py target/debug/dynamokv
+	scripts/cargo.sh lean test --test commands -- --ignored pairs::
 	tests/clients/packages.py target/debug/dynamokv
 
 # The code blocks of README.md, docs/start and docs/guides, or only those of PAGES.

@@ -1,0 +1,260 @@
+//! The things that can happen to data, each with the scenario that checks it.
+
+use std::time::Instant;
+
+use super::data::Data;
+use super::doors::Call;
+use super::trial::Trial;
+
+axis! {
+    /// What happens to a key.
+    enum Event {
+        /// A write is stored.
+        Write = "Write",
+        /// A read returns what was written.
+        Read = "Read",
+        /// A write that is [sent again](idempotency.md) counts once, and undoes no later write.
+        Retry = "Retry",
+        /// `delete_all`, or `DEL` in Redis, removes everything. The key can be written again.
+        DeleteKey = "Delete the key",
+        /// The calls of its own type remove one item, member or field, and then the rest.
+        Remove = "Delete by type",
+        /// A plain `delete` removes it.
+        DeleteValue = "Plain delete",
+        /// After `touch` or `expire`, the whole key expires. It can be written again.
+        Expire = "Expire the key",
+        /// A watch reports a write and a delete.
+        Watch = "Watch",
+        /// A listing shows the key with its type, until it is deleted.
+        List = "List",
+        /// An export as JSON Lines or CSV brings it back, even if it is imported twice.
+        ExportAndImport = "Export, import",
+        /// A restore brings it back after its keyspace was dropped.
+        Restore = "Restore",
+        /// A restore keeps later writes, and counts nothing twice after an import or an overwrite.
+        Merge = "Restore `--merge`",
+        /// A restore undoes later writes and deletes. Like a later key, a later item stays.
+        Overwrite = "Restore `--overwrite`",
+        /// `keyspace clear` removes it. The key can be written again.
+        Clear = "Clear",
+        /// A full keyspace refuses a new key, and still serves reads and deletes.
+        Quota = "Quota",
+        /// The keyspace gets `--ttl`. What is written afterwards expires.
+        SetTtl = "Set `--ttl`",
+        /// The keyspace gets `--crdt-ttl`. After its next write, a counter, set or map expires as a
+        /// whole. Other data stays.
+        SetCrdtTtl = "Set `--crdt-ttl`",
+        /// The keyspace gets `--last-writer`, and loses it again. The data stays readable.
+        SetLastWriter = "Set `--last-writer`",
+        /// The keyspace gets its other settings, with limits that the data fits. The data can still
+        /// be read and written.
+        SetOthers = "Other settings",
+    }
+}
+
+const BACK_UP: &str = "backup create --to FOLDER/backups --keyspaces KEYSPACE";
+const RESTORE: &str = "backup restore --from FOLDER/backups --keyspaces KEYSPACE --yes";
+const CLEAR: &str = "keyspace clear KEYSPACE --yes";
+
+impl Event {
+    /// Runs the scenario. It begins with keys that have taken the writes 1 and 2.
+    pub(crate) async fn happen(self, keys: &Trial<'_>) {
+        match self {
+            Self::Write => write(keys).await,
+            Self::Read => keys.read_as(&[1, 2]).await,
+            Self::Retry => retry(keys).await,
+            Self::DeleteKey => delete(keys, Call::DeleteKey).await,
+            Self::Remove => remove(keys).await,
+            Self::DeleteValue => delete(keys, Call::DeleteValue).await,
+            Self::Expire => expire(keys).await,
+            Self::Watch => watch(keys).await,
+            Self::List => list(keys).await,
+            Self::ExportAndImport => export_and_import(keys).await,
+            Self::Restore => restore(keys).await,
+            Self::Merge => merge(keys).await,
+            Self::Overwrite => overwrite(keys).await,
+            Self::Clear => clear(keys).await,
+            Self::Quota => quota(keys).await,
+            Self::SetTtl => set_ttl(keys).await,
+            Self::SetCrdtTtl => set_crdt_ttl(keys).await,
+            Self::SetLastWriter => set_last_writer(keys).await,
+            Self::SetOthers => set_others(keys).await,
+        }
+    }
+}
+
+async fn write(keys: &Trial<'_>) {
+    keys.call(Call::Write(4)).await;
+    keys.hold(&[1, 2, 4]).await;
+}
+
+async fn retry(keys: &Trial<'_>) {
+    let first_sent = Instant::now();
+    keys.call(Call::Attempt(3, None)).await;
+    keys.take(Call::Write(5)).await;
+
+    keys.call(Call::Attempt(3, Some(first_sent))).await;
+    keys.hold(&[1, 2, 3, 5]).await;
+}
+
+async fn delete(keys: &Trial<'_>, how: Call) {
+    keys.call(how).await;
+    begin_anew(keys).await;
+}
+
+async fn remove(keys: &Trial<'_>) {
+    if keys.data.has_parts() {
+        keys.call(Call::Remove(1)).await;
+        keys.hold(&[2]).await;
+    }
+    delete(keys, Call::RemoveAll).await;
+}
+
+async fn expire(keys: &Trial<'_>) {
+    keys.call(Call::Expire { seconds: 3_600 }).await;
+    keys.hold(&[1, 2]).await;
+
+    keys.call(Call::Expire { seconds: 1 }).await;
+    keys.expire().await;
+    begin_anew(keys).await;
+}
+
+async fn watch(keys: &Trial<'_>) {
+    keys.each(async |key| {
+        let mut watch = key.watch();
+        key.await_state(&mut watch, &[1, 2]).await?;
+
+        key.take(Call::Write(4)).await?;
+        key.await_state(&mut watch, &[1, 2, 4]).await?;
+
+        key.take(Call::DeleteKey).await?;
+        key.await_state(&mut watch, &[]).await
+    })
+    .await;
+}
+
+async fn list(keys: &Trial<'_>) {
+    keys.are_listed_as(keys.data.data_type().name()).await;
+    keys.take(Call::DeleteKey).await;
+    keys.are_listed_as("").await;
+}
+
+async fn export_and_import(keys: &Trial<'_>) {
+    for file in ["FOLDER/rows.jsonl", "FOLDER/rows.csv"] {
+        keys.operate(&format!("export -k KEYSPACE --to {file}"))
+            .await;
+        keys.operate(CLEAR).await;
+
+        let import = format!("import -k KEYSPACE {file}");
+        keys.operate(&import).await;
+        keys.operate(&import).await;
+    }
+    go_on(keys).await;
+}
+
+async fn restore(keys: &Trial<'_>) {
+    keys.operate(BACK_UP).await;
+    keys.operate("keyspace drop KEYSPACE --yes").await;
+    keys.operate(RESTORE).await;
+    go_on(keys).await;
+}
+
+async fn merge(keys: &Trial<'_>) {
+    let merge = format!("{RESTORE} --merge");
+    let overwrite = format!("{RESTORE} --overwrite");
+    keys.operate(BACK_UP).await;
+    keys.operate("export -k KEYSPACE --to FOLDER/rows.jsonl")
+        .await;
+
+    keys.take(Call::Write(4)).await;
+    keys.operate(&merge).await;
+    keys.hold(&[1, 2, 4]).await;
+
+    for refill in ["import -k KEYSPACE FOLDER/rows.jsonl", &overwrite] {
+        keys.operate(CLEAR).await;
+        keys.operate(refill).await;
+        keys.operate(&merge).await;
+        keys.hold(&[1, 2]).await;
+    }
+}
+
+async fn overwrite(keys: &Trial<'_>) {
+    keys.operate(BACK_UP).await;
+    keys.take(Call::DeleteKey).await;
+    keys.take(Call::Write(5)).await;
+
+    keys.operate(&format!("{RESTORE} --overwrite")).await;
+    if keys.data == Data::Items {
+        keys.hold(&[1, 2, 5]).await;
+    } else {
+        go_on(keys).await;
+    }
+}
+
+async fn clear(keys: &Trial<'_>) {
+    keys.operate(CLEAR).await;
+    begin_anew(keys).await;
+}
+
+async fn quota(keys: &Trial<'_>) {
+    keys.update("--keys-max 1 --bytes-max 1").await;
+    keys.each(async |key| key.await_full_keyspace().await).await;
+
+    keys.hold(&[1, 2]).await;
+    keys.take(Call::DeleteKey).await;
+    keys.hold(&[]).await;
+}
+
+async fn set_ttl(keys: &Trial<'_>) {
+    keys.update("--ttl 1s").await;
+    keys.hold(&[1, 2]).await;
+
+    keys.take(Call::DeleteKey).await;
+    keys.take(Call::Write(4)).await;
+    keys.expire().await;
+    keys.hold(&[]).await;
+}
+
+async fn set_crdt_ttl(keys: &Trial<'_>) {
+    keys.update("--crdt-ttl 1s").await;
+    keys.hold(&[1, 2]).await;
+    keys.take(Call::Write(4)).await;
+
+    if keys.data.is_crdt() {
+        keys.expire().await;
+        keys.hold(&[]).await;
+    } else {
+        keys.each(async |key| key.outlive_a_counter().await).await;
+        keys.hold(&[1, 2, 4]).await;
+    }
+}
+
+async fn set_last_writer(keys: &Trial<'_>) {
+    for change in ["--last-writer", "--unset last-writer"] {
+        keys.update(change).await;
+        keys.hold(&[1, 2]).await;
+    }
+}
+
+async fn set_others(keys: &Trial<'_>) {
+    keys.update("--strict --non-atomic --value-bytes-max 20 --requests-per-second 10000")
+        .await;
+    if keys.data.settings() != "linearizable" {
+        keys.update("--read-quorum 1 --write-quorum 3").await;
+    }
+    go_on(keys).await;
+}
+
+/// Checks that the keys are as at first, and that a write builds on that.
+async fn go_on(keys: &Trial<'_>) {
+    keys.hold(&[1, 2]).await;
+    keys.take(Call::Write(4)).await;
+    keys.hold(&[1, 2, 4]).await;
+}
+
+/// Checks that the keys are gone, and that a write brings nothing back.
+async fn begin_anew(keys: &Trial<'_>) {
+    keys.hold(&[]).await;
+    keys.take(Call::Write(4)).await;
+    keys.hold(&[4]).await;
+}

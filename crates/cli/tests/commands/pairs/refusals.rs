@@ -1,0 +1,124 @@
+//! The table: which cells are refused, and why.
+
+use super::data::Data;
+use super::doors::{Door, NO_CALL};
+use super::events::Event;
+
+/// Why a cell does not work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    /// The answer of the door has one of these.
+    words: &'static [&'static str],
+    /// The note in the manual.
+    pub(crate) reason: &'static str,
+}
+
+impl Refusal {
+    pub(crate) fn is_in(self, answer: &str) -> bool {
+        self.words.iter().any(|words| answer.contains(words))
+    }
+}
+
+/// Returns `None` for a cell that works.
+pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
+    use Data::{
+        Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
+        Set, Siblings,
+    };
+
+    let is_redis = door == Door::Redis;
+    match event {
+        Event::Write | Event::Quota => match data {
+            Siblings if is_redis => Some(SIBLINGS_IN_REDIS),
+            Items if is_redis => Some(ITEMS_IN_REDIS),
+            Collection if !is_redis => Some(ONLY_REDIS),
+            _ => None,
+        },
+        Event::Read => match data {
+            Siblings if is_redis => Some(SIBLINGS_IN_REDIS),
+            Items if is_redis => Some(ITEMS_IN_REDIS),
+            _ => None,
+        },
+        Event::Retry => match data {
+            _ if is_redis => Some(RETRY_IN_REDIS),
+            Counter | MapOfNumbers => Some(RETRY_OF_ADDITION),
+            Collection => Some(ONLY_REDIS),
+            _ => None,
+        },
+        Event::DeleteKey | Event::Remove | Event::List => {
+            (data == Items && is_redis).then_some(ITEMS_IN_REDIS)
+        }
+        Event::DeleteValue => match data {
+            Items if is_redis => Some(ITEMS_IN_REDIS),
+            Items | Counter | Set | MapOfBytes | MapOfNumbers if !is_redis => Some(REMAINS),
+            _ => None,
+        },
+        Event::Expire => (data == Items).then_some(EXPIRY_OF_ITEMS),
+        Event::Watch => is_redis.then_some(WATCH_IN_REDIS),
+        Event::SetTtl => matches!(data, Counter | MapOfNumbers).then_some(TTL_STRANDS),
+        Event::SetCrdtTtl => match data {
+            LastWriter | Linearizable | Increments | Collection => Some(NO_CRDTS),
+            Siblings | Items | Counter | Set | MapOfBytes | MapOfNumbers => None,
+        },
+        Event::SetLastWriter => match data {
+            Siblings | Counter | Set | MapOfBytes | MapOfNumbers => Some(LAST_WRITER_STRANDS),
+            Linearizable | Increments | Collection => Some(KIND_IS_FIXED),
+            LastWriter | Items => None,
+        },
+        Event::ExportAndImport
+        | Event::Restore
+        | Event::Merge
+        | Event::Overwrite
+        | Event::Clear
+        | Event::SetOthers => None,
+    }
+}
+
+const SIBLINGS_IN_REDIS: Refusal = Refusal {
+    words: &["siblings", "WRONGTYPE"],
+    reason: "Redis cannot show siblings. It only lists, expires and deletes such a key.",
+};
+const ITEMS_IN_REDIS: Refusal = Refusal {
+    words: &[NO_CALL, "no value"],
+    reason: "Redis has no commands for items. Its listings omit them, and `DEL` spares them.",
+};
+const ONLY_REDIS: Refusal = Refusal {
+    words: &[NO_CALL],
+    reason: "Only Redis commands change a collection. Other interfaces see its encoded value.",
+};
+const RETRY_IN_REDIS: Refusal = Refusal {
+    words: &[NO_CALL],
+    reason: "A Redis command that you send again is a new write. The server retries for you.",
+};
+const RETRY_OF_ADDITION: Refusal = Refusal {
+    words: &["idempotency", NO_CALL],
+    reason: "An addition takes no idempotency key, since it could count twice. Use increments.",
+};
+const REMAINS: Refusal = Refusal {
+    words: &["remains"],
+    reason: "A plain delete removes only a value, and names what remains. Delete the key instead.",
+};
+const EXPIRY_OF_ITEMS: Refusal = Refusal {
+    words: &["no value", "not_found", "has items"],
+    reason: "Items expire one by one, each by its own TTL.",
+};
+const WATCH_IN_REDIS: Refusal = Refusal {
+    words: &["no pub/sub"],
+    reason: "The Redis port has no pub/sub, and so no keyspace notifications.",
+};
+const TTL_STRANDS: Refusal = Refusal {
+    words: &["use --crdt-ttl"],
+    reason: "`--ttl` would refuse all additions, so the command asks first. Use `--crdt-ttl`.",
+};
+const NO_CRDTS: Refusal = Refusal {
+    words: &["has no counters, sets or maps"],
+    reason: "This kind of keyspace has no counters, sets or maps. Use `--ttl`.",
+};
+const LAST_WRITER_STRANDS: Refusal = Refusal {
+    words: &["with --last-writer"],
+    reason: "`--last-writer` would hide this data, so the command asks first.",
+};
+const KIND_IS_FIXED: Refusal = Refusal {
+    words: &["a linearizable keyspace has one value"],
+    reason: "A keyspace stays linearizable until it is dropped.",
+};
