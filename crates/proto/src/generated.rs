@@ -849,8 +849,9 @@ pub mod kv_client {
     /// Metadata: if the node reported an error itself, the trailer `dynamokv-failure-bin` contains a
     /// `Failure`. A status without it comes from the transport; the outcome is then unknown, unless the
     /// request was never sent. Each response has `dynamokv-topology`, the version of the topology in 16
-    /// hexadecimal digits. That of a degraded `Get` has `dynamokv-degraded: true`. Only the service
-    /// `Store` returns degraded ranges, and degraded values of a last-writer keyspace.
+    /// hexadecimal digits. That of a degraded `Get` has `dynamokv-degraded: true`. Such a `Get` fails
+    /// instead in a last-writer keyspace, or if it has a timeout and the user agent `tonic/`. All other
+    /// degraded reads fail: only the service `Store` returns them.
     #[derive(Debug, Clone)]
     pub struct KvClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1202,8 +1203,9 @@ pub mod kv_server {
     /// Metadata: if the node reported an error itself, the trailer `dynamokv-failure-bin` contains a
     /// `Failure`. A status without it comes from the transport; the outcome is then unknown, unless the
     /// request was never sent. Each response has `dynamokv-topology`, the version of the topology in 16
-    /// hexadecimal digits. That of a degraded `Get` has `dynamokv-degraded: true`. Only the service
-    /// `Store` returns degraded ranges, and degraded values of a last-writer keyspace.
+    /// hexadecimal digits. That of a degraded `Get` has `dynamokv-degraded: true`. Such a `Get` fails
+    /// instead in a last-writer keyspace, or if it has a timeout and the user agent `tonic/`. All other
+    /// degraded reads fail: only the service `Store` returns them.
     #[derive(Debug)]
     pub struct KvServer<T> {
         inner: Arc<T>,
@@ -4629,7 +4631,8 @@ pub struct Record {
     /// The sort key of an item; otherwise empty.
     #[prost(bytes = "bytes", tag = "3")]
     pub sort: ::prost::bytes::Bytes,
-    /// The concurrent values that a reader gets; none if the key is deleted or has expired.
+    /// The concurrent values that a reader gets; none if the key is deleted or has expired. Beside the
+    /// `state` of an element of a counter, set or map: opaque notes, such as the expiry of its key.
     #[prost(message, repeated, tag = "4")]
     pub values: ::prost::alloc::vec::Vec<RecordValue>,
     /// In place of `values`: what replicas store, with its causal context, tombstones and expired

@@ -293,8 +293,12 @@ impl Restore {
 
     /// Returns whether a record is a live element of a key that is reset as a whole.
     fn resets_key(&self, record: &Record, now_ms: u64) -> Result<bool, Error> {
-        // A salvage would remove the elements whose records are lost.
-        let resets = self.options.mode.overwrites() && !self.options.salvage;
+        // A partial backup would remove the elements that it lacks.
+        let manifest = self.manifest();
+        let is_partial =
+            self.options.salvage || manifest.lost() > 0 || !manifest.restoring.is_empty();
+
+        let resets = self.options.mode.overwrites() && !is_partial;
         Ok(resets
             && record.sort.starts_with(SORT_PREFIX)
             && write::usage(record, now_ms)?.is_some())

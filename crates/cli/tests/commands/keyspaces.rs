@@ -189,6 +189,9 @@ async fn a_setting_that_strands_data_needs_consent_whichever_nodes_have_it() {
         ("settings require-keyspaces=on keyspace/shop=strict", 0),
         ("settings keyspace/shop=", 7),
         ("keyspace create other --last-writer --ttl 1h", 0),
+        ("keyspace update shop --crdt-ttl 1h", 0),
+        ("keyspace update shop --unset crdt-ttl", 7),
+        ("keyspace update shop --unset crdt-ttl --yes", 0),
         ("keyspace update shop --ttl 1h --yes", 0),
         // Only a new obstacle needs consent, and only for data that is not deleted.
         ("keyspace update shop --ttl 2h", 0),

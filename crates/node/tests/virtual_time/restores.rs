@@ -341,3 +341,28 @@ async fn all_that_arrives_in_a_keyspace_with_a_crdt_ttl_expires() {
         assert_eq!(target.map().await, (vec![], None), "{mode:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_gives_no_old_expiry_to_a_key_that_was_written_without_one() {
+    let node = start().await;
+    let [source, target] = ["source", "target"].map(|name| Space::of(&node, name));
+    source.add("milk", 3).await;
+    source.expire(MINUTE).await;
+    target.add("tea", 1).await;
+
+    target.merge(&source.backup().await).await;
+    assert_eq!(target.map().await, (vec![3, 1], None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_extends_a_key_that_has_its_values_already() {
+    let node = start().await;
+    let [source, target] = ["source", "sliding"].map(|name| Space::of(&node, name));
+    source.add("milk", 3).await;
+
+    for _ in 0..2 {
+        target.import(&source.export().await).await;
+        sleep(MINUTE * 3 / 4).await;
+        assert_eq!(target.map().await.0, [3]);
+    }
+}

@@ -125,8 +125,11 @@ impl Target {
             }],
             ..pb::Record::default()
         };
+
+        // With a TTL of the key, that of the keyspace must not end single members.
+        let of_element = value.ttl.or(ttl).map(|_| 0);
         let element = |sort, bytes, content_type| {
-            let mut element = record(sort, bytes, content_type, None);
+            let mut element = record(sort, bytes, content_type, of_element);
             element.values.push(expiry_note(key_ttl.map(end_ms)));
             element
         };

@@ -67,7 +67,7 @@ pub(super) fn check(settings: &KeyspaceSettings) -> Result<(), AdminError> {
     let obstacle = if settings.linearizable {
         "a linearizable keyspace has no counters, sets or maps; use `ttl-s` for its keys"
     } else if settings.last_writer {
-        "a keyspace with `last-writer` has no counters, sets or maps; remove one of the two settings"
+        "a keyspace with `last-writer` has no counters, sets or maps; remove one of the two"
     } else if settings.ttl_max_s.is_some() {
         "with `ttl-max-s`, members and fields expire one by one; use a keyspace without it"
     } else {

@@ -12,7 +12,7 @@ use dynamokv_storage::DEFAULT_KEYSPACE;
 
 use super::Metadata;
 use super::dry_run::DryRun;
-use super::in_force::settings_in;
+use super::in_force::{crdt_ttl_s_in, settings_in};
 use super::names::{Name, ON};
 use super::rules::Change;
 use crate::base::Base;
@@ -31,18 +31,22 @@ pub(crate) enum Obstacle {
     OneValue,
     /// Concerns counters, and the numbers in maps.
     Ttl,
+    /// Concerns counters, sets and maps that have their expiry from the keyspace.
+    NoCrdtTtl,
 }
 
 impl Obstacle {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::NotCreated,
         Self::ItemsOff,
         Self::LastWriter,
         Self::OneValue,
         Self::Ttl,
+        Self::NoCrdtTtl,
     ];
 
-    fn holds(self, cluster: Switches, name: &str, settings: Option<KeyspaceSettings>) -> bool {
+    fn holds(self, cluster: Switches, name: &str, keyspace: OfKeyspace) -> bool {
+        let settings = keyspace.settings;
         match self {
             Self::NotCreated => {
                 cluster.requires_creation && settings.is_none() && name != DEFAULT_KEYSPACE
@@ -52,6 +56,7 @@ impl Obstacle {
                 settings.is_some_and(|settings| settings.last_writer)
             }
             Self::Ttl => settings.is_some_and(|settings| settings.ttl_s.is_some()),
+            Self::NoCrdtTtl => !keyspace.has_crdt_ttl,
         }
     }
 
@@ -78,6 +83,10 @@ impl Obstacle {
                 "has counters or maps with numbers, and --ttl refuses every addition to them; use \
                  --crdt-ttl to let whole counters, sets and maps expire"
             }
+            Self::NoCrdtTtl => {
+                "has counters, sets or maps, which keep their expiry without --crdt-ttl, while writes \
+                 no longer extend it; set a long --crdt-ttl instead, or persist each key afterwards"
+            }
         }
     }
 }
@@ -89,13 +98,21 @@ struct Switches {
     has_items: bool,
 }
 
+/// The settings of one keyspace.
+#[derive(Clone, Copy)]
+struct OfKeyspace {
+    /// `None` if it is not created.
+    settings: Option<KeyspaceSettings>,
+    has_crdt_ttl: bool,
+}
+
 /// The settings before and after a command.
 pub(crate) struct Forecast {
     before: Switches,
     after: Switches,
     table: Arc<Table>,
     /// The new settings of the keyspaces that the command names.
-    changed: BTreeMap<String, Option<KeyspaceSettings>>,
+    changed: BTreeMap<String, OfKeyspace>,
     /// The keyspaces that it empties, or that open only if they are empty.
     emptied: BTreeSet<String>,
 }
@@ -133,7 +150,13 @@ impl Forecast {
                     if is_pending || entry.rank != metadata.catalog.entry(&name).rank {
                         forecast.emptied.insert(keyspace.to_owned());
                     }
-                    forecast.changed.insert(keyspace.to_owned(), settings);
+
+                    let has_crdt_ttl = crdt_ttl_s_in(&entry).is_some();
+                    let after = OfKeyspace {
+                        settings,
+                        has_crdt_ttl,
+                    };
+                    forecast.changed.insert(keyspace.to_owned(), after);
                 }
                 Name::Setting(ClusterSettings::REQUIRE_KEYSPACES) => {
                     forecast.after.requires_creation = is_on;
@@ -155,7 +178,10 @@ impl Forecast {
             return Vec::new();
         }
 
-        let before = self.table.by_name.get(name).and_then(|of| of.settings);
+        let before = OfKeyspace {
+            settings: self.table.by_name.get(name).and_then(|of| of.settings),
+            has_crdt_ttl: self.table.crdt_ttl_s(name).is_some(),
+        };
         let after = self.changed.get(name).copied().unwrap_or(before);
         let is_new = |obstacle: &Obstacle| {
             obstacle.holds(self.after, name, after) && !obstacle.holds(self.before, name, before)

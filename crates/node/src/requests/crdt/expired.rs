@@ -78,7 +78,7 @@ impl Removal<'_> {
 }
 
 /// Returns a write that adds a sibling to the lifetime of a key.
-pub(super) fn lifetime_write(
+pub(crate) fn lifetime_write(
     key: &ObjectKey,
     lifetime: Lifetime,
     options: Options,

@@ -18,12 +18,11 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State, join_states};
 use futures_util::future::join_all;
 
-use super::Run;
 use super::expired::{Removal, lifetime_write};
 use super::read::Purpose;
+use super::{Run, admit_expiry};
 use crate::base::lost;
 use crate::base::relayed::reported;
-use crate::cluster::settings::added::FORMAT_9;
 use crate::local::clock::Basis;
 use crate::repair::expiry;
 
@@ -272,13 +271,7 @@ impl Run<'_> {
 
     /// Returns the end that a caller asks for, if cluster and keyspace allow it.
     fn check_expiry(&self, expiry: Expiry) -> Result<End, Error> {
-        if !self.core.metadata.has_format_9() {
-            let message = format!(
-                "counters, sets and maps cannot expire until all members know how; upgrade all \
-                 nodes, and wait or run `dynamokv settings {FORMAT_9}=on`"
-            );
-            return Err(self.refusal(Error::ExpiryOff.kind(), Reason::FeatureOff, message));
-        }
+        admit_expiry(self.core)?;
 
         let ttl = match expiry {
             Expiry::After(ttl) => ttl,

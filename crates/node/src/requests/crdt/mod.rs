@@ -5,7 +5,7 @@
 //! names the type of a key: the key has the [`kinds`] of which it has elements. Its [`lifetime`]
 //! hides the [`expired`] ones, which the next write or the [`sweep`] removes.
 
-mod expired;
+pub(super) mod expired;
 mod kinds;
 mod lifetime;
 mod read;
@@ -26,7 +26,7 @@ use super::data_path::DataPath;
 use super::items::Filling;
 use super::time_left::{TimeLeft, check_after_read};
 use crate::base::relayed::reported;
-use crate::cluster::settings::added::CRDTS;
+use crate::cluster::settings::added::{CRDTS, FORMAT_9};
 use crate::cluster::settings::first_use;
 
 /// Elements that are read or written at the same time. They share messages and syncs.
@@ -65,6 +65,20 @@ pub(super) fn admit(
     } else {
         return Ok(());
     };
+    Err(reported(core.me, failure))
+}
+
+/// Checks that the cluster can keep the expiry of a whole key.
+pub(super) fn admit_expiry(core: &DataPath) -> Result<(), Error> {
+    if core.metadata.has_format_9() {
+        return Ok(());
+    }
+
+    let message = format!(
+        "counters, sets and maps cannot expire until all members know how; upgrade all nodes, and \
+         wait or run `dynamokv settings {FORMAT_9}=on`"
+    );
+    let failure = Failure::new(Error::ExpiryOff.kind(), Reason::FeatureOff, message);
     Err(reported(core.me, failure))
 }
 

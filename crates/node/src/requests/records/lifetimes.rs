@@ -7,8 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use dynamokv_api::{Failure, Reason};
+use dynamokv_api::Failure;
 use dynamokv_coordinator::{Error, PutRequest, Terms};
 use dynamokv_rpc::pb::RecordValue;
 use dynamokv_storage::crdt::records::lifetime_in;
@@ -20,9 +19,10 @@ use futures_util::stream::{self, StreamExt};
 use super::RANGES_AT_ONCE;
 use super::steps::{Present, Step};
 use super::write::{Checked, Done, Mode, options};
-use crate::cluster::settings::added::FORMAT_9;
 use crate::repair::expiry;
 use crate::requests::Gate;
+use crate::requests::crdt::admit_expiry;
+use crate::requests::crdt::expired::lifetime_write;
 
 /// A lifetime, with the time of its last change.
 #[derive(Clone, Copy, Default)]
@@ -82,17 +82,7 @@ impl Gate {
         let Some(end_ms) = record.stated.and_then(|it| it.lifetime.expires_ms()) else {
             return Ok(());
         };
-        if !self.core.metadata.has_format_9() {
-            let message = format!(
-                "counters, sets and maps cannot expire until all members know how; upgrade all \
-                 nodes, and wait or run `dynamokv settings {FORMAT_9}=on`"
-            );
-            return Err(Failure::new(
-                Error::ExpiryOff.kind(),
-                Reason::FeatureOff,
-                message,
-            ));
-        }
+        admit_expiry(&self.core)?;
         Ok(self.check_ttl_max(record, end_ms)?)
     }
 
@@ -145,7 +135,13 @@ impl Gate {
         let key = record.key.with_sort(LIFETIME_SORT)?;
         let found = Dated::of(&present.state);
         let before = expiry::current(&core.clock, found.lifetime)?;
-        let saved = stated.unwrap_or_default();
+
+        // An old end must not take what was written to a key that has none.
+        let lasts = mode == Mode::Merge
+            && stated.is_some()
+            && before.end == End::Unset
+            && !self.is_vacant(record, before).await?;
+        let saved = stated.filter(|_| !lasts).unwrap_or_default();
         let saved_end = saved.lifetime.end;
 
         // A merge keeps the later change. An import without an expiry is a write like any other.
@@ -174,8 +170,11 @@ impl Gate {
             && !matches!((saved_end, end_if_written), (End::At(_), End::At(_)))
         {
             let extended_ms = core.clock.now_ms().saturating_add(ttl.as_millis() as u64);
-            after = before;
             end_if_written = End::At(extended_ms.max(before.expires_ms().unwrap_or(0)));
+            after = match mode.joins() {
+                true => before,
+                false => before.ending(end_if_written),
+            };
         }
 
         let is_merged = mode.joins() && takes_saved;
@@ -234,15 +233,10 @@ impl Change {
         }
 
         let settings = &live().next()?.record.settings;
-        let write = PutRequest {
-            key: self.key.clone(),
-            value: Some(Bytes::new()),
-            content_type: Some(lifetime.content_type()),
-            context: self.context.clone(),
-            return_values: false,
-            idempotency_key: None,
-            options: options(settings, settings.write_quorum),
-        };
+        let options = options(settings, settings.write_quorum);
+        let mut write = lifetime_write(&self.key, lifetime, options).ok()?;
+        write.context = self.context.clone();
+
         let mut terms = Terms::default();
         terms.time = self.time;
         Some((write, terms))

@@ -126,6 +126,10 @@ impl Gate {
             match self.check_record(index, record, mode) {
                 Err(failure) => outcomes.push((index, Err(failure))),
                 Ok(record) if mode.joins() && record.state.is_some() => objects.push(record),
+                // A member that has expired by itself may carry the span of the others.
+                Ok(record) if record.values.is_empty() && record.state.is_some() => {
+                    outcomes.push((index, self.clear_span(&record, Done::Expired).await));
+                }
                 Ok(record) if record.values.is_empty() => outcomes.push((index, Ok(Done::Expired))),
                 Ok(record) if !written.insert(record.key.clone()) => {
                     outcomes.push((index, Ok(Done::Replaced)));

@@ -33,7 +33,7 @@ pub(super) struct Cursor {
     after: Option<Bytes>,
 }
 
-/// What an owner has counted. It extends [`pb::CountKeyspacesResponse`], which earlier releases send.
+/// The count of an owner. It extends [`pb::CountKeyspacesResponse`], which earlier releases send.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Part {
     #[prost(message, repeated, tag = "1")]

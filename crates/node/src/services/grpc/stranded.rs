@@ -1,6 +1,6 @@
 //! Searches the cluster for the data that a change of settings would strand.
 //!
-//! The search has a time limit, so that a large cluster can change its settings too. Keys are spread
+//! The search has a time limit, so that a large cluster can change settings too. Keys are spread
 //! evenly over the tokens, so a search that ends early misses only rare data.
 
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ fn concerned(obstacle: Obstacle, count: &Count) -> Option<u64> {
     Some(match obstacle {
         Obstacle::NotCreated => count.keys,
         Obstacle::ItemsOff => count.types?.items,
-        Obstacle::LastWriter => count.types?.elements,
+        Obstacle::LastWriter | Obstacle::NoCrdtTtl => count.types?.elements,
         Obstacle::OneValue => count.types?.with_siblings,
         Obstacle::Ttl => count.types?.numbers,
     })
