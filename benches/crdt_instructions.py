@@ -29,7 +29,7 @@ IDLE_S = 10
 RATIO_MAX = 1.1
 # Nodes are slow under valgrind, and a retry would be counted too.
 PATIENT = "--timeout-ms 60000 --connect-timeout-ms 10000"
-QUIET = "--phi-threshold 1000 --partitions 16 --exchange-interval-ms 60000"
+QUIET = "--partitions 16 --exchange-interval-ms 60000"
 
 
 def tell(nodes: Cluster, order: str) -> str:
