@@ -9,6 +9,7 @@ use dynamokv::api::Trusted;
 use dynamokv::ring::{NodeId, TokenRange};
 use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::{ReadRecordsRequest, ReadRecordsResponse};
+use dynamokv::storage::crdt::is_lifetime;
 use dynamokv::storage::{DEFAULT_KEYSPACE, ObjectKey, State, decode_state};
 use dynamokv::vclock::Dot;
 use tokio::time::sleep;
@@ -57,7 +58,8 @@ fn values(node: &Admin) -> Values {
         .scan(TokenRange::ALL, None, usize::MAX, usize::MAX);
     let mut values = Values::new();
     for (key, state) in page.unwrap_or_default().entries {
-        if key.keyspace().stored_name() == DEFAULT_KEYSPACE {
+        // A backup has the lifetime of a key in the records of its elements.
+        if key.keyspace().stored_name() == DEFAULT_KEYSPACE && !is_lifetime(&key) {
             let live = state.values().filter(|(_, value)| !value.is_tombstone());
             values.extend(live.map(|(dot, _)| (key.clone(), *dot)));
         }

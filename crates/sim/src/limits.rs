@@ -102,6 +102,10 @@ limits! {
     HiddenValues: "reference/idempotency.md",
         "it hides them from reads but leaves them on disk";
 
+    /// A write to a key that some call may have found expired, and some call may have extended.
+    UnseenExtension: "reference/crdts.md",
+        "Only such a write overrides an extension that it has not seen.";
+
     // Clocks
 
     /// Times of expiry and the window of retries, if clocks jump. Clocks leap by years one at a
@@ -120,7 +124,8 @@ limits! {
 
     /// What the late attempt of a removal takes, if clocks move.
     LateRemoval: "reference/idempotency.md",
-        "As long as the clocks are correct, a delayed attempt of an acknowledged write never undoes";
+        "With correct clocks, a late attempt removes nothing that was written after its call was \
+         acknowledged.";
 
     /// A lease that ends early, if a node has started around a jump of most clocks.
     EarlyLease: "internals/registers.md",

@@ -307,6 +307,7 @@ impl Nemesis {
             | Fault::Expiry
             | Fault::Ranges
             | Fault::Crdts
+            | Fault::KeyExpiry
             | Fault::Watches
             | Fault::Backups
             | Fault::Redis

@@ -152,6 +152,8 @@ pub enum Fault {
     OverfullChange,
     /// The operator cancels membership changes, open or queued.
     Cancel,
+    /// Further clients keep maps that expire as a whole.
+    KeyExpiry,
 }
 
 impl Fault {
@@ -284,6 +286,7 @@ impl Fault {
                 Self::Orders,
                 Self::Ranges,
                 Self::Crdts,
+                Self::KeyExpiry,
                 Self::Watches,
                 Self::LastWriter,
                 Self::Backups,
@@ -485,8 +488,9 @@ impl Plan {
 
     /// Returns the limits that shape the whole run.
     pub(crate) fn limits(&self) -> impl Iterator<Item = Limit> {
+        let expiring = [Fault::Expiry, Fault::Crdts, Fault::KeyExpiry];
         let limits = [
-            Limit::LateExpiry.when(self.has(Fault::Expiry) || self.has(Fault::Crdts)),
+            Limit::LateExpiry.when(expiring.iter().any(|fault| self.has(*fault))),
             Limit::LostDisks.when(!self.keeps_copies_in_place()),
             Limit::UnsyncedWrites.when(!self.loses_power()),
             Limit::UnnamedLoss.when(self.has(Fault::CutFile) || self.has(Fault::MissingFile)),
@@ -503,7 +507,12 @@ impl Plan {
 
     /// Returns whether the clients of leases move all clocks back and forth.
     pub(crate) fn sways_clocks(&self) -> bool {
-        let need_exact_clocks = [Fault::Expiry, Fault::LastWriter, Fault::Applications];
+        let need_exact_clocks = [
+            Fault::Expiry,
+            Fault::KeyExpiry,
+            Fault::LastWriter,
+            Fault::Applications,
+        ];
         self.has(Fault::Registers)
             && self.grace.is_none()
             && !need_exact_clocks.iter().any(|fault| self.has(*fault))

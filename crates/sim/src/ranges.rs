@@ -269,21 +269,7 @@ impl Ranges {
         place: usize,
         range: ItemRange,
     ) -> Result<Option<ItemRange>, Unanswered> {
-        let request = DeleteRangeRequest {
-            key: name(at),
-            from: range.from.clone(),
-            to: range.to.clone(),
-            timeout_ms: self
-                .dice
-                .chance(500)
-                .then(|| self.dice.within(5, 100) as u32),
-            // While an owner is away, the read then succeeds and the deletes fail.
-            w: self
-                .dice
-                .chance(400)
-                .then_some(self.world.plan().replicas as u32),
-            ..DeleteRangeRequest::default()
-        };
+        let operation = self.draw_delete(at, &range);
 
         let mut doomed = Vec::new();
         for (item, known) in &mut self.queues[at] {
@@ -293,9 +279,7 @@ impl Ranges {
             }
         }
 
-        let from = self
-            .send_delete(place, pb::call::Operation::DeleteRange(request))
-            .await?;
+        let from = self.send_delete(place, operation).await?;
         let rest = (!from.is_empty()).then_some(ItemRange { from, ..range });
 
         self.world
@@ -309,6 +293,34 @@ impl Ranges {
             }
         }
         Ok(rest)
+    }
+
+    /// A whole queue is at times deleted by its key.
+    fn draw_delete(&mut self, at: usize, range: &ItemRange) -> pb::call::Operation {
+        let dice = &mut self.dice;
+        let timeout_ms = dice.chance(500).then(|| dice.within(5, 100) as u32);
+        // While an owner is away, the read of a range then succeeds and the deletes fail.
+        let w = dice
+            .chance(400)
+            .then_some(self.world.plan().replicas as u32);
+
+        if range.from.is_empty() && range.to.is_empty() && dice.chance(400) {
+            let mut request = pb::DeleteKeyRequest::default();
+            request.key = name(at);
+            request.timeout_ms = timeout_ms;
+            request.quorum = w;
+            request.mode = QuorumMode::Strict.into();
+            return pb::call::Operation::DeleteKey(request);
+        }
+
+        pb::call::Operation::DeleteRange(DeleteRangeRequest {
+            key: name(at),
+            from: range.from.clone(),
+            to: range.to.clone(),
+            timeout_ms,
+            w,
+            ..DeleteRangeRequest::default()
+        })
     }
 
     /// Returns where the delete goes on. What is written after this has returned must stay.

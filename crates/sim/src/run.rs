@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::admin::create;
 use crate::applications::{APPLICATIONS, Applications};
+use crate::crdts::carts::{self, Carts};
 use crate::crdts::{self, Crdts};
 use crate::creations::Creations;
 use crate::dropping::Dropping;
@@ -78,6 +79,7 @@ pub fn run(plan: Plan, keep_trace: bool) -> Report {
 /// The clients that check their own keyspaces.
 struct Beside {
     applications: Applications,
+    carts: Carts,
     crdts: Crdts,
     expiring: Expiring,
     dropping: Dropping,
@@ -107,6 +109,7 @@ async fn play(world: &Arc<World>) -> Report {
                 registers: Registers::new(world.record(), Arc::clone(world) as _, create).await,
                 last_writer: LastWriter::new(world).await,
                 applications: Applications::new(world).await,
+                carts: Carts::new(world).await,
                 watchers: Watchers::new(world),
             };
             work(world, &mut nemesis, &mut beside).await;
@@ -216,6 +219,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.orders.work() => {}
         () = beside.ranges.work() => {}
         () = beside.crdts.work(Phone::new(Arc::clone(world), crdts::CLIENT)) => {}
+        () = beside.carts.work() => {}
         () = beside.last_writer.work() => {}
         () = beside.applications.work() => {}
         () = beside.watchers.work() => {}
@@ -244,6 +248,10 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
 
     // The further clients check their own keyspaces.
     beside.applications.end().await;
+    if rested.is_ok() {
+        // Before the next checks move the clocks.
+        beside.carts.end().await;
+    }
     beside.expiring.end().await;
     beside.dropping.end().await;
     let phone = Phone::new(Arc::clone(world), registers::CLIENT);
@@ -407,6 +415,7 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let writes = (plan.operations + plan.cut_off_operations()) as u64;
     let of_ranges = u64::from(plan.has(Fault::Ranges)) * (OPERATIONS_A_CLIENT + RANGE_DELETES);
     let crdts = u64::from(plan.has(Fault::Crdts)) * crdts::CLIENTS as u64;
+    let carts = u64::from(plan.has(Fault::KeyExpiry)) * carts::CLIENTS as u64;
     let watchers = u64::from(plan.has(Fault::Watches));
     let of_backups = u64::from(plan.has(Fault::Backups));
     let applications = u64::from(plan.has(Fault::Applications)) * u64::from(APPLICATIONS);
@@ -414,7 +423,7 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
         // Each attempt of a request may leave repairs or late copies running until its deadline.
         of(
             OPERATIONS,
-            (clients + applications + crdts + watchers) * OPERATIONS_A_CLIENT
+            (clients + applications + crdts + carts + watchers) * OPERATIONS_A_CLIENT
                 + of_ranges
                 + of_backups,
         ),

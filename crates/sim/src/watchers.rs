@@ -264,7 +264,17 @@ impl Watcher {
         let reply = reply.map_err(|reason| format!("{reason:?}"))?;
         let watched = Watched::try_from(reply).map_err(|failure| failure.message)?;
 
+        let has_moved = watched.changed.is_some() || watched.token != self.known.lock().token;
+        if watched.behind && (has_moved || self.is_range) {
+            self.broken(&format!("n{place} cannot be behind in {watched:?}"));
+        }
+        self.world
+            .count("watches that are behind", watched.behind.into());
+
         match watched.changed {
+            Some(Response::Items(page)) if page.next.is_some() => {
+                self.broken(&format!("n{place} ends a page early: {page:?}"));
+            }
             Some(Response::Values(read)) => self.see(read.values, read.version),
             Some(Response::Items(page)) => {
                 let values = page.items.into_iter().flat_map(|item| item.values);

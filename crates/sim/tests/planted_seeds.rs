@@ -71,6 +71,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::AdditionSentTwice, [1, 2, 3]),
     (Bug::PresentMemberSkipped, [3, 5, 6]),
     (Bug::WakeUpLost, [1, 2, 3]),
+    (Bug::LaterWriteExpired, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -84,8 +85,8 @@ const CAUGHT_ELSEWHERE: [Bug; 7] = [
     Bug::UnseenValuesIgnored,
 ];
 
-/// `left_behind.rs` and `aborts.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 16] = [
+/// `left_behind.rs`, `aborts.rs` and `carts.rs` in `fast/scripted` catch these.
+const CAUGHT_BY_SCRIPTS: [Bug; 20] = [
     Bug::MissedGainsCounted,
     Bug::LagNotTold,
     Bug::ChangeNotVotedOn,
@@ -102,6 +103,10 @@ const CAUGHT_BY_SCRIPTS: [Bug; 16] = [
     Bug::VacancyIgnored,
     Bug::LastCopyReleased,
     Bug::KeptCopiesIgnored,
+    Bug::LateReadRemoved,
+    Bug::EarliestExpiryWins,
+    Bug::ExtensionNotAwaited,
+    Bug::ExpiredKeyKept,
 ];
 
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.
@@ -193,6 +198,7 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],
+        Bug::LaterWriteExpired => &[Fault::KeyExpiry],
         Bug::WakeUpLost => &[Fault::Watches],
         Bug::TotalsByNode => &[Fault::Crdts, Fault::EmptiedDisk],
         Bug::AdditionSentTwice => &[Fault::Crdts, Fault::Partition, Fault::Loss],
@@ -226,6 +232,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::Upgrade,
             Fault::Backups,
             Fault::Crdts,
+            Fault::KeyExpiry,
             Fault::Watches,
             Fault::AbsentMember,
         ])
@@ -237,7 +244,12 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     } else {
         EngineKind::Memory
     };
-    let further_clients = [Fault::Ranges, Fault::Crdts, Fault::Applications];
+    let further_clients = [
+        Fault::Ranges,
+        Fault::Crdts,
+        Fault::KeyExpiry,
+        Fault::Applications,
+    ];
     if further_clients.iter().any(|fault| alone.contains(fault)) || bug == Bug::CutLeftOut {
         // These clients work for as long as the others, and few take long.
         plan.clients = 2;

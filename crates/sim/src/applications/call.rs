@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dynamokv::api::{Failure, Get, Operation, Request, Write};
 use dynamokv::storage::ObjectKey;
-use dynamokv_client::{Client, Error};
+use dynamokv_client::{Change, Client, Error};
 
 use super::line::Line;
 use crate::dice::Dice;
@@ -82,7 +82,7 @@ impl Call {
             Self::Get => client.get(key).await.map(|_| false),
             Self::Put(value) => client.put(key, value.clone()).await.map(|_| true),
             Self::Update(value) => {
-                let updated = client.update(key, |_| Some(value.clone().into()));
+                let updated = client.modify(key, |_| Change::Put(value.clone().into()));
                 updated.await.map(|_| true)
             }
             Self::Delete => client.delete(key).await.map(|written| written.is_some()),

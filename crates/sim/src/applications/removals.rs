@@ -32,10 +32,19 @@ enum Removal {
     Overwrite,
     Map,
     Range,
+    KeyOfMap,
+    KeyOfValue,
 }
 
 impl Removal {
-    const ALL: [Self; 4] = [Self::Field, Self::Overwrite, Self::Map, Self::Range];
+    const ALL: [Self; 6] = [
+        Self::Field,
+        Self::Overwrite,
+        Self::Map,
+        Self::Range,
+        Self::KeyOfMap,
+        Self::KeyOfValue,
+    ];
 }
 
 impl Removals {
@@ -75,10 +84,14 @@ impl Removals {
             Removal::Overwrite => map.set(MILK, "0").await.map(drop),
             Removal::Map => map.delete().await.map(drop),
             Removal::Range => items.delete_range(ItemRange::default()).await.map(drop),
+            Removal::KeyOfMap | Removal::KeyOfValue => {
+                self.client.delete_all(key.to_owned()).await.map(drop)
+            }
         }?;
 
         match removal {
             Removal::Range => items.put(MILK, "1").await.map(drop),
+            Removal::KeyOfValue => self.client.put(key.to_owned(), "1").await.map(drop),
             _ => map.add(MILK, 1).await.map(drop),
         }
     }
@@ -100,6 +113,9 @@ impl Removals {
 }
 
 async fn has_write(client: &Client<Line>, key: String, removal: Removal) -> Result<bool> {
+    if removal == Removal::KeyOfValue {
+        return Ok(!client.get(key).await?.values.is_empty());
+    }
     if removal == Removal::Range {
         let page = client
             .items_of(key)

@@ -1,11 +1,13 @@
 //! A call for a counter, set or map, as its client has experienced it.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Elements, Kind};
 
+use super::carts;
 use crate::history::{Moment, Quorum};
 use crate::horizons::Horizon;
 
@@ -17,9 +19,25 @@ const HEDGE_AFTER: Duration = Duration::from_millis(50);
 pub(super) struct Object {
     pub(super) round: usize,
     pub(super) kind: Kind,
+    pub(super) life: Life,
+}
+
+/// What makes an object expire as a whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Life {
+    Endless,
+    ByCalls,
+    ByKeyspace,
 }
 
 impl Object {
+    pub(super) fn keyspace(self) -> &'static str {
+        match self.life {
+            Life::ByKeyspace => carts::KEYSPACE,
+            Life::Endless | Life::ByCalls => "",
+        }
+    }
+
     /// The names of the elements that it can have.
     pub(super) fn names(self) -> Vec<Bytes> {
         let names: &[&'static str] = match self.kind {
@@ -33,7 +51,10 @@ impl Object {
 
 impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.kind, self.round)
+        match self.life {
+            Life::Endless => write!(f, "{}-{}", self.kind, self.round),
+            life => write!(f, "{}{}-{life:?}", carts::KEY_PREFIX, self.round),
+        }
     }
 }
 
@@ -41,7 +62,11 @@ impl fmt::Display for Object {
 #[derive(Debug, Clone)]
 pub(super) struct Call {
     pub(super) action: Action,
+    /// Whether a delete is sent as that of the whole key.
+    pub(super) deletes_key: bool,
     pub(super) quorum: Quorum,
+    /// The time in which nodes may have worked on it, even if they have refused it.
+    pub(super) span: Range<Moment>,
     /// Whether all replicas were equal before it, so that it has read each acknowledged write.
     pub(super) is_at_rest: bool,
     /// Those that may have had an effect: none if the call was refused.
@@ -53,8 +78,8 @@ pub(super) struct Call {
 pub(super) struct Attempt {
     pub(super) place: usize,
     pub(super) sent: Moment,
-    /// That of its node when it answered, or else when its call was acknowledged. Without either,
-    /// it may yet read anything.
+    /// That of its node when it answered, or else when its call was acknowledged. Without
+    /// either, it may yet read anything.
     pub(super) horizon: Option<Horizon>,
 }
 
@@ -62,7 +87,9 @@ impl Call {
     pub(super) fn new(action: Action, quorum: Quorum) -> Self {
         Self {
             action,
+            deletes_key: false,
             quorum,
+            span: Moment::ZERO..Moment::MAX,
             is_at_rest: false,
             attempts: Vec::new(),
             answer: None,
@@ -147,13 +174,16 @@ impl Call {
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.action)?;
+        if self.deletes_key {
+            write!(f, " of the key")?;
+        }
         for attempt in &self.attempts {
             write!(f, ", sent to n{} at {:?}", attempt.place, attempt.sent)?;
         }
         match &self.answer {
             Some((at, _)) => write!(f, ", answered at {at:?}"),
             None if self.attempts.is_empty() => write!(f, ", refused"),
-            None => write!(f, ", unknown"),
+            None => write!(f, ", still open"),
         }
     }
 }

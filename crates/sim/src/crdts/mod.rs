@@ -2,6 +2,8 @@
 //! judges their reads at the end.
 
 mod call;
+pub(crate) mod carts;
+mod message;
 mod oracle;
 
 use std::collections::BTreeMap;
@@ -9,23 +11,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Kind};
-use dynamokv::api::{ErrorKind, Failure, Reason, Request};
-use dynamokv::coordinator::QuorumMode;
-use dynamokv::rpc::pb::{self, reply::Outcome};
+use dynamokv::api::crdt::{Action, Elements, Entry, Kind};
+use dynamokv::api::{Failure, Reason};
 use dynamokv::storage::ObjectKey;
 use dynamokv::storage::crdt::SORT_PREFIX;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use self::call::{Attempt, Call, Object};
+use self::call::{Attempt, Call, Life, Object};
+use self::message::{may_be_applied, operation_of, outcome_of};
 use self::oracle::{BASE, Oracle};
 use crate::deadline::Deadline;
 use crate::dice::Dice;
 use crate::history::Quorum;
 use crate::invariants::Violation;
-use crate::kv::{Store, Unanswered};
+use crate::kv::Store;
 use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::Fault;
@@ -40,6 +41,8 @@ pub(crate) const CLIENTS: usize = 4;
 /// The amounts of so many additions fit into 64 bits, even if each counts twice.
 const CALLS_AN_OBJECT: usize = 30;
 const ATTEMPTS_MAX: usize = 3;
+/// No node works on a request for longer after its sender has given it up.
+const LINGERS_MAX: Duration = Duration::from_secs(10);
 const THINK_MAX: Duration = Duration::from_millis(300);
 const TTL_MAX_MS: u64 = 5_000;
 /// Longer than the wait after the leap of a clock, and the collection of a tombstone after it.
@@ -73,13 +76,19 @@ impl Crdts {
     async fn client(&self, store: &impl Store, number: usize) {
         let plan = self.record.plan();
         let mut dice = Dice::new(plan.seed, &format!("crdts {number}"));
+        let places = Vec::from_iter(0..self.record.places());
 
         for _ in 0..2 * plan.operations / CLIENTS {
             sleep(dice.duration(Duration::ZERO, THINK_MAX)).await;
             let object = self.present_object(Kind::ALL[dice.index(Kind::ALL.len())]);
             let action = self.draw_action(object, &mut dice);
-            let call = Call::new(action, self.draw_quorum(&mut dice));
-            let call = self.make(store, object, call, &mut dice).await;
+            let call = Call {
+                deletes_key: matches!(action, Action::Delete { .. })
+                    && dice.chance(500)
+                    && !self.record.lacks_features(),
+                ..Call::new(action, self.draw_quorum(dice.chance(500), &mut dice))
+            };
+            let call = self.make(store, &places, object, call, &mut dice).await;
 
             // An attempt that was given up may still be on its way.
             let name = object.names().into_iter().find(|name| call.concerns(name));
@@ -87,23 +96,30 @@ impl Crdts {
                 && self.present_object(object.kind) == object
             {
                 let action = self.draw_write(object, name.clone(), vec![name], &mut dice);
-                let call = Call::new(action, self.draw_quorum(&mut dice));
-                self.make(store, object, call, &mut dice).await;
+                let call = Call::new(action, self.draw_quorum(dice.chance(500), &mut dice));
+                self.make(store, &places, object, call, &mut dice).await;
                 self.record.count("writes right after a retried removal", 1);
             }
         }
     }
 
-    /// Makes a call through random nodes, with retries if it allows them. Returns it as it has ended.
-    async fn make(&self, store: &impl Store, object: Object, call: Call, dice: &mut Dice) -> Call {
+    /// Makes a call through random nodes, with retries if it allows them, and returns it.
+    async fn make(
+        &self,
+        store: &impl Store,
+        places: &[usize],
+        object: Object,
+        call: Call,
+        dice: &mut Dice,
+    ) -> Call {
         let record = &self.record;
         let is_repeatable = call.action.is_repeatable();
-        let has_deadline = is_repeatable && !call.is_read();
+        let has_deadline = call.action.has_deadline();
         let index = self.begin(object, call);
         let mut unknown: Vec<Deadline> = Vec::new();
 
         for _ in 0..ATTEMPTS_MAX {
-            let place = dice.index(record.places());
+            let place = places[dice.index(places.len())];
             let deadline = has_deadline.then(|| Deadline::draw(record, dice));
             match self.attempt(store, object, index, place, deadline).await {
                 Ok(response) => {
@@ -117,13 +133,42 @@ impl Crdts {
                 Err(_) => break,
             }
         }
-        self.with_call(object, index, |call| call.clone())
+
+        self.with_call(object, index, |call| {
+            call.span.end = record.now();
+            if call
+                .attempts
+                .iter()
+                .any(|attempt| attempt.horizon.is_none())
+            {
+                call.span.end += LINGERS_MAX;
+            }
+            call.clone()
+        })
+    }
+
+    /// Makes a call by one attempt without a deadline.
+    async fn make_once(
+        &self,
+        store: &impl Store,
+        place: usize,
+        object: Object,
+        call: Call,
+    ) -> Result<(), Failure> {
+        let index = self.begin(object, call);
+        let response = self.attempt(store, object, index, place, None).await?;
+        self.acknowledge(object, index, response);
+        Ok(())
     }
 
     /// Returns the first object of a type that has room for a call.
     fn present_object(&self, kind: Kind) -> Object {
         let mut calls = self.calls.lock();
-        let mut object = Object { round: 0, kind };
+        let mut object = Object {
+            round: 0,
+            kind,
+            life: Life::Endless,
+        };
         while calls.entry(object).or_default().len() >= CALLS_AN_OBJECT {
             object.round += 1;
         }
@@ -189,9 +234,8 @@ impl Crdts {
         Action::Add { name, amount }
     }
 
-    fn draw_quorum(&self, dice: &mut Dice) -> Quorum {
+    fn draw_quorum(&self, strict: bool, dice: &mut Dice) -> Quorum {
         let plan = self.record.plan();
-        let strict = dice.chance(500);
         let is_one_safe = !plan.loses_disks();
         let size = if !strict && is_one_safe && dice.chance(500) {
             1
@@ -202,13 +246,14 @@ impl Crdts {
     }
 
     /// Notes a call, and returns its index among those of its object.
-    fn begin(&self, object: Object, call: Call) -> usize {
+    fn begin(&self, object: Object, mut call: Call) -> usize {
         let mut calls = self.calls.lock();
         let calls = calls.entry(object).or_default();
         if calls.is_empty() {
             self.record.count(FURTHER_KEYS, object.names().len() as u64);
         }
 
+        call.span.start = self.record.now();
         calls.push(call);
         calls.len() - 1
     }
@@ -232,12 +277,12 @@ impl Crdts {
             sent: record.now(),
             horizon: None,
         };
-        let request = self.with_call(object, index, |call| {
+        let operation = self.with_call(object, index, |call| {
             call.attempts.push(attempt.clone());
-            request_of(object, index, call)
+            operation_of(object, index, call)
         });
 
-        let message = pb::call::Operation::Crdt(request.try_into()?).into();
+        let message = operation?.into();
         let what = object.to_string();
         let reply = match deadline {
             Some(deadline) => deadline.send(record, store, place, what, message).await,
@@ -279,6 +324,7 @@ impl Crdts {
 
         self.with_call(object, index, |call| {
             call.answer = Some((record.now(), response));
+            call.span.end = record.now();
             for attempt in &mut call.attempts {
                 if attempt.horizon.is_none() && !record.excuses(Limit::LateRemoval, may_be_late) {
                     attempt.horizon = Some(record.horizon(attempt.place));
@@ -294,7 +340,8 @@ impl Crdts {
         }
 
         let checked = async {
-            self.read_and_delete_all(&store, places).await?;
+            let finish = async |object, place| self.read_and_delete(&store, object, place).await;
+            self.for_each_object(places, finish).await?;
             self.judge()?;
             self.await_collection().await
         };
@@ -305,16 +352,17 @@ impl Crdts {
         }));
     }
 
-    async fn read_and_delete_all(
+    /// Repeats some calls for each object until they succeed.
+    async fn for_each_object(
         &self,
-        store: &impl Store,
         places: &[usize],
+        calls: impl AsyncFn(Object, usize) -> Result<(), Failure>,
     ) -> Result<(), String> {
         let deadline = self.record.now() + ENDING_MAX;
         let objects: Vec<Object> = self.calls.lock().keys().copied().collect();
 
         for (object, place) in objects.into_iter().zip(places.iter().cycle()) {
-            while let Err(failure) = self.read_and_delete(store, object, *place).await {
+            while let Err(failure) = calls(object, *place).await {
                 // The operator of an upgrade may not have come that far.
                 if failure.reason == Reason::FeatureOff && self.record.lacks_features() {
                     break;
@@ -340,43 +388,46 @@ impl Crdts {
         object: Object,
         place: usize,
     ) -> Result<(), Failure> {
-        let quorum = Quorum {
-            size: self.record.plan().replicas,
-            strict: true,
-        };
         let actions = [
-            Action::List {
-                from: Bytes::new(),
-                limit: None,
-            },
+            list_all(),
             Action::Delete { from: Bytes::new() },
             Action::Get(object.names()),
         ];
-
         for action in actions {
-            let call = Call {
-                is_at_rest: true,
-                ..Call::new(action, quorum)
-            };
-            let index = self.begin(object, call);
-            let response = self.attempt(store, object, index, place, None).await?;
-            self.acknowledge(object, index, response);
+            self.make_once(store, place, object, self.call_at_rest(action))
+                .await?;
         }
         Ok(())
     }
 
-    fn judge(&self) -> Result<(), String> {
+    fn call_at_rest(&self, action: Action) -> Call {
+        let quorum = Quorum {
+            size: self.record.plan().replicas,
+            strict: true,
+        };
+        Call {
+            is_at_rest: true,
+            ..Call::new(action, quorum)
+        }
+    }
+
+    fn with_oracle<R>(&self, judge: impl FnOnce(&Oracle<'_>) -> R) -> R {
         let plan = self.record.plan();
         let copies = self.record.counts().get(COPIES).copied().unwrap_or(0);
         // The clients of these two move clocks themselves.
         let moves_clocks = plan.has(Fault::Expiry) || plan.has(Fault::Registers);
 
         self.record.history(|history| {
-            let oracle = Oracle {
+            judge(&Oracle {
                 history,
                 copies: plan.replicas.max(copies as usize),
                 has_right_clocks: plan.has_right_clocks() && !moves_clocks,
-            };
+            })
+        })
+    }
+
+    fn judge(&self) -> Result<(), String> {
+        self.with_oracle(|oracle| {
             let calls = self.calls.lock();
             for call in calls.values().flatten() {
                 if call.is_read() && call.response().is_some() {
@@ -416,41 +467,9 @@ impl Crdts {
     }
 }
 
-fn request_of(object: Object, index: usize, call: &Call) -> Request {
-    let mut crdt = Crdt::new(object.kind, call.action.clone());
-    if call.action.is_repeatable() && !call.is_read() {
-        crdt.attempt.idempotency_key = format!("{object} {index}").into();
-        crdt.attempt.repeated = call.is_repeated();
+fn list_all() -> Action {
+    Action::List {
+        from: Bytes::new(),
+        limit: None,
     }
-
-    let mut request = Request::new("", object.to_string(), crdt);
-    request.quorum = Some(call.quorum.size as u32);
-    if call.quorum.strict {
-        request.mode = QuorumMode::Strict;
-    }
-    request
-}
-
-fn outcome_of(reply: Result<pb::Reply, Unanswered>) -> Result<Elements, Failure> {
-    let reply = reply.map_err(|reason| {
-        let kind = match reason {
-            Unanswered::NotSent => ErrorKind::NotApplied,
-            _ => ErrorKind::Unknown,
-        };
-        Failure::new(kind, Reason::Other, format!("{reason:?}"))
-    })?;
-
-    match reply.outcome {
-        Some(Outcome::Crdt(message)) => {
-            let mut response = Elements::from(message);
-            response.degraded = reply.degraded;
-            Ok(response)
-        }
-        Some(Outcome::Failure(failure)) => Err(failure.into()),
-        _ => Err(Failure::mismatch()),
-    }
-}
-
-fn may_be_applied(failure: &Failure) -> bool {
-    matches!(failure.kind, ErrorKind::Unknown | ErrorKind::Internal)
 }

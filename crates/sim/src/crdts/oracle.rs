@@ -21,7 +21,7 @@ pub(super) const BASE: i64 = 4;
 /// Clocks are compared by messages, so a value may be shown for this long after its end.
 const EXPIRY_LATE_MAX: Duration = Duration::from_secs(20);
 /// Wall clocks count whole milliseconds.
-const CLOCK_STEP: Duration = Duration::from_millis(2);
+pub(super) const CLOCK_STEP: Duration = Duration::from_millis(2);
 
 /// What the verdicts need to know of the run.
 pub(super) struct Oracle<'a> {
@@ -80,11 +80,47 @@ impl Oracle<'_> {
         call.quorum.strict && call.quorum.size * 2 > self.copies
     }
 
-    fn must_see(&self, call: &Call, write: &Call) -> bool {
+    /// Returns whether no attempt of a call, answered or not, can read a state that lacks a write.
+    pub(super) fn each_attempt_sees(&self, call: &Call, write: &Call) -> bool {
+        let overlaps = self.is_majority(call)
+            && self.is_majority(write)
+            && self.history.is_read(call.span.start, call.span.end);
+        write.acknowledged() <= call.span.start && (overlaps || call.is_at_rest)
+    }
+
+    pub(super) fn must_see(&self, call: &Call, write: &Call) -> bool {
         write.acknowledged() <= call.began()
             && (self.is_majority(write) || call.is_at_rest)
             && self.excuse(call).is_none()
     }
+}
+
+/// Returns those of the additions to an element that its number counts.
+pub(super) fn counted_in<'a>(
+    number: Option<i64>,
+    calls: impl IntoIterator<Item = &'a Call>,
+) -> Result<Vec<&'a Call>, String> {
+    let mut rest = i128::from(number.unwrap_or(0));
+    let mut counted = Vec::new();
+    for addition in calls {
+        let Some(amount) = addition.amount().map(i128::from) else {
+            continue;
+        };
+
+        let times = (rest / amount).rem_euclid(BASE.into());
+        rest -= times * amount;
+        match times {
+            0 => {}
+            1 => counted.push(addition),
+            _ => return Err(format!("[{addition}] counts {times} times, modulo {BASE}")),
+        }
+    }
+
+    // No amounts cancel each other, and a counter without additions does not exist.
+    if rest != 0 || number == Some(0) {
+        return Err("no additions have that sum".to_owned());
+    }
+    Ok(counted)
 }
 
 /// One read of one element, with all writes of that element.
@@ -96,27 +132,16 @@ struct Case<'a> {
 
 impl Case<'_> {
     fn check_number(&self, number: Option<i64>) -> Result<(), String> {
-        let mut rest = i128::from(number.unwrap_or(0));
-        for addition in &self.writes {
-            let Some(amount) = addition.amount().map(i128::from) else {
-                continue;
-            };
-            let times = (rest / amount).rem_euclid(BASE.into());
-            rest -= times * amount;
+        let counted = counted_in(number, self.writes.iter().copied())?;
 
-            let is_due = self.oracle.must_see(self.read, addition)
-                && self.successors(addition).next().is_none();
-            match times {
-                0 if is_due => return Err(format!("[{addition}] is lost")),
-                0 => {}
-                1 => self.may_show(addition)?,
-                _ => return Err(format!("[{addition}] counts {times} times, modulo {BASE}")),
+        for addition in self.writes.iter().filter(|call| call.amount().is_some()) {
+            if counted.iter().any(|other| std::ptr::eq(*other, *addition)) {
+                self.may_show(addition)?;
+            } else if self.oracle.must_see(self.read, addition)
+                && self.successors(addition).next().is_none()
+            {
+                return Err(format!("[{addition}] is lost"));
             }
-        }
-
-        // No amounts cancel each other, and a counter without additions does not exist.
-        if rest != 0 || number == Some(0) {
-            return Err("no additions have that sum".to_owned());
         }
         Ok(())
     }
@@ -208,7 +233,7 @@ impl Case<'_> {
 mod tests {
     use dynamokv::api::crdt::{Elements, Entry};
 
-    use super::super::call::Attempt;
+    use super::super::call::{Attempt, Life};
     use super::*;
     use crate::history::{Moment, Quorum};
 
@@ -257,6 +282,7 @@ mod tests {
         let map = Object {
             round: 0,
             kind: Kind::Map,
+            life: Life::Endless,
         };
         oracle.check(map, &[writes, &[read]].concat()).is_ok()
     }

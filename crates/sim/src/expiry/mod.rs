@@ -228,10 +228,14 @@ impl Renewing {
 
 /// For how long after its end a value may still be shown: clocks are compared by messages, and are
 /// as uncertain as these are late. `None` if most clocks that a node knows may be wrong.
-fn late_max(plan: &Plan) -> Option<Duration> {
-    let harmless = [Fault::Expiry, Fault::Crash, Fault::Restart];
-    let has_only = |faults: &[Fault]| plan.faults.keys().all(|fault| faults.contains(fault));
-    if has_only(&harmless) || has_only(&[Fault::Expiry, Fault::ClockLeap]) {
+pub(crate) fn late_max(plan: &Plan) -> Option<Duration> {
+    let is_workload = |fault: &Fault| matches!(fault, Fault::Expiry | Fault::KeyExpiry);
+    let has_only = |faults: &[Fault]| {
+        plan.faults
+            .keys()
+            .all(|fault| is_workload(fault) || faults.contains(fault))
+    };
+    if has_only(&[Fault::Crash, Fault::Restart]) || has_only(&[Fault::ClockLeap]) {
         return Some(Duration::from_millis(100));
     }
     plan.has_right_clocks().then_some(Duration::from_secs(20))

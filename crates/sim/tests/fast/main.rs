@@ -109,6 +109,38 @@ fn calls_of_applications_are_judged_during_faults() {
 }
 
 #[test]
+fn carts_are_judged_during_faults_and_freed_after_them() {
+    for fault in [Fault::Partition, Fault::ClockLeap, Fault::Join] {
+        let mut plan = plan_with(1, &[Fault::KeyExpiry, fault]);
+        plan.clients = 2;
+        let report = run_checked(plan);
+
+        for what in [
+            "writes to carts that must stay",
+            "writes to carts that must expire",
+            "carts freed",
+        ] {
+            assert!(count(&report, what) > 0, "{fault}: {what}");
+        }
+    }
+}
+
+#[test]
+fn removals_arrive_after_the_next_write_has_begun() {
+    situation::reach("writes right after a retried removal", 1, |seed| {
+        plan_with(
+            seed,
+            &[
+                Fault::Crdts,
+                Fault::Ranges,
+                Fault::Applications,
+                Fault::Delay,
+            ],
+        )
+    });
+}
+
+#[test]
 fn a_third_of_the_seeds_have_an_absent_member() {
     let has_one = |seed: &u64| Plan::new(*seed, OPERATIONS).has(Fault::AbsentMember);
     assert!((300..370).contains(&(1..=1_000).filter(has_one).count()));

@@ -14,6 +14,7 @@ macro_rules! check {
 }
 
 mod aborts;
+mod carts;
 mod fifty_nodes;
 mod left_behind;
 mod one_member_away;
