@@ -67,9 +67,9 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ForwardedOnce, [1, 2, 5]),
     (Bug::EmptyStandInIgnored, [1, 5, 7]),
     (Bug::RemovedTotalsDropped, [1, 3, 6]),
-    (Bug::TotalsByNode, [1, 3, 5]),
+    (Bug::TotalsByNode, [20, 28, 32]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
-    (Bug::PresentMemberSkipped, [3, 5, 6]),
+    (Bug::PresentMemberSkipped, [1, 2, 4]),
     (Bug::WakeUpLost, [1, 2, 3]),
     (Bug::LaterWriteExpired, [1, 2, 3]),
 ];
