@@ -183,6 +183,10 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
         );
     }
 
+    if before.is_some() && args.crdt_ttl.is_some() {
+        note("existing counters, sets and maps get this TTL with their next write, or by `expire`");
+    }
+
     // A member that is merely slow can be skipped too, which needs no warning.
     let unreached = names_of(&members, &answer.lacking);
     if after.pending {

@@ -10,6 +10,8 @@ use serde::Serialize;
 use super::{bytes, counted, names_of, span};
 use crate::output::{Ink, Tone, View, lines};
 
+const DAY_S: u64 = 86_400;
+
 /// Keyspaces, ascending by name.
 #[derive(Debug, Serialize)]
 pub(crate) struct Keyspaces {
@@ -173,7 +175,11 @@ impl Keyspace {
             self.ttl_max_s
                 .map(|ttl_s| format!("values expire within {}", span(ttl_s * 1_000))),
             self.crdt_ttl_s.map(|ttl_s| {
-                let ttl = span(ttl_s * 1_000);
+                // Weeks would round the usual 30 days down.
+                let ttl = match ttl_s % DAY_S {
+                    0 => counted(ttl_s / DAY_S, "day", "days"),
+                    _ => span(ttl_s * 1_000),
+                };
                 format!("counters, sets and maps expire {ttl} after their last write")
             }),
             self.non_atomic

@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 use super::gate;
 use super::time_left::TimeLeft;
 use crate::base::lost;
+use crate::base::relayed::reported;
 use crate::repair::tombstone_gc;
 use crate::requests::data_path::DataPath;
 
@@ -207,7 +208,7 @@ async fn touch(
 ) -> Result<PutReply, Error> {
     let mut values = visible_values(&found.state);
     values.sort_by_key(|value| value.time);
-    let (&last, others) = values.split_last().ok_or(Error::NotFound)?;
+    let (&last, others) = values.split_last().ok_or_else(|| nothing_to_touch(core))?;
     let renew = async |value: &Value, part: &[u8]| {
         let mut terms = terms;
         terms.time = Some(value.time);
@@ -255,6 +256,12 @@ async fn touch(
     };
     reply.context.merge(&context);
     Ok(reply)
+}
+
+fn nothing_to_touch(core: &DataPath) -> Error {
+    let mut failure = Failure::from(Error::NotFound);
+    failure.message += ". A touch sees only plain values: a counter, set or map has `expire`";
+    reported(core.me, failure)
 }
 
 /// Returns the dots of a value and of the siblings that readers cannot tell from it.

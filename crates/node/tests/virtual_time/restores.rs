@@ -366,3 +366,21 @@ async fn an_import_extends_a_key_that_has_its_values_already() {
         assert_eq!(target.map().await.0, [3]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_old_export_does_not_shorten_the_life_of_a_key() {
+    let node = start().await;
+    let space = Space::of(&node, "shop");
+    space.add("milk", 3).await;
+    space.expire(MINUTE).await;
+
+    // The command line turns the row of the expiry into the note that a backup has.
+    let note = space.backup().await.remove(0).values;
+    let mut milk = space.export().await.pop().unwrap();
+    milk.values.extend(note);
+
+    space.add("tea", 1).await;
+    let end_ms = space.expire(9 * MINUTE).await;
+    space.import(&[milk]).await;
+    assert_eq!(space.map().await, (vec![3, 1], end_ms));
+}

@@ -106,7 +106,9 @@ impl Gate {
         let mut plans = Vec::new();
         for (places, present) in keys.values().zip(found) {
             let stated = places.iter().find_map(|at| steps[*at].record.stated);
-            let record = &steps[places[0]].record;
+            // A record with a span replaces its key as a whole.
+            let with_span = places.iter().find(|at| steps[**at].record.span.is_some());
+            let record = &steps[*with_span.unwrap_or(&places[0])].record;
             plans.push(async move { self.plan_change(record, present?, stated, mode).await });
         }
         let planned: Vec<_> = stream::iter(plans).buffered(RANGES_AT_ONCE).collect().await;
@@ -136,12 +138,16 @@ impl Gate {
         let found = Dated::of(&present.state);
         let before = expiry::current(&core.clock, found.lifetime)?;
 
-        // An old end must not take what was written to a key that has none.
-        let lasts = mode == Mode::Merge
-            && stated.is_some()
-            && before.end == End::Unset
-            && !self.is_vacant(record, before).await?;
-        let saved = stated.filter(|_| !lasts).unwrap_or_default();
+        // An old end must not take what was written since the backup or the export.
+        let shortens = stated.is_some_and(|stated| match mode {
+            Mode::Merge => before.end == End::Unset,
+            Mode::Import(_) => before.end == End::Unset || before.end > stated.lifetime.end,
+            Mode::Fill { .. } | Mode::Overwrite { .. } => false,
+        });
+        let keeps_end =
+            shortens && record.span.is_none() && !self.is_vacant(record, before).await?;
+        let stated = stated.filter(|_| !keeps_end);
+        let saved = stated.unwrap_or_default();
         let saved_end = saved.lifetime.end;
 
         // A merge keeps the later change. An import without an expiry is a write like any other.
