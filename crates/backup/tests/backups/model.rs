@@ -5,7 +5,7 @@
 //!
 //! `SEEDS=1000` in the environment runs more of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{env, fs};
 
@@ -40,6 +40,8 @@ struct Model {
     folder: TempDir,
     /// What the map had when each backup began.
     copies: BTreeMap<String, Keys>,
+    /// The backups that were made during a restore. An overwrite from one removes no element.
+    partial: BTreeSet<String>,
     latest: String,
     last_whole: Option<String>,
     /// The mode and backup of the last restore that has begun to write each keyspace.
@@ -59,6 +61,7 @@ impl Model {
             map,
             folder: folder.unwrap(),
             copies: BTreeMap::new(),
+            partial: BTreeSet::new(),
             latest: String::new(),
             last_whole: None,
             begun: BTreeMap::new(),
@@ -157,6 +160,9 @@ impl Model {
             }
         };
 
+        if !manifest.restoring.is_empty() {
+            self.partial.insert(manifest.name.clone());
+        }
         self.latest.clone_from(&manifest.name);
         if manifest.is_complete() && manifest.restoring.is_empty() {
             self.last_whole = Some(manifest.name);
@@ -290,7 +296,7 @@ impl Model {
             }
         }
 
-        if mode == Mode::Overwrite && !options.salvage {
+        if mode == Mode::Overwrite && !options.salvage && !self.partial.contains(backup) {
             for (key, found) in self.map.keys.borrow().iter() {
                 let is_reset = expected.keys().any(|saved| saved.token() == key.token());
                 let is_added = found.value.is_some() && !expected.contains_key(key);
