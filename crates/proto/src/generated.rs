@@ -5278,8 +5278,8 @@ pub struct Reply {
     /// after the deadlines of its earlier attempts with an unknown outcome.
     #[prost(bool, tag = "3")]
     pub last_writer: bool,
-    /// The clock of the cluster in milliseconds since the Unix epoch: with `last_writer`, with the
-    /// outcomes `crdt` and `delete_range`, and with the failure of a write whose deadline had passed.
+    /// The clock of the cluster in milliseconds since the Unix epoch: with `last_writer`, for a removal
+    /// with a deadline, for `kinds`, for a CRDT that expires, and if the deadline of a write had passed.
     #[prost(uint64, optional, tag = "4")]
     pub clock_ms: ::core::option::Option<u64>,
     /// For `list_keys_with_types`: an entry for each key. For a delete with `replace`: one entry if

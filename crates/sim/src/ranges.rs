@@ -304,7 +304,9 @@ impl Ranges {
             .chance(400)
             .then_some(self.world.plan().replicas as u32);
 
-        if range.from.is_empty() && range.to.is_empty() && dice.chance(400) {
+        // The operator of an upgrade may not have switched the delete of a key on.
+        let is_whole = range.from.is_empty() && range.to.is_empty();
+        if is_whole && dice.chance(400) && !self.world.lacks_features() {
             let mut request = pb::DeleteKeyRequest::default();
             request.key = name(at);
             request.timeout_ms = timeout_ms;

@@ -385,11 +385,12 @@ impl<'a> Admitted<'a> {
                 deadline_ms,
             } => {
                 let deleted = delete_range::run(core, keyspace, read, options, deadline_ms);
-                with_clock(core, Box::pin(deleted).await?)
+                with_clock(core, deadline_ms, Box::pin(deleted).await?)
             }
             Call::DeleteKey(call) => {
+                let deadline_ms = call.delete.attempt.deadline_ms;
                 let deleted = delete_key::run(core, keyspace, *call, self.asked_quorum);
-                with_clock(core, Box::pin(deleted).await?)
+                with_clock(core, deadline_ms, Box::pin(deleted).await?)
             }
             Call::List(mut listing) => {
                 listing.options.timeout = Some(core.timeout(&listing.options));
@@ -416,8 +417,9 @@ async fn range(
     Ok(Reply::Range(read.page).degraded_if(read.is_degraded))
 }
 
-fn with_clock(core: &DataPath, mut deleted: Deleted) -> Reply {
-    deleted.clock_ms = Some(core.clock.now_ms());
+/// Tells the clock to a sender that uses deadlines.
+fn with_clock(core: &DataPath, deadline_ms: Option<u64>, mut deleted: Deleted) -> Reply {
+    deleted.clock_ms = deadline_ms.map(|_| core.clock.now_ms());
     Reply::DeleteRange(deleted)
 }
 

@@ -108,8 +108,9 @@ pub(super) async fn run(
         mut attempt,
         ..
     } = call.crdt;
-    let is_addition = !action.is_repeatable();
     attempt.deadline_ms = attempt.deadline_ms.filter(|_| action.has_deadline());
+    // Programs compare responses, so only a request that needs the clock gets it.
+    let needs_clock = attempt.deadline_ms.is_some() || action == Action::Kinds;
 
     let mut run = Run::new(core, keyspace, call.key, attempt, call.options, r);
     run.kind = kind;
@@ -128,7 +129,7 @@ pub(super) async fn run(
         .current
         .expires_ms()
         .filter(|_| !run.lifetime.is_vacant);
-    if !is_addition || response.expires_ms.is_some() {
+    if needs_clock || response.expires_ms.is_some() {
         response.clock_ms = Some(core.clock.now_ms());
     }
     Ok(Ran {
