@@ -553,8 +553,10 @@ impl Operator {
         }
 
         // A node that was in no ring when it lost its disk may have entered one since. No node
-        // replaces it then, so the operator must remove it.
-        let told = self.world.host(place, |host| host.config.replace.is_some());
+        // replaces it then, so the operator must remove it, as after a cancelled replacement.
+        let told = self.world.host(place, |host| {
+            host.config.replace.is_some() && !host.is_leaving()
+        });
         let by_heir = told && others.iter().any(|parts| is_in_a_ring(parts, gone));
         let rivals = self.world.plan().has(Fault::RivalOrders);
         let by_heir = by_heir && !(rivals && dice.chance(200));

@@ -134,12 +134,33 @@ impl ChangeExecutor {
 
         // Enter the stage as usual: route by it, drain older requests, save it, gossip it.
         self.progress.resume(lost);
-        let phase = self.base.cluster.act_on(Some(lost));
-        self.base.coordinator.drain().ended_before(phase).await;
+        if !self.route_by(lost).await {
+            return Ok(true);
+        }
         self.save_changes().await?;
         self.gossip_stage(lost)?;
         self.base.cluster.gossip().gossip_now();
         Ok(true)
+    }
+
+    /// Routes new requests by a stage, and waits for those that began before. Returns `false` if the
+    /// others go beyond that stage meanwhile. They refuse this node then, so one slow request must
+    /// not keep it from catching up.
+    pub(super) async fn route_by(&self, step: StageMark) -> bool {
+        let phase = self.base.cluster.act_on(Some(step));
+        let drain = self.base.coordinator.drain();
+        let is_left_behind = |gossip: &mut Gossip| {
+            gossip.facts().and_then(ClusterFacts::open_id) != Some(step.change)
+                || self
+                    .lost_stage(gossip)
+                    .is_some_and(|lost| lost.stage > step.stage)
+        };
+
+        tokio::select! {
+            biased;
+            () = drain.ended_before(phase) => true,
+            () = self.until(|| self.with_gossip(is_left_behind)) => false,
+        }
     }
 
     pub(super) fn lost_stage(&self, gossip: &Gossip) -> Option<StageMark> {

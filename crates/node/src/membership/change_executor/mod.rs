@@ -416,12 +416,7 @@ impl ChangeExecutor {
     /// interrupted, so that the step must be planned again.
     async fn prepare_stage(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
         match step.stage {
-            Stage::Double | Stage::ReadNew | Stage::SingleNew => {
-                // Route new requests by the stage, and wait for those that began before.
-                let phase = self.base.cluster.act_on(Some(step));
-                self.base.coordinator.drain().ended_before(phase).await;
-                Ok(true)
-            }
+            Stage::Double | Stage::ReadNew | Stage::SingleNew => Ok(self.route_by(step).await),
             Stage::Streamed => self.stream(facts, step.change).await,
             Stage::Announced => {
                 // The view may still have the ring from before the last change.
