@@ -4,9 +4,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::engine::Family;
-use crate::key::ObjectKey;
-use crate::keyspace::Keyspace;
 use crate::name::NameKind;
+use crate::objects::key::ObjectKey;
+use crate::objects::keyspace::Keyspace;
 
 /// Errors of this crate. Cheap to clone, since one failed sync answers many waiters.
 ///

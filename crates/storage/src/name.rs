@@ -1,8 +1,11 @@
-//! Validation of names that are part of stored keys: keyspaces and families.
+//! The limits of keys, and of the names that are stored with them: keyspaces and families.
 
 use std::fmt;
 
 use crate::{Error, Result};
+
+/// Greatest length of a key in bytes.
+pub const KEY_BYTES_MAX: usize = 65_536;
 
 /// Greatest length of the name of a keyspace or family in bytes.
 pub const NAME_BYTES_MAX: usize = 64;

@@ -20,7 +20,7 @@ use std::str::FromStr;
 use dynamokv_vclock::CausalContext;
 
 use crate::Delta;
-use crate::value::State;
+use crate::objects::value::State;
 
 macro_rules! bugs {
     ($($(#[$about:meta])* $bug:ident = $name:literal,)*) => {

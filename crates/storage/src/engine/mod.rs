@@ -1,4 +1,6 @@
 //! Ordered key-value engines: the only code in this crate that reads and writes a disk.
+//!
+//! This is the lower half of the crate. It stores bytes, and knows nothing of versions.
 
 mod backwards;
 mod batch;
@@ -15,11 +17,13 @@ mod loss;
 mod mark;
 mod memory;
 mod packed_keys;
+pub(crate) mod raw;
 #[cfg(feature = "rocksdb")]
 mod rocks;
 mod scrub;
 mod snug;
 mod statistics;
+pub(crate) mod sync;
 mod tables;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::value::{State, Value};
+use crate::objects::value::{State, Value};
 
 pub(crate) fn value() -> impl Strategy<Value = Value> {
     let content_type = proptest::option::of("[a-z/]{0,8}").prop_map(|text| text.map(Arc::from));

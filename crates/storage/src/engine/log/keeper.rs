@@ -40,8 +40,8 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// Returns whether the next step should follow at once. So it does between two compactions,
-    /// where the next step decides.
+    /// Returns whether the next step should follow at once. If no compaction runs, it should,
+    /// because only that step finds out whether the next compaction is urgent.
     fn is_urgent(&self) -> bool {
         self.compaction.as_ref().is_none_or(|next| next.is_urgent)
     }

@@ -43,7 +43,8 @@ impl Source {
         Ok(Self::Scan(scan))
     }
 
-    /// Reads the values too, if that was not done. If the disk fails, each later read tells.
+    /// Checks the values of a segment of which only the index was read. A failure of the disk is
+    /// ignored here, since each later read of a value reports it.
     pub(super) fn checked(mut self, files: &dyn Files) -> Self {
         if let Self::Index {
             number,

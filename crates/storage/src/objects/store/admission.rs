@@ -1,0 +1,55 @@
+//! Asks the memory gate before a write adds keys to the engine.
+
+use std::sync::Arc;
+
+use super::ObjectStore;
+use super::index::Indexed;
+use super::read::Stored;
+use crate::objects::value::State;
+use crate::{Growth, MemoryGate, ObjectKey, Result};
+
+impl ObjectStore {
+    /// Makes puts and joins ask `gate` before they add keys to the engine. Only the first call has
+    /// an effect.
+    pub fn limit_memory(&self, gate: Arc<dyn MemoryGate>) {
+        self.memory.set(gate);
+    }
+
+    /// Asks the memory gate for a register that has no record yet.
+    ///
+    /// # Errors
+    /// [`Error::MemoryFull`](crate::Error::MemoryFull).
+    pub fn admit_register(&self, key: &ObjectKey) -> Result<()> {
+        let key_bytes = key.with_encoded(<[u8]>::len);
+        self.memory.admit(Growth::NewKey, key_bytes)
+    }
+
+    /// Asks for the change of a key that had `before` entries in the engine.
+    pub(super) fn admit(
+        &self,
+        key: &ObjectKey,
+        engine_key: &[u8],
+        before: usize,
+        state: &State,
+    ) -> Result<()> {
+        let after = Indexed::of(key, state);
+        if before == 0 && !after.is_deleted {
+            self.memory.admit(Growth::NewKey, engine_key.len())
+        } else if before < entries(after) {
+            self.memory.admit(Growth::IndexEntry, engine_key.len())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Stored {
+    /// Returns how many keys of the engine belong to the record, whose index entries are given.
+    pub(super) fn entries(&self, indexed: Indexed) -> usize {
+        if self.exists() { entries(indexed) } else { 0 }
+    }
+}
+
+fn entries(indexed: Indexed) -> usize {
+    1 + usize::from(indexed.is_deleted) + usize::from(indexed.expires_ms.is_some())
+}

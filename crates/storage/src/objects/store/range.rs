@@ -1,0 +1,252 @@
+//! Operations on all records of a token range.
+
+use std::ops::Bound;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use dynamokv_ring::TokenRange;
+
+use super::index::Indexed;
+use super::{Change, ObjectStore, check};
+use crate::Result;
+use crate::engine::sync::WriteSeq;
+use crate::engine::{Batch, Family, KeyRange};
+use crate::objects::key::keyspace_in;
+use crate::objects::keyspace::Keyspace;
+
+/// Statistics of a token range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RangeStatistics {
+    /// Number of records, including tombstones and damaged ones.
+    pub keys: u64,
+    /// Size of the records with their keys in bytes, before compression.
+    pub bytes: u64,
+}
+
+/// Position between two records, to continue a scan. Stays valid whatever is written meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cursor(pub(super) Bytes);
+
+/// Result of one step of [`ObjectStore::purge_keyspace`].
+#[derive(Clone, Debug)]
+pub struct Purged {
+    /// Number of deleted records.
+    pub records: u64,
+    /// Where the next step continues; `None` at the end of the range.
+    pub next: Option<Cursor>,
+    /// For [`ObjectStore::wait_durable`] and [`ObjectStore::wait_fsync`].
+    pub seq: WriteSeq,
+}
+
+impl ObjectStore {
+    /// Counts the records of `range`, at one moment. Reads the whole range: O(records and their
+    /// bytes). Blocks the caller, but no writes.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    pub fn range_statistics(&self, range: TokenRange) -> Result<RangeStatistics> {
+        let bounds = Bounds::of(range);
+        let snapshot = self.engine().snapshot();
+        let mut found = RangeStatistics::default();
+        for entry in self.records(snapshot.as_ref(), bounds.after(None))? {
+            let (engine_key, stored) = entry?;
+            found.keys += 1;
+            found.bytes += (engine_key.len() + stored.len()) as u64;
+        }
+        Ok(found)
+    }
+
+    /// Deletes every record in `range`, with states and positions, after the data was moved to
+    /// other nodes. `markers` adds operations on other families to the same atomic batch. Earlier
+    /// pages and snapshots stay valid. The next put to a key takes a new epoch.
+    ///
+    /// This is one range deletion: O(1) on RocksDB, which frees the space in later compactions.
+    /// Stops all writers meanwhile.
+    ///
+    /// # Errors
+    /// [`Error::Closed`](crate::Error::Closed), [`Error::Poisoned`](crate::Error::Poisoned) or the
+    /// engine's failure: no change is visible.
+    pub fn purge(&self, range: TokenRange, markers: impl FnOnce(&mut Batch)) -> Result<WriteSeq> {
+        let bounds = Bounds::of(range);
+        let _all = self.stripes.lock_all();
+        self.refuse_if_closed()?;
+        let mut batch = Batch::new();
+        let (first, end) = bounds.for_deletion();
+        batch.delete_range(&Family::TOMBSTONES, first.clone(), end.clone());
+        batch.delete_range(&Family::OBJECTS, first, end);
+        markers(&mut batch);
+        self.cache.clear();
+        let seq = self.drop_records(batch)?;
+        self.tombstone_count.restart();
+        if let Some(observer) = &self.observer {
+            observer.cleared(range);
+        }
+        Ok(seq)
+    }
+
+    /// As [`purge`](Self::purge), for one keyspace. Its keys are scattered, so each call reads up
+    /// to `limit_records` records after `after`, and deletes those in `keyspace` in one batch, of
+    /// about a mebibyte at most.
+    /// Writers are stopped only where there are any.
+    ///
+    /// # Errors
+    /// As [`purge`](Self::purge).
+    pub fn purge_keyspace(
+        &self,
+        range: TokenRange,
+        keyspace: &Keyspace,
+        after: Option<&Cursor>,
+        limit_records: usize,
+    ) -> Result<Purged> {
+        self.purge_keyspaces(range, |other| other == keyspace, after, limit_records)
+    }
+
+    /// As [`purge_keyspace`](Self::purge_keyspace), for all that `is_purged` accepts.
+    ///
+    /// # Errors
+    /// As [`purge`](Self::purge).
+    pub fn purge_keyspaces(
+        &self,
+        range: TokenRange,
+        is_purged: impl Fn(&Keyspace) -> bool,
+        after: Option<&Cursor>,
+        limit_records: usize,
+    ) -> Result<Purged> {
+        let range = Bounds::of(range);
+        let range = range.after(after);
+        self.refuse_if_closed()?;
+
+        // Look without locks first, so that a page with nothing to purge holds up no writer.
+        if let (found, next) = self.records_of(&is_purged, range, limit_records)?
+            && found.is_empty()
+        {
+            let seq = self.sync.newest();
+            return Ok(Purged {
+                records: 0,
+                next,
+                seq,
+            });
+        }
+
+        let _all = self.stripes.lock_all();
+        self.refuse_if_closed()?;
+        // Read again: writers may have changed them.
+        let (found, next) = self.records_of(&is_purged, range, limit_records)?;
+
+        let mut batch = Batch::new();
+        let mut dropped = Vec::new();
+        let mut tombstones = Vec::new();
+        let records = found.len() as u64;
+        for (engine_key, stored) in found {
+            match check::read_hashed(&engine_key, &stored) {
+                Ok((key, state, hash)) => {
+                    let indexed = Indexed::of(&key, &state);
+                    indexed.stage_removal(&mut batch, &engine_key);
+                    tombstones.extend(indexed.is_deleted.then(|| engine_key.clone()));
+                    dropped.push(Change {
+                        token: key.token(),
+                        old: Some(hash),
+                        new: None,
+                    });
+                }
+                Err(_) => {
+                    batch.delete(&Family::TOMBSTONES, engine_key.clone());
+                }
+            }
+            batch.delete(&Family::OBJECTS, engine_key);
+        }
+
+        self.cache.clear();
+        let seq = self.drop_records(batch)?;
+        for engine_key in tombstones {
+            self.tombstone_count.change(&engine_key, -1);
+        }
+        dropped
+            .into_iter()
+            .for_each(|change| self.notify_observer(change));
+        Ok(Purged { records, next, seq })
+    }
+
+    /// The records of some keyspaces among the first `limit` of a range, and where the next ones begin.
+    fn records_of(
+        &self,
+        is_wanted: impl Fn(&Keyspace) -> bool,
+        range: KeyRange<'_>,
+        limit: usize,
+    ) -> Result<(Records, Option<Cursor>)> {
+        let snapshot = self.engine().snapshot();
+        let mut found = Vec::new();
+        let mut last = None;
+        let mut bytes = 0;
+        for (nth, entry) in self.records(snapshot.as_ref(), range)?.enumerate() {
+            let (engine_key, stored) = entry?;
+            if nth >= limit.max(1) || bytes >= PURGE_BYTES_MAX {
+                return Ok((found, last.map(Cursor)));
+            }
+            last = Some(engine_key.clone());
+            let keyspace = keyspace_in(&engine_key).map(Keyspace::from_stored_name);
+            if matches!(&keyspace, Some(Ok(keyspace)) if is_wanted(keyspace)) {
+                bytes += engine_key.len() + stored.len();
+                found.push((engine_key, stored));
+            }
+        }
+        Ok((found, None))
+    }
+
+    /// Writes a batch that deletes records. Every stripe must be locked.
+    fn drop_records(&self, batch: Batch) -> Result<WriteSeq> {
+        self.sync.admit(&batch)?;
+        self.sync
+            .write(batch)
+            .inspect_err(|_| self.drops_in_doubt.store(true, Ordering::Release))
+    }
+}
+
+/// Size of the records that are deleted at once: writers wait meanwhile.
+const PURGE_BYTES_MAX: usize = 1 << 20;
+
+/// Engine keys with their records.
+type Records = Vec<(Bytes, Bytes)>;
+
+/// Greater than the engine key of every object: after the last token comes the length of the
+/// keyspace's name, which is below 100.
+pub(super) const BEYOND_ALL: [u8; 9] = [0xff; 9];
+
+/// The engine keys of a token range.
+pub(super) struct Bounds {
+    first: [u8; 8],
+    /// `None` if the range ends with the last token.
+    beyond: Option<[u8; 8]>,
+}
+
+impl Bounds {
+    pub(super) fn of(range: TokenRange) -> Self {
+        Self {
+            first: range.first.0.to_be_bytes(),
+            beyond: range.last.0.checked_add(1).map(u64::to_be_bytes),
+        }
+    }
+
+    /// The part after a cursor. A cursor before the range does not extend it.
+    pub(super) fn after<'a>(&'a self, after: Option<&'a Cursor>) -> KeyRange<'a> {
+        let start = match after {
+            Some(Cursor(after)) if after.as_ref() >= self.first.as_slice() => {
+                Bound::Excluded(after.as_ref())
+            }
+            _ => Bound::Included(self.first.as_slice()),
+        };
+        let end = self.beyond.as_ref();
+        (
+            start,
+            Bound::Excluded(end.map_or(BEYOND_ALL.as_slice(), |beyond| beyond.as_slice())),
+        )
+    }
+
+    pub(super) fn for_deletion(&self) -> (Bytes, Bytes) {
+        let end = match &self.beyond {
+            Some(beyond) => Bytes::copy_from_slice(beyond),
+            None => Bytes::from_static(&BEYOND_ALL),
+        };
+        (Bytes::copy_from_slice(&self.first), end)
+    }
+}

@@ -1,0 +1,155 @@
+//! What a store still writes while its disk is nearly full.
+
+use std::sync::Arc;
+
+use dynamokv_ring::TokenRange;
+use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
+
+use super::{blind, key, options, value};
+use crate::engine::log::Upkeep;
+use crate::engine::{Family, LogEngine, LogOptions};
+use crate::objects::value::{State, Value};
+use crate::planted::{self, Bug};
+use crate::testing::SimDisk;
+use crate::{Applied, Error, ObjectStore, Result, TombstoneConfirmation};
+
+const RESERVE: u64 = 16 << 20;
+
+/// A store with the keys `large` and `small`, and the tombstone of `deleted`.
+struct World {
+    disk: SimDisk,
+    store: Arc<ObjectStore>,
+    deleted: Applied,
+}
+
+impl World {
+    /// Leaves so many 32nds of the reserve free.
+    fn with_free(parts: u64) -> Self {
+        let disk = SimDisk::new(1);
+        let log = LogOptions {
+            room_bytes_min: RESERVE,
+            upkeep: Upkeep::Manual,
+            ..LogOptions::default()
+        };
+        let engine = LogEngine::open_on(Arc::new(disk.clone()), Family::CLUSTER, &log).unwrap();
+        let store = ObjectStore::open(Arc::new(engine), options()).unwrap();
+        blind(&store, "large", &"x".repeat(1_000)).unwrap();
+        blind(&store, "small", "x").unwrap();
+        let deleted = delete(&store, "deleted").unwrap();
+        store.engine().sync().unwrap();
+        disk.set_room(disk.used() + RESERVE / 32 * parts);
+        assert_eq!(store.engine().check_room().is_ok(), parts >= 32);
+        Self {
+            disk,
+            store,
+            deleted,
+        }
+    }
+}
+
+fn context(store: &ObjectStore, name: &'static str) -> CausalContext {
+    let state = store.get(&key(name)).unwrap().unwrap_or_default();
+    state.context().clone()
+}
+
+fn delete(store: &ObjectStore, name: &'static str) -> Result<Applied> {
+    let tombstone = Value::tombstone(HybridTime(2));
+    store.put(&key(name), tombstone, &context(store, name), |_| {})
+}
+
+/// A write of another node that replaces all values.
+fn delta(store: &ObjectStore, name: &'static str, value: Value) -> State {
+    let dot = Dot::new(ActorId::new(2, Epoch(1)), 1);
+    State::delta(dot, value, &context(store, name))
+}
+
+fn join_delete(store: &ObjectStore, name: &'static str) -> Result<()> {
+    let delta = delta(store, name, Value::tombstone(HybridTime(2)));
+    store.join(&key(name), &delta, |_| {}).map(drop)
+}
+
+#[test]
+fn each_step_of_a_delete_leaves_room_for_the_next() {
+    type Change = fn(&World) -> Result<()>;
+    // With the 32nds of the reserve that each must leave.
+    let changes: [(u64, Change); 8] = [
+        (32, |at| blind(&at.store, "new", "x").map(drop)),
+        (16, |at| delete(&at.store, "small").map(drop)),
+        (16, |at| join_delete(&at.store, "never seen")),
+        (14, |at| {
+            let change = 1;
+            let since_ms = 1;
+            let proof = TombstoneConfirmation { change, since_ms };
+            at.store
+                .confirm_tombstone(&key("deleted"), at.deleted.hash, proof)
+                .map(drop)
+        }),
+        (10, |at| delete(&at.store, "large").map(drop)),
+        (10, |at| join_delete(&at.store, "large")),
+        (10, |at| {
+            let removed = at.store.delete_tombstone(&key("deleted"), at.deleted.hash);
+            removed.map(drop)
+        }),
+        (10, |at| at.store.purge(TokenRange::ALL, |_| {}).map(drop)),
+    ];
+    for (nth, (leaves, change)) in changes.into_iter().enumerate() {
+        let taken = change(&World::with_free(leaves + 1));
+        assert!(taken.is_ok(), "change {nth}: {taken:?}");
+        let refused = change(&World::with_free(leaves - 1));
+        let is_refused = matches!(refused, Err(Error::DiskFull { .. }));
+        assert!(is_refused, "change {nth}: {refused:?}");
+    }
+}
+
+#[test]
+fn deletes_that_arrive_among_refused_writes_are_carried_out() {
+    let store = World::with_free(20).store;
+    let new = key("new");
+    let large = key("large");
+    let put = delta(&store, "new", value("x"));
+    let delete = delta(&store, "large", Value::tombstone(HybridTime(2)));
+    let refused = store.join_all([(&new, &put), (&large, &delete)]);
+    assert!(matches!(refused, Err(Error::DiskFull { .. })));
+    assert_eq!(store.get(&new).unwrap(), None);
+    assert_eq!(store.get(&large).unwrap(), Some(delete));
+}
+
+#[test]
+fn repeated_refusals_cost_no_sync_and_a_delete_does_not_end_them() {
+    let World { disk, store, .. } = World::with_free(20);
+    blind(&store, "new", "x").unwrap_err();
+    delete(&store, "large").unwrap();
+    assert!(store.is_full());
+    let syncs = || store.engine().statistics().unwrap().unwrap().log_syncs;
+    let before = syncs();
+    for _ in 0..10 {
+        blind(&store, "new", "x").unwrap_err();
+    }
+    assert_eq!(syncs(), before);
+    disk.set_room(u64::MAX);
+    blind(&store, "new", "x").unwrap();
+    assert!(!store.is_full());
+}
+
+#[test]
+fn a_tombstone_keeps_its_confirmation_after_a_refused_removal() {
+    let world = World::with_free(9);
+    let key = key("deleted");
+    let store = &world.store;
+    let hash = world.deleted.hash;
+    store.delete_tombstone(&key, hash).unwrap_err();
+    world.disk.set_room(u64::MAX);
+    let change = 1;
+    let since_ms = 1;
+    let proof = TombstoneConfirmation { change, since_ms };
+    assert!(store.confirm_tombstone(&key, hash, proof).unwrap());
+    assert_eq!(store.tombstone(&key, hash).unwrap().unwrap().1, Some(proof));
+}
+
+#[test]
+fn the_planted_bug_refuses_the_reserve() {
+    let store = World::with_free(20).store;
+    planted::with(Some(Bug::ReserveRefused), || {
+        delete(&store, "large").unwrap_err();
+    });
+}
