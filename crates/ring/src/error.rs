@@ -17,7 +17,7 @@ pub enum Error {
     /// Invalid number of replicas. Choose one within the limit.
     #[error(
         "invalid number of replicas {given}: must be 1..={}",
-        crate::placement::REPLICAS_MAX
+        crate::members::REPLICAS_MAX
     )]
     Replicas {
         /// The requested number.

@@ -1,8 +1,10 @@
 //! Checks and sorts the members, for both kinds of ring.
 
-use crate::placement::REPLICAS_MAX;
 use crate::{Error, Member, NodeId, Result};
 use alloc::vec::Vec;
+
+/// Greatest number of replicas of a partition.
+pub(crate) const REPLICAS_MAX: usize = 16;
 
 /// Returns the members ordered by id, or an error for a duplicate.
 pub(crate) fn in_order(members: impl IntoIterator<Item = Member>) -> Result<Vec<Member>> {

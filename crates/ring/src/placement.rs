@@ -6,9 +6,6 @@ use core::ops::Range;
 use crate::members;
 use crate::{Member, NodeId, Token, TokenRange};
 
-/// Greatest number of replicas of a partition.
-pub(crate) const REPLICAS_MAX: usize = 16;
-
 /// A contiguous range of tokens that is placed, moved and repaired as a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

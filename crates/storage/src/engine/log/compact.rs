@@ -8,9 +8,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::fault::Fault;
 use super::index::Index;
 use super::policy::{Candidate, Choice, Survey};
-use super::read::Fault;
 use super::step::{Content, Step};
 use super::walk::Walk;
 use super::{Core, NAME, segment};

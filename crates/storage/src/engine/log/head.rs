@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::record::{self, Position};
+use super::position::Position;
+use super::record;
 use super::recover::Found;
 use super::segment::Segment;
 use super::step::{Encoding, NewStep, Place, Step, Steps};

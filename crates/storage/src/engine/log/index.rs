@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::read::Fault;
+use super::fault::Fault;
 use super::segment::{self, Segment};
 use super::step::{Place, Step, Steps};
 use super::usage::Usage;

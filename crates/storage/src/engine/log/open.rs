@@ -12,7 +12,7 @@ use super::disk::Folder;
 use super::files::{self, Files, LogFile};
 use super::head::{Complete, Head};
 use super::keeper::Keeper;
-use super::record::Position;
+use super::position::Position;
 use super::recover::Found;
 use super::replay::Recorded;
 use super::scan::Scan;

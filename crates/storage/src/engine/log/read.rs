@@ -1,41 +1,17 @@
 //! Reads values, and notes those that are damaged.
 
-use std::io;
 use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
 
+use super::fault::Fault;
 use super::index::View;
 use super::segment::{self, Segment};
 use super::step::Place;
 use super::{Core, NAME, descriptors, files};
 use crate::engine::{Entries, Family, KeyRange, Snapshot};
 use crate::{Error, Result};
-
-/// Why a value cannot be read.
-pub(super) enum Fault {
-    /// It was found to be damaged before, and its file may be gone.
-    Lost,
-    Missing,
-    CutShort,
-    Changed,
-    Unreadable(io::Error),
-}
-
-impl Fault {
-    /// Describes what is wrong with the file of the value.
-    pub(super) fn reason(&self, value: Place) -> String {
-        let at = value.at.offset;
-        match self {
-            Self::Lost => "has lost a value".to_owned(),
-            Self::Missing => "is missing".to_owned(),
-            Self::CutShort => format!("ends before the value at byte {at}"),
-            Self::Changed => format!("has a damaged value at byte {at}"),
-            Self::Unreadable(error) => format!("cannot be read at byte {at}: {error}"),
-        }
-    }
-}
 
 /// Copying a longer value takes as long as a wait for the disk.
 const QUICK_BYTES_MAX: u32 = 256 << 10;

@@ -12,32 +12,11 @@
 //! Numbers are little-endian. The steps have everything but the values, so the index file of a
 //! segment is a list of all its steps.
 
+use super::position::Position;
 use super::step::{Encoding, NewStep, Steps};
 
 const MAGIC: [u8; 4] = *b"dkl1";
 const HEADER_BYTES: usize = 16;
-
-/// A position in the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
-    /// Number of the segment.
-    pub(super) segment: u32,
-    pub(super) offset: u32,
-}
-
-impl From<Position> for u64 {
-    fn from(at: Position) -> Self {
-        Self::from(at.segment) << 32 | Self::from(at.offset)
-    }
-}
-
-impl From<u64> for Position {
-    fn from(number: u64) -> Self {
-        let segment = (number >> 32) as u32;
-        let offset = number as u32;
-        Self { segment, offset }
-    }
-}
 
 /// Appends a record for the position `at` to `out`. Returns its encoded steps.
 pub(super) fn write<'o, 's>(

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::descriptors::Descriptors;
 use super::files::{self, Files};
-use super::record::Position;
+use super::position::Position;
 use super::replay::{Replay, Source};
 use super::scan::Scan;
 use super::segment::{self, Segment};

@@ -5,9 +5,9 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::fault::Fault;
 use super::files::{self, Files};
 use super::index::Index;
-use super::read::Fault;
 use super::scan::Scan;
 use super::segment;
 use super::step::{Place, Step, Steps};

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::files::{self, Files};
-use super::record::{self, Position};
+use super::position::Position;
+use super::record;
 use super::segment;
 use super::step::{Step, Steps};
 use crate::planted::{self, Bug};

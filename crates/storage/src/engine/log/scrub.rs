@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::record::Position;
+use super::position::Position;
 use super::segment::{self, Segment};
 use super::walk::Walk;
 use super::{Core, files};

@@ -10,7 +10,7 @@
 //! A put ends with the offset, the length and the CRC-32C of its value. A short one has the length
 //! first, and only that if the value is empty.
 
-use super::record::Position;
+use super::position::Position;
 use crate::engine::Op;
 
 /// One entry of a record. `V` is the value of a put: its place if it is read, its content if it is

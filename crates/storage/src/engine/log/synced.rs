@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::files::{self, Files, LogFile};
-use super::record::Position;
+use super::position::Position;
 use crate::engine::mark::{self, FILE};
 use crate::planted::{self, Bug};
 

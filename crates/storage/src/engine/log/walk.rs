@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::read::Fault;
+use super::fault::Fault;
 use super::scan::Scan;
 use super::segment::{self, Segment};
 use super::step::{Place, Steps};

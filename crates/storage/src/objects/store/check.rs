@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
-use super::range::{BEYOND_ALL, Bounds, Cursor};
+use super::bounds::{BEYOND_ALL, Bounds, Cursor};
 use super::{ObjectStore, identity, meta, registers};
 use crate::Result;
 use crate::engine::{EVERYTHING, Engine, Family, Loss};

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::range::BEYOND_ALL;
+use super::bounds::BEYOND_ALL;
 use super::{LostRecord, ObjectStore, check, registers};
 use crate::engine::{Batch, Family};
 

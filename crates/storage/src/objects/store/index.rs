@@ -10,7 +10,7 @@ use std::ops::Bound;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Cursor;
-use super::range::BEYOND_ALL;
+use super::bounds::BEYOND_ALL;
 use crate::Result;
 use crate::engine::{Batch, Engine, Family, KeyRange};
 use crate::objects::crdt::{Lifetime, is_lifetime};

@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
-use super::range::Cursor;
+use super::bounds::Cursor;
 use super::{ScannedRecord, StoreSnapshot};
 use crate::Result;
 use crate::engine::Family;

@@ -6,7 +6,7 @@ use std::ops::{Bound, RangeBounds};
 use bytes::Bytes;
 
 use super::ObjectStore;
-use super::range::BEYOND_ALL;
+use super::bounds::BEYOND_ALL;
 use crate::engine::{Batch, Entries, Family, KeyRange, Loss, Snapshot};
 use crate::objects::key::ObjectKey;
 use crate::{Error, Result};

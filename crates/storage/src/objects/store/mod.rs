@@ -1,6 +1,7 @@
 //! The versioned object store: replicated states by key, over any engine.
 
 mod admission;
+mod bounds;
 mod cache;
 mod check;
 mod counters;
@@ -40,6 +41,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 
+pub use bounds::Cursor;
 pub use check::{DamagedRecord, Scrubbed, VerifyReport};
 pub use counters::Counters;
 pub use expiry::Expired;
@@ -50,7 +52,7 @@ pub use lost::LostRecord;
 pub use observer::{Change, Observer};
 pub use options::StoreOptions;
 pub use preload::RecordKind;
-pub use range::{Cursor, Purged, RangeStatistics};
+pub use range::{Purged, RangeStatistics};
 pub use registers::RegisterSpan;
 pub use scan::Page;
 pub use tombstones::{Tombstone, TombstoneConfirmation};

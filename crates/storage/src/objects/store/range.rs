@@ -1,11 +1,11 @@
 //! Operations on all records of a token range.
 
-use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
+use super::bounds::{Bounds, Cursor};
 use super::index::Indexed;
 use super::{Change, ObjectStore, check};
 use crate::Result;
@@ -22,10 +22,6 @@ pub struct RangeStatistics {
     /// Size of the records with their keys in bytes, before compression.
     pub bytes: u64,
 }
-
-/// Position between two records, to continue a scan. Stays valid whatever is written meanwhile.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cursor(pub(super) Bytes);
 
 /// Result of one step of [`ObjectStore::purge_keyspace`].
 #[derive(Clone, Debug)]
@@ -207,46 +203,3 @@ const PURGE_BYTES_MAX: usize = 1 << 20;
 
 /// Engine keys with their records.
 type Records = Vec<(Bytes, Bytes)>;
-
-/// Greater than the engine key of every object: after the last token comes the length of the
-/// keyspace's name, which is below 100.
-pub(super) const BEYOND_ALL: [u8; 9] = [0xff; 9];
-
-/// The engine keys of a token range.
-pub(super) struct Bounds {
-    first: [u8; 8],
-    /// `None` if the range ends with the last token.
-    beyond: Option<[u8; 8]>,
-}
-
-impl Bounds {
-    pub(super) fn of(range: TokenRange) -> Self {
-        Self {
-            first: range.first.0.to_be_bytes(),
-            beyond: range.last.0.checked_add(1).map(u64::to_be_bytes),
-        }
-    }
-
-    /// The part after a cursor. A cursor before the range does not extend it.
-    pub(super) fn after<'a>(&'a self, after: Option<&'a Cursor>) -> KeyRange<'a> {
-        let start = match after {
-            Some(Cursor(after)) if after.as_ref() >= self.first.as_slice() => {
-                Bound::Excluded(after.as_ref())
-            }
-            _ => Bound::Included(self.first.as_slice()),
-        };
-        let end = self.beyond.as_ref();
-        (
-            start,
-            Bound::Excluded(end.map_or(BEYOND_ALL.as_slice(), |beyond| beyond.as_slice())),
-        )
-    }
-
-    pub(super) fn for_deletion(&self) -> (Bytes, Bytes) {
-        let end = match &self.beyond {
-            Some(beyond) => Bytes::copy_from_slice(beyond),
-            None => Bytes::from_static(&BEYOND_ALL),
-        };
-        (Bytes::copy_from_slice(&self.first), end)
-    }
-}

@@ -9,8 +9,8 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
+use super::bounds::{BEYOND_ALL, Bounds};
 use super::cache::{Cached, EngineKey};
-use super::range::{BEYOND_ALL, Bounds};
 use super::{ObjectStore, identity, meta};
 use crate::engine::{Batch, Claim, Family};
 use crate::{Damage, Error, ObjectKey, Result, WriteSeq};

@@ -1,8 +1,8 @@
 use dynamokv_ring::TokenRange;
 
 use super::ObjectStore;
+use super::bounds::{Bounds, Cursor};
 use super::check::{self, DamagedRecord};
-use super::range::{Bounds, Cursor};
 use crate::Result;
 use crate::objects::key::ObjectKey;
 use crate::objects::value::State;

@@ -7,8 +7,8 @@ use std::ops::Bound;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::bounds::BEYOND_ALL;
 use super::dead_runs::after;
-use super::range::BEYOND_ALL;
 use super::{ObjectStore, StoreSnapshot};
 use crate::engine::Family;
 use crate::{Error, Result};

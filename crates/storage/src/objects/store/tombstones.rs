@@ -7,8 +7,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dynamokv_ring::TokenRange;
 
+use super::bounds::Bounds;
 use super::index::{self, is_deleted};
-use super::range::Bounds;
 use super::{Cursor, LockedUpdate, ObjectStore};
 use crate::Result;
 use crate::engine::sync::WriteSeq;

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use dynamokv_ring::TokenRange;
 
-use super::range::{Bounds, Cursor};
+use super::bounds::{Bounds, Cursor};
 use super::{ObjectStore, check};
 use crate::engine::{Entries, Family, Snapshot};
 use crate::objects::hash::StateHash;

@@ -1,0 +1,27 @@
+use std::io;
+
+use super::step::Place;
+
+/// Why a value cannot be read.
+pub(super) enum Fault {
+    /// It was found to be damaged before, and its file may be gone.
+    Lost,
+    Missing,
+    CutShort,
+    Changed,
+    Unreadable(io::Error),
+}
+
+impl Fault {
+    /// Describes what is wrong with the file of the value.
+    pub(super) fn reason(&self, value: Place) -> String {
+        let at = value.at.offset;
+        match self {
+            Self::Lost => "has lost a value".to_owned(),
+            Self::Missing => "is missing".to_owned(),
+            Self::CutShort => format!("ends before the value at byte {at}"),
+            Self::Changed => format!("has a damaged value at byte {at}"),
+            Self::Unreadable(error) => format!("cannot be read at byte {at}: {error}"),
+        }
+    }
+}
