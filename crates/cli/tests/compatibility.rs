@@ -158,10 +158,19 @@ fn grpc_methods_and_fields_stay() {
             .for_each(|each| add_enum(&mut lines, each));
     }
 
-    let grown = text(&growth(&released("grpc.txt"), &lines));
+    let released = released("grpc.txt");
+    let new_method = lines
+        .difference(&released)
+        .find(|line| line.starts_with("rpc ") && !line.contains(".Control/Run("));
+    assert_eq!(
+        new_method, None,
+        "a new call is a case of `ControlCall` for operators, or of `Call` for clients"
+    );
+
+    let grown = text(&growth(&released, &lines));
     assert!(
         grown.is_empty(),
-        "programs write and match released types in full, so these belong in a new message, enum or service:\n{grown}"
+        "programs write and match released types in full, so these belong in a new message or enum:\n{grown}"
     );
     keeps("grpc.txt", &lines);
 }

@@ -32,6 +32,7 @@ pub enum Kind {
     /// Fields.
     Map,
     /// No type: the row says when the counter, set or map in the next rows expires as a whole.
+    #[doc(hidden)]
     Expiry,
 }
 
