@@ -83,11 +83,11 @@ for part in "${parts[@]}"; do
             may_skip "the Debian package was made, but not installed" tests/release/debian.sh "$dist"/*.deb
             ;;
         image)
-            may_skip "no image was made" tests/docker.sh "$tree/bin/dynamokv" "$dist/$name-image.tar.gz"
+            may_skip "no image was made" tests/release/docker.sh "$tree/bin/dynamokv" "$dist/$name-image.tar.gz"
             ;;
         crates)
             scripts/release/crates.sh "$dist/crates"
-            tests/embed.sh packages "$dist/crates"
+            tests/embedding/programs.sh packages "$dist/crates"
             ;;
         clients)
             SOURCE_DATE_EPOCH=$committed tests/clients/packages.py "$tree/bin/dynamokv" --to "$dist"

@@ -1,5 +1,5 @@
 //! Loads that `dynamokv bench` lacks: its own on other stores, counters and locks. Prints the
-//! results as JSON, for benches/cluster.sh.
+//! results as JSON, for benches/cluster/run.sh.
 //!
 //! `cargo run --release -p dynamokv-loadgen --example peers -- LOAD ADDRESSES PIDS SECONDS RECORDS
 //! IN_FLIGHT`
