@@ -32,11 +32,13 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
+use crate::base::transport::{DynTransport, Transport};
 use crate::local::engine;
 use crate::local::memory::MemoryLimit;
 use crate::local::open_files::OpenFiles;
 use crate::local::seed::random_seed;
-use crate::process::parts::{Addresses, Parts, Surroundings};
+use crate::process::parts::{Addresses, Parts};
+use crate::process::startup::Surroundings;
 use crate::services::scrape::Scrape;
 use crate::{Error, Network, NodeConfig};
 
@@ -48,6 +50,7 @@ pub struct NodeBuilder {
     random_seed: u64,
     wall_clock: WallClock,
     pause_clock: Option<PauseClock>,
+    transport: Box<dyn FnOnce(Peers) -> DynTransport + Send + Sync>,
 }
 
 type PauseClock = Arc<dyn Fn() -> Instant + Send + Sync>;
@@ -62,6 +65,7 @@ impl NodeBuilder {
             random_seed: random_seed(),
             wall_clock: Arc::new(wall_clock_ms),
             pause_clock: None,
+            transport: Box::new(DynTransport::new),
         }
     }
 
@@ -100,6 +104,17 @@ impl NodeBuilder {
     #[must_use]
     pub fn pause_clock(mut self, clock: PauseClock) -> Self {
         self.pause_clock = Some(clock);
+        self
+    }
+
+    /// Puts a transport between the node and its peers. For tests that delay or fail single calls.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wrap_peers<T: Transport>(
+        mut self,
+        wrap: impl FnOnce(Peers) -> T + Send + Sync + 'static,
+    ) -> Self {
+        self.transport = Box::new(|peers| DynTransport::new(wrap(peers)));
         self
     }
 
@@ -210,7 +225,9 @@ impl NodeBuilder {
             wall_clock: self.wall_clock,
             address: address.clone(),
         };
-        let parts = Parts::start(&config, around, connect).map_err(|error| {
+        let connect = Box::new(|addresses| (self.transport)(connect(addresses)));
+        let started = Parts::start_erased(&config, around, connect, &|task| task);
+        let parts = started.map_err(|error| {
             if brought {
                 error
             } else {

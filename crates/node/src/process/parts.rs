@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Membership, PauseDetector, WallClock};
+use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::GossipHandle;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::Envelope;
 use dynamokv_security::Guard;
-use dynamokv_storage::{Engine, ObjectStore, SyncMode};
+use dynamokv_storage::ObjectStore;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ use crate::base::view::ViewPublisher;
 use crate::membership::bootstrap::Bootstrap;
 use crate::process::assembly::{Loaded, assemble};
 use crate::process::service::Service;
-use crate::process::startup::{load_membership, open_store, start_gossip};
+use crate::process::startup::{Surroundings, load_membership, open_store, start_gossip};
 use crate::process::tasks::{self, StopReason};
 use crate::recovery::{engine_restart, power_loss, quarantine, restart_ticket};
 use crate::registers::catch_up;
@@ -33,20 +33,6 @@ use crate::{Error, NodeConfig};
 
 /// Longest wait at a stop for operations in progress.
 const DRAIN_GRACE: Duration = Duration::from_secs(5);
-
-/// What a node gets from the program that runs it.
-pub struct Surroundings {
-    /// Stores the data.
-    pub engine: Arc<dyn Engine>,
-    /// What runs the fsyncs.
-    pub sync_mode: SyncMode,
-    /// Seed of all randomness. It must differ from start to start.
-    pub random_seed: u64,
-    /// Milliseconds since the Unix epoch.
-    pub wall_clock: WallClock,
-    /// The address at which other nodes reach this one, `host:port`.
-    pub address: String,
-}
 
 /// Addresses of the other nodes: from gossip, or those saved before this start.
 #[derive(Clone)]
@@ -108,9 +94,18 @@ impl<T: Transport> Parts<T> {
         connect: impl FnOnce(Addresses) -> T,
         hold: impl Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     ) -> Result<Self, Error> {
-        let stop_reason = StopReason::new();
         let connect = Box::new(|addresses| DynTransport::new(connect(addresses)));
-        let (services, tasks) = start(config, around, connect, &hold, &stop_reason)?;
+        Self::start_erased(config, around, connect, &hold)
+    }
+
+    pub(super) fn start_erased(
+        config: &NodeConfig,
+        around: Surroundings,
+        connect: Box<dyn FnOnce(Addresses) -> DynTransport + '_>,
+        hold: &dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
+    ) -> Result<Self, Error> {
+        let stop_reason = StopReason::new();
+        let (services, tasks) = start(config, around, connect, hold, &stop_reason)?;
 
         Ok(Self {
             core: Arc::clone(&services.core),

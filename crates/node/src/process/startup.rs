@@ -4,23 +4,37 @@
 use std::sync::Arc;
 
 use dynamokv_antientropy::HashTrees;
+use dynamokv_coordinator::WallClock;
 use dynamokv_gossip::{
     Gossip, GossipHandle, KEY_CHANGE, KEY_REMOVE, KEY_REPLACES, LocalNode, Profile, Status,
 };
 use dynamokv_ring::NodeId;
-use dynamokv_storage::{ObjectStore, StoreOptions};
+use dynamokv_storage::{Engine, ObjectStore, StoreOptions, SyncMode};
 
 use crate::base::saved_state::{self, SavedMembership, WeightAndZone};
 use crate::local::config::MIB;
 use crate::local::engine;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
-use crate::process::parts::Surroundings;
 use crate::recovery::unknown_loss;
 use crate::repair::agenda::Agenda;
 use crate::repair::anti_entropy::hash_trees;
 use crate::repair::observers::Observers;
 use crate::repair::tombstone_gc;
 use crate::{Error, NodeConfig};
+
+/// What a node gets from the program that runs it.
+pub struct Surroundings {
+    /// Stores the data.
+    pub engine: Arc<dyn Engine>,
+    /// What runs the fsyncs.
+    pub sync_mode: SyncMode,
+    /// Seed of all randomness. It must differ from start to start.
+    pub random_seed: u64,
+    /// Milliseconds since the Unix epoch.
+    pub wall_clock: WallClock,
+    /// The address at which other nodes reach this one, `host:port`.
+    pub address: String,
+}
 
 pub(crate) fn open_store(
     config: &NodeConfig,

@@ -1,7 +1,7 @@
 //! Anti-entropy: owners of a partition compare their replicas by hash trees and repair the
 //! differences. Replicas converge this way even if no client reads.
 //!
-//! Once an interval, [`run`] compares this node with every live peer ([`peer`]); of two owners, one
+//! Once an interval, [`run`] makes a [`comparison`] with every live [`peer`]; of two owners, one
 //! leads the exchange. Partitions that differ are repaired in both directions ([`repair`]), and the
 //! other side answers ([`answer`](mod@answer)). [`hash_trees`] keeps the trees in step with the
 //! store. A node that may lack writes counts in reads again after its [`refill`].
@@ -11,6 +11,7 @@
 //! The trees and the comparison itself are in `dynamokv_antientropy`.
 
 mod answer;
+mod comparison;
 mod comparison_stats;
 pub(crate) mod hash_trees;
 mod items;
@@ -119,7 +120,7 @@ pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
                 Some(ended) = under_way.join_next() => match ended {
                     Ok((peer, compared)) => {
                         busy.remove(&peer);
-                        peer::note_outcome(peer, compared, &exchanges, worker);
+                        comparison::note_outcome(peer, compared, &exchanges, worker);
                     }
                     // Tasks are aborted only together with this future.
                     Err(error) => match error.try_into_panic() {
@@ -153,7 +154,7 @@ async fn compare(
     exchanges: Arc<SharedState>,
 ) -> (NodeId, Result<(), crate::Error>) {
     let blocking = part.blocking.clone();
-    let compared = async move { peer::compare(&part, peer, &exchanges).await };
+    let compared = async move { comparison::compare(&part, peer, &exchanges).await };
     (peer, blocking.run(compared).await)
 }
 

@@ -1,0 +1,256 @@
+//! One comparison with one peer: first everything at once, then each partition, and then the repair
+//! of those that differ.
+
+use std::collections::BTreeSet;
+
+use dynamokv_antientropy::{
+    ExchangeRequest, ExchangeResponse, Prefix, SubtreeHash, Verdict, leads,
+};
+use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_ring::{NodeId, PartitionId};
+use futures_util::stream::{self, StreamExt};
+use tokio::time::Instant;
+
+use super::peer::{ExchangePeer, unexpected_response};
+use super::{AntiEntropy, Pair, SharedState, repair};
+use crate::base::workers::Worker;
+use crate::local::problems::bisection::{Bisection, Blame};
+use crate::local::problems::retries::PartitionName;
+
+/// Partitions are repaired in groups that share messages. A group is a 64th of the ring, so that
+/// more partitions do not mean more groups, and has at least four partitions.
+const GROUPS: usize = 64;
+const PARTITIONS_MIN: usize = 4;
+
+/// Groups repaired at once: one is compared or sent while another one is merged.
+const GROUPS_AT_ONCE: usize = 2;
+
+/// Stands for all shared partitions, in place of one.
+const ALL: &str = "all partitions";
+
+pub(super) async fn compare(
+    part: &AntiEntropy,
+    id: NodeId,
+    exchanges: &SharedState,
+) -> Result<(), crate::Error> {
+    let view = part.cluster.view();
+    let peer = ExchangePeer {
+        part,
+        id,
+        view: &view,
+    };
+
+    let same = |partitions: &[PartitionId]| {
+        let now = Instant::now();
+        for partition in partitions {
+            let pair = Pair {
+                partition: *partition,
+                peer: id,
+            };
+            part.comparisons.same(pair, now);
+        }
+        // Repairs that have failed here may have been made by other nodes.
+        let mut retries = exchanges.retries.lock();
+        for partition in partitions {
+            retries.worked(id, PartitionName(*partition));
+        }
+        drop(retries);
+        let mut refill = exchanges.refill.lock();
+        refill.compared(part, id, partitions, &view);
+    };
+
+    // Usually nothing differs, which one hash over all shared partitions shows.
+    let shared = Shared::of(&view, id);
+    if shared.forgotten.is_empty()
+        && let Some(sum) = shared.led_sum(part)
+        && !shared.led.is_empty()
+    {
+        let overview = ExchangeRequest::Overview { from: part.me, sum };
+        match peer.ask(&overview).await? {
+            ExchangeResponse::Same(true) => {
+                let all: Vec<PartitionId> = shared.led.iter().map(|(id, _)| *id).collect();
+                same(&all);
+                return Ok(());
+            }
+            ExchangeResponse::Same(false) => {}
+            _ => return Err(unexpected_response()),
+        }
+    }
+
+    // Otherwise compare the hash of each partition.
+    let all: Vec<(PartitionId, Prefix)> = shared.led.union(&shared.forgotten).copied().collect();
+    let mut equal = Vec::new();
+    let mut differing = Vec::new();
+    for ((partition, prefix), verdict) in all.iter().zip(peer.verdicts(&all).await?) {
+        match verdict {
+            Verdict::Same => equal.push(*partition),
+            Verdict::NotReady => {}
+            Verdict::Differs => differing.push((*partition, *prefix)),
+        }
+    }
+
+    same(&equal);
+    repair_all(&peer, differing, exchanges).await
+}
+
+/// Repairs all partitions that differ.
+async fn repair_all(
+    peer: &ExchangePeer<'_>,
+    mut differing: Vec<(PartitionId, Prefix)>,
+    exchanges: &SharedState,
+) -> Result<(), crate::Error> {
+    differing.sort_by_key(|(partition, _)| repair_order(peer.view, peer.id, *partition));
+    let now = Instant::now();
+    for (partition, _) in &differing {
+        let pair = Pair {
+            partition: *partition,
+            peer: peer.id,
+        };
+        peer.part.comparisons.differs(pair, now);
+    }
+    differing.retain(|(partition, _)| {
+        exchanges
+            .retries
+            .lock()
+            .is_due(peer.id, PartitionName(*partition))
+    });
+    let together = peer.view.current.partitions() as usize / GROUPS;
+    let groups = differing.chunks(together.max(PARTITIONS_MIN));
+    let groups: Vec<_> = groups
+        .map(|group| repair_isolating_failures(peer, group, exchanges))
+        .collect();
+    let groups = stream::iter(groups).buffer_unordered(GROUPS_AT_ONCE);
+    let outcomes: Vec<_> = groups.collect().await;
+    outcomes.into_iter().collect()
+}
+
+/// Repairs some partitions. One that fails is tried again later.
+///
+/// # Errors
+/// A failure that no single partition has caused.
+async fn repair_isolating_failures(
+    peer: &ExchangePeer<'_>,
+    partitions: &[(PartitionId, Prefix)],
+    exchanges: &SharedState,
+) -> Result<(), crate::Error> {
+    let mut bisection = Bisection::of([partitions]);
+    while let Some(some) = bisection.next() {
+        let Err(error) = repair::repair_partitions(peer, some, exchanges).await else {
+            bisection.worked();
+            for (partition, _) in some {
+                exchanges
+                    .retries
+                    .lock()
+                    .worked(peer.id, PartitionName(*partition));
+            }
+            continue;
+        };
+        match bisection.failed(some) {
+            _ if !may_be_of_one(&error) => return Err(error),
+            Blame::NoItem => return Err(error),
+            Blame::Item((partition, _)) => {
+                let mut retries = exchanges.retries.lock();
+                retries.failed(peer.id, PartitionName(*partition), error);
+            }
+            Blame::Undecided => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether another partition may succeed after this error.
+fn may_be_of_one(error: &crate::Error) -> bool {
+    use dynamokv_storage::Error as Storage;
+    match error {
+        crate::Error::Storage(error) => !matches!(
+            error,
+            Storage::Closed
+                | Storage::Poisoned { .. }
+                | Storage::DiskFull { .. }
+                | Storage::Unsynced { .. }
+        ),
+        crate::Error::Peer(ReplicaError::Failed(_)) | crate::Error::Exchange(_) => true,
+        _ => false,
+    }
+}
+
+/// Records the outcome of a comparison.
+pub(super) fn note_outcome(
+    peer: NodeId,
+    compared: Result<(), crate::Error>,
+    exchanges: &SharedState,
+    worker: &Worker,
+) {
+    let mut retries = exchanges.retries.lock();
+    match compared {
+        Ok(()) => {
+            worker.did(1, "comparisons");
+            retries.worked(peer, ALL);
+        }
+        // The next comparison uses the new view.
+        Err(crate::Error::ExchangeOver { .. }) => {}
+        Err(error) => {
+            worker.note(format_args!("{peer}: {error}"));
+            retries.failed(peer, ALL, error);
+        }
+    }
+}
+
+/// Returns the position of a partition in the order of repair with `peer`. If two owners have data
+/// that a third one lacks, they should reach the partition at different times, or it gets
+/// everything twice. So some pairs of owners begin at the start of the ring, some at its end and go
+/// backwards, and some in the middle.
+fn repair_order(view: &View, peer: NodeId, partition: PartitionId) -> u32 {
+    let owners = view.current.owners_of(partition);
+    let place = |node| owners.iter().position(|owner| *owner == node).unwrap_or(0);
+    let at = partition.0;
+    let all = view.current.partitions();
+    match (place(view.me) + place(peer)) % 3 {
+        0 => at,
+        1 => all - 1 - at.min(all - 1),
+        _ => (at + all / 2) % all,
+    }
+}
+
+/// The partitions that a node compares with a peer.
+struct Shared {
+    /// Partitions whose exchange this node leads.
+    led: BTreeSet<(PartitionId, Prefix)>,
+    /// Partitions that are being refilled. This node compares them with every owner.
+    forgotten: BTreeSet<(PartitionId, Prefix)>,
+}
+
+impl Shared {
+    fn of(view: &View, peer: NodeId) -> Self {
+        let ring = view.current.as_ref();
+        let mut led = BTreeSet::new();
+        let mut forgotten = BTreeSet::new();
+        for partition in ring.partition_ids() {
+            let range = ring.range_of(partition);
+            let shared = ring.owns(view.me, partition) && ring.owns(peer, partition);
+            let (true, true, Some(prefix)) = (
+                shared,
+                view.takes_writes(view.me, range.first),
+                Prefix::covering(range),
+            ) else {
+                continue;
+            };
+            if view.forgotten.contains(&partition) {
+                forgotten.insert((partition, prefix));
+            } else if leads(view.me, peer, partition) {
+                led.insert((partition, prefix));
+            }
+        }
+        Self { led, forgotten }
+    }
+
+    /// Returns the hash of all led partitions; `None` while a hash tree is being rebuilt.
+    fn led_sum(&self, part: &AntiEntropy) -> Option<u128> {
+        self.led
+            .iter()
+            .try_fold(0, |sum, (_, prefix)| match part.trees.hash_of(*prefix) {
+                SubtreeHash::Sum(of) => Some(sum ^ of),
+                SubtreeHash::TooFine | SubtreeHash::NotReady => None,
+            })
+    }
+}
