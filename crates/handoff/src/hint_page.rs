@@ -52,6 +52,17 @@ struct Portion {
 }
 
 impl Pending {
+    fn new(target: NodeId) -> Self {
+        Self {
+            target,
+            hints: Vec::new(),
+            damaged: 0,
+            damaged_keys: Vec::new(),
+            portions: Vec::new(),
+            next: None,
+        }
+    }
+
     /// The node that the hints are for.
     pub fn target(&self) -> NodeId {
         self.target
@@ -136,14 +147,7 @@ impl HintLog {
         let range = marker::Range::of(target, after);
         let snapshot = self.store.engine().snapshot();
         let mut page = Page::default();
-        let mut pending = Pending {
-            target,
-            hints: Vec::new(),
-            damaged: 0,
-            damaged_keys: Vec::new(),
-            portions: Vec::new(),
-            next: None,
-        };
+        let mut pending = Pending::new(target);
 
         let mut seen = 0;
         let mut bytes = 0;
@@ -216,14 +220,7 @@ impl HintLog {
         let items_max = limits.items.get();
         let bytes_max = limits.bytes.get();
         let mut page = Page::default();
-        let mut pending = Pending {
-            target,
-            hints: Vec::new(),
-            damaged: 0,
-            damaged_keys: Vec::new(),
-            portions: Vec::new(),
-            next: None,
-        };
+        let mut pending = Pending::new(target);
 
         let mut bytes = 0;
         loop {

@@ -27,6 +27,14 @@ impl Gossip {
         self.contacts.get(address)
     }
 
+    /// Returns whether all other `seeds` have answered that they know no cluster. A node that
+    /// creates one without asking would create a second one after it has lost its disk.
+    pub fn may_bootstrap(&self, seeds: &[String]) -> bool {
+        let own = &self.local.profile.address;
+        let mut others = seeds.iter().filter(|seed| *seed != own);
+        others.all(|seed| self.contact_at(seed) == Some(&Contact::Answered { cluster_id: None }))
+    }
+
     /// Records the result of an exchange; the driver calls it. Addresses that are no longer used
     /// are forgotten in time.
     pub fn note_contact(&mut self, address: &str, contact: Contact) {

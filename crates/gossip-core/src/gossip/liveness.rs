@@ -14,6 +14,12 @@ impl Gossip {
         id == self.local.id || self.nodes.get(id).is_some_and(|row| row.liveness.live)
     }
 
+    /// Returns the live nodes, including this one, by id.
+    pub fn live(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let known = self.members().map(|state| state.id);
+        known.filter(|id| self.is_live(*id))
+    }
+
     /// Returns the number of live nodes, including this one. O(nodes).
     pub fn live_count(&self) -> usize {
         self.nodes

@@ -166,6 +166,19 @@ impl Gossip {
         Removals::of(requests).asked
     }
 
+    /// Returns the nodes whose data cannot be read any more: those that the open change removes,
+    /// and those that all others have fenced since.
+    pub fn given_up(&self) -> BTreeSet<NodeId> {
+        let mut given_up = self.not_awaited();
+        given_up.extend(self.open_change().iter().flat_map(|open| &open.removing));
+        given_up
+    }
+
+    /// Returns whether a peer has reported that this node was removed. It sends nothing then.
+    pub fn is_removed(&self) -> bool {
+        self.is_removed
+    }
+
     /// Returns the nodes that left, and those to be removed without regard to the majority.
     pub(super) fn gone(&self) -> BTreeSet<NodeId> {
         let mut gone = Removals::of(self.local.value(KEY_REMOVE)).unconditional;

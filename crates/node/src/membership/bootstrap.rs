@@ -65,11 +65,8 @@ impl Bootstrap {
 
     /// Returns the cluster to create now that all seeds have answered.
     pub(crate) fn due(&self, gossip: &Gossip) -> Option<&ClusterFacts> {
-        let knows_none = |seed: &String| {
-            gossip.contact_at(seed) == Some(&Contact::Answered { cluster_id: None })
-        };
         match &self.plan {
-            Plan::After(others, facts) if others.iter().all(knows_none) => Some(facts),
+            Plan::After(others, facts) if gossip.may_bootstrap(others) => Some(facts),
             _ => None,
         }
     }

@@ -13,6 +13,7 @@ use dynamokv_handoff::{Backoff, Delivered, Delivery, DeliveryJob, HintPage, Page
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -58,7 +59,6 @@ pub(crate) async fn run(
     let retries = Mutex::new(no_retries());
     let mut ring = base.cluster.view().fence.number;
     let mut delivery = Delivery::new(settings.delivery.clone());
-    let mut reachable = BTreeSet::new();
     let mut jobs = FuturesUnordered::new();
     let mut changes = base.cluster.changes();
     let ages_every = AGES_EVERY_MAX.min(settings.age_max / 4);
@@ -76,16 +76,18 @@ pub(crate) async fn run(
             .take_marked()
             .into_iter()
             .for_each(|target| delivery.on_marked(target));
-        for back in update_targets(&mut delivery, &mut reachable, base, hints, settings.age_max) {
+        for back in delivery.set_reachable(reachable(base, hints, settings.age_max)) {
             retries.lock().forget(back);
         }
 
         // Start the batches that are due.
         let now = Instant::now();
         while let Some(job) = delivery.poll(now.into_std()) {
+            let target = job.target;
+            let batch = deliver(base, hints, &settings, &retries, job);
             jobs.push(
                 base.blocking
-                    .run(deliver(base, hints, &settings, &retries, job)),
+                    .run(batch.map(move |outcome| (target, outcome))),
             );
         }
 
@@ -119,16 +121,9 @@ pub(crate) async fn run(
     }
 }
 
-/// Tells the scheduler which targets can be served: live ones, those that are in no ring any more,
-/// and those with expired hints; hints of the latter two go to the owners. Returns the targets that
-/// could not be served before.
-fn update_targets(
-    delivery: &mut Delivery,
-    reachable: &mut BTreeSet<NodeId>,
-    base: &Base,
-    hints: &Hints,
-    age_max: Duration,
-) -> Vec<NodeId> {
+/// Returns the targets that can be served: live ones, those that are in no ring any more, and those
+/// with expired hints. Hints of the latter two go to the owners.
+fn reachable(base: &Base, hints: &Hints, age_max: Duration) -> Vec<NodeId> {
     let view = base.cluster.view();
     let serves = |target: &NodeId| {
         view.live.contains(target)
@@ -136,14 +131,7 @@ fn update_targets(
             || !view.has_member(*target)
             || is_aged(base, hints, *target, age_max)
     };
-    let now: BTreeSet<NodeId> = hints.targets().into_iter().filter(serves).collect();
-    let back: Vec<NodeId> = now.difference(reachable).copied().collect();
-    back.iter().for_each(|target| delivery.on_up(*target));
-    reachable
-        .difference(&now)
-        .for_each(|target| delivery.on_down(*target));
-    *reachable = now;
-    back
+    hints.targets().into_iter().filter(serves).collect()
 }
 
 /// Returns whether the target has expired hints.
@@ -160,23 +148,9 @@ fn aged_before_ms(base: &Base, age_max: Duration) -> u64 {
     now_ms.map_or(0, |now_ms| now_ms.saturating_sub(age_max_ms))
 }
 
-async fn deliver(
-    base: &Base,
-    hints: &Hints,
-    settings: &HandoffSettings,
-    retries: &Mutex<Retries>,
-    job: DeliveryJob,
-) -> (NodeId, Result<Delivered, crate::Error>) {
-    let target = job.target;
-    (
-        target,
-        try_deliver(base, hints, settings, retries, job).await,
-    )
-}
-
 /// Delivers a batch to its target. If the target is down or accepts nothing, expired hints go to
 /// the other owners.
-async fn try_deliver(
+async fn deliver(
     base: &Base,
     hints: &Hints,
     settings: &HandoffSettings,

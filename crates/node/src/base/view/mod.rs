@@ -142,19 +142,9 @@ impl ViewPublisher {
         self.names.subscribe()
     }
 
-    /// The members whose data cannot be read any more: those that the open change removes, and
-    /// those that all others have given up since.
+    /// See [`Gossip::given_up`].
     pub(crate) fn given_up(&self) -> BTreeSet<NodeId> {
-        self.gossip.with(|gossip| {
-            let mut unavailable = gossip.change_view().excused;
-            unavailable.extend(
-                gossip
-                    .open_change()
-                    .iter()
-                    .flat_map(|open| open.removing.iter()),
-            );
-            unavailable
-        })
+        self.gossip.with(|gossip| gossip.given_up())
     }
 
     /// Applies the rules of a stage from now on. Returns the phase of the new view.
@@ -319,9 +309,7 @@ fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> Vie
 
     let unmet = |id: &NodeId| view.has_member(*id) && gossip.address_of(*id).is_none();
     let live: BTreeSet<NodeId> = gossip
-        .members()
-        .map(|state| state.id)
-        .filter(|id| gossip.is_live(*id))
+        .live()
         .chain(inputs.assumed_live.iter().copied().filter(unmet))
         .collect();
 
