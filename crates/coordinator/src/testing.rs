@@ -9,7 +9,7 @@ use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use crate::object::{Object, ObjectTransport};
 use crate::{HintSink, Membership, Replica, ReplicaTransport, replication};
 
-/// Checks the [`HintSink`] of a replica.
+/// Checks the [`HintSink`] of a replica whose hints are not delivered meanwhile.
 pub async fn check_hint_sink<M: Membership, H: HintSink>(replica: &Replica<M, H>) {
     replication::testing::check_hints(replica.objects(), &keys(), &objects()).await;
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::hint_queue::HintQueue;
 use crate::{
     Found, Hints, Merge, NodeId, Page, Read, SetupError, Store, StoreError, Transfer, outbox,
@@ -50,9 +52,13 @@ impl<S: Store> Store for Hinted<S> {
         &self,
         reads: &[Read<&S::Key>],
     ) -> impl Iterator<Item = Result<Found<S::Value>, StoreError>> {
-        self.store.get(reads).zip(reads).map(|(found, read)| {
+        // Hints are read first, since a delivery may move one into this very store meanwhile.
+        let held = reads.iter().map(|read| self.hints.value(read.key));
+        let held: SmallVec<[_; 1]> = held.collect();
+
+        self.store.get(reads).zip(held).map(|(found, held)| {
             let found = found?;
-            let Some(mut value) = self.hints.value(read.key) else {
+            let Some(mut value) = held else {
                 return Ok(found);
             };
 

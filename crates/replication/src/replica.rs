@@ -7,6 +7,7 @@
 //! partition that this node is still recovering.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, OptionFuture, join_all};
@@ -21,6 +22,8 @@ use crate::{
 pub struct Replica<S, M> {
     store: S,
     membership: Arc<M>,
+    /// Lets the conformance suite tell a hint that was delivered from one that never arrived.
+    pub(crate) hints_received: AtomicUsize,
 }
 
 /// A value that this node has agreed to store.
@@ -34,7 +37,11 @@ pub(crate) struct AdmittedCopy<K, V> {
 impl<S: Hints, M: Membership> Replica<S, M> {
     /// Creates a replica over `store`.
     pub fn new(store: S, membership: Arc<M>) -> Self {
-        Self { store, membership }
+        Self {
+            store,
+            membership,
+            hints_received: AtomicUsize::new(0),
+        }
     }
 
     /// The store.
@@ -64,7 +71,10 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         value: S::Value,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send {
         let stored = match target {
-            Some(target) => Either::Left(self.store.hold(target, key, value)),
+            Some(target) => {
+                self.hints_received.fetch_add(1, Relaxed);
+                Either::Left(self.store.hold(target, key, value))
+            }
             None => Either::Right(self.store.merge(vec![(key, value)])),
         };
         stored.map(|stored| stored.map_err(failed))

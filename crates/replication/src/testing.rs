@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -213,7 +214,7 @@ pub async fn check_calls<S: Hints<Value: Debug>, M: Membership>(
     values: &[S::Value],
 ) {
     let [one, two, three] = first_three(keys);
-    let [a, ..] = first_three(values);
+    let [a, b, _] = first_three(values);
     let to = replica.view().me;
     let fence = replica.view().fence;
     let write = |key: &S::Key, value: &S::Value| Write::new(fence, key.clone(), value.clone());
@@ -241,13 +242,21 @@ pub async fn check_calls<S: Hints<Value: Debug>, M: Membership>(
         "an unknown key must stay unknown"
     );
 
-    let mut hint = write(three, a);
+    // A running node may deliver the hint at any time. One that is still held after a read was held
+    // during it.
+    let hints_before = replica.hints_received.load(Relaxed);
+    let held_or_delivered = |(value, held): (_, bool)| {
+        let has_arrived = replica.hints_received.load(Relaxed) > hints_before;
+        let is_gone = found(replica.store(), &[three]).all(|(_, held)| !held);
+        (value, held || has_arrived && is_gone)
+    };
+    let mut hint = write(three, b);
     hint.hint_for = Some(absent);
     succeeds(transport.write(to, hint, TIMEOUT).await, "write");
     let answer = read(to, Read::new(fence, three.clone())).await;
     assert_eq!(
-        answer,
-        Ok((Some(a.clone()), true)),
+        answer.map(held_or_delivered),
+        Ok((Some(b.clone()), true)),
         "`hint_for` and `held` must arrive"
     );
 
@@ -272,9 +281,16 @@ pub async fn check_calls<S: Hints<Value: Debug>, M: Membership>(
     );
     let list = [two, three].map(|key| (Read::new(fence, key.clone()), TIMEOUT));
     let answers = transport.read_all(to, list.into_iter());
+    let answers = answers.map(|(at, answer)| match at {
+        0 => (at, answer.map(copy)),
+        _ => (at, answer.map(copy).map(held_or_delivered)),
+    });
     assert_eq!(
-        in_order(answers.map(|(at, answer)| (at, answer.map(copy)))).await,
-        [false, true].map(|held| (usize::from(held), Ok((Some(a.clone()), held)))),
+        in_order(answers).await,
+        [
+            (0, Ok((Some(a.clone()), false))),
+            (1, Ok((Some(b.clone()), true)))
+        ],
         "each read of a list must have its own answer"
     );
 

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use dynamokv_replication::testing::*;
 use dynamokv_replication::{
-    Config, Found, Hinted, MemoryStore, Merge, NodeId, Read, ReplicaError, Store, StoreError,
-    Transport, Write, outbox,
+    Config, Coordinator, Found, Hinted, Hints, MemoryStore, Merge, NodeId, Read, ReplicaError,
+    Store, StoreError, Transport, Write, outbox,
 };
 use parking_lot::Mutex;
 
 use crate::support::*;
 
 const KEYS: [u64; 3] = [1, 2, 3];
+const STRANGER: NodeId = NodeId(99);
 
 fn values() -> [Set; 4] {
     [[1].into(), [2].into(), [3].into(), [1, 4].into()]
@@ -74,6 +75,30 @@ async fn the_transport_in_one_process_conforms_also_through_json() {
     check_json(|_| {}).await;
 }
 
+/// A hint for a node that is no member goes to the owners, while the next call is under way.
+async fn check_while_hints_are_delivered(change: fn(&mut Write<u64, Set>)) {
+    let (network, nodes) = cluster(3, &Config::default());
+    let slow = Network {
+        nodes: network.nodes,
+        ..Network::default()
+    };
+    slow.fail(&nodes[0], Fault::Slow(Duration::from_secs(1)));
+
+    let replica = nodes[0].replica();
+    check_transport(&Json(slow, change), replica, STRANGER, &KEYS, &values()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transport_conforms_while_hints_are_delivered() {
+    check_while_hints_are_delivered(|_| {}).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "`hint_for` and `held` must arrive")]
+async fn a_lost_field_does_not_pass_for_a_delivered_hint() {
+    check_while_hints_are_delivered(|write| write.hint_for = None).await;
+}
+
 #[tokio::test]
 #[should_panic(expected = "`hint_for` and `held` must arrive")]
 async fn a_transport_that_loses_a_field_fails() {
@@ -110,23 +135,41 @@ impl Store for Racing {
     type Value = Set;
 
     fn get(&self, reads: &[Read<&u64>]) -> impl Iterator<Item = Result<Found<Set>, StoreError>> {
+        let values = self.0.lock().clone();
         reads
             .iter()
-            .map(|read| Ok(self.0.lock().get(read.key).cloned().into()))
+            .map(move |read| Ok(values.get(read.key).cloned().into()))
     }
 
     async fn merge(&self, changes: Vec<(u64, Set)>) -> Result<(), StoreError> {
         for (key, mut value) in changes {
             value.extend(self.0.lock().get(&key).into_iter().flatten());
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
             self.0.lock().insert(key, value);
         }
         Ok(())
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 #[should_panic(expected = "merges that overlap must not undo each other")]
 async fn a_store_that_loses_updates_fails() {
     check_store(&Racing::default(), &KEYS, &values()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_finds_a_hint_that_moves_into_the_store_meanwhile() {
+    let config = Config::default();
+    let store = Racing::default();
+    let hints = outbox::MemoryStore::new();
+    let node = Coordinator::start(config, members(0, 1), Network::default(), store, hints).unwrap();
+    let replica = node.replica();
+    replica.store().hold(STRANGER, 1, [7].into()).await.unwrap();
+
+    let reads = [Read::new(replica.view().fence, &1)];
+    let mut answers = replica.store().get(&reads);
+    until(|| node.hints_waiting() == 0).await;
+
+    let found = answers.next().unwrap().unwrap();
+    assert!(matches!(found, Found::Copy { value: Some(_), .. }));
 }

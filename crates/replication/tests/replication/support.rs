@@ -161,7 +161,7 @@ pub(crate) async fn settled(nodes: &[Node]) {
 }
 
 /// The time is paused.
-async fn until(holds: impl Fn() -> bool) {
+pub(crate) async fn until(holds: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     while !holds() {
         assert!(
