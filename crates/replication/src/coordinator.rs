@@ -28,7 +28,7 @@ mod writing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_ring::{NodeId, Token};
+use dynamokv_ring::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -38,13 +38,9 @@ pub use self::scan::Scan;
 pub use self::write::Writes;
 use crate::config::Config;
 use crate::{
-    Answer, AnswerKind, Drain, DrainGuard, Fence, Hints, Membership, QuorumError, Replica,
-    ReplicaError, Transport, View, Write,
+    Answer, Drain, DrainGuard, Hints, Membership, QuorumError, Replica, ReplicaError, Transport,
+    View, Write,
 };
-
-/// Waits, in milliseconds, before an operation is repeated because live owners failed. They may
-/// have just started or changed their address, or be down without the failure detector knowing yet.
-const RETRY_WAITS_MS: [u64; 4] = [25, 50, 100, 200];
 
 /// The answer to a read or write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,13 +127,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         }
     }
 
-    /// Reports to the failure detector. A refusal is an answer too.
+    /// Reports to the failure detector.
     fn report<R>(&self, node: NodeId, result: &Result<R, ReplicaError>) {
-        let missed = matches!(
-            result,
-            Err(ReplicaError::Unreachable(_) | ReplicaError::Lost(_))
-        );
-        self.membership.report(node, !missed);
+        self.membership.report(node, is_answered(result));
     }
 
     /// Reports the other nodes among those that are slow to answer.
@@ -248,22 +240,6 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         self.admit(Instant::now(), timeout)
     }
 
-    /// Gossips with a peer that has a newer view. Returns whether the view changed before the
-    /// deadline.
-    async fn catch_up_with(&self, peer: NodeId, fence: Fence, deadline: Instant) -> bool {
-        let caught_up = self.shared.membership.catch_up(peer, fence);
-        tokio::time::timeout_at(deadline, caught_up).await.is_ok()
-    }
-
-    /// Returns whether a failed owner counts as live. It may have just started or changed its
-    /// address, and answer the next attempt.
-    fn may_recover(&self, token: Token, answers: &[Answer]) -> bool {
-        let view = self.shared.membership.view();
-        let failed = |answer: &&Answer| matches!(answer.kind, AnswerKind::Failed(_));
-        let mut failed = answers.iter().filter(failed).map(|answer| answer.node);
-        failed.any(|node| node != view.me && view.live.contains(&node) && view.stores(node, token))
-    }
-
     /// Returns the deadline of a request, and its permit.
     fn admit(
         &self,
@@ -291,15 +267,10 @@ fn check_member(view: &View) -> Result<(), QuorumError> {
     }
 }
 
-/// Sleeps for the next wait of the list. Returns false if there is none, or if it would end after
-/// the deadline.
-async fn sleep_before_retry(wait_ms: Option<&u64>, deadline: Instant) -> bool {
-    let until = wait_ms.map(|ms| Instant::now() + Duration::from_millis(*ms));
-    match until.filter(|until| *until < deadline) {
-        Some(until) => {
-            tokio::time::sleep_until(until).await;
-            true
-        }
-        None => false,
-    }
+/// Returns whether a node has answered. A refusal or a failure is an answer too.
+fn is_answered<R>(result: &Result<R, ReplicaError>) -> bool {
+    !matches!(
+        result,
+        Err(ReplicaError::Unreachable(_) | ReplicaError::Lost(_))
+    )
 }

@@ -1,14 +1,22 @@
-//! Attempts that have found no quorum, and whether a read is repeated then.
+//! Attempts that have found no quorum, and whether a read or write is retried then.
 //!
-//! If a peer has refused the view of this node, the read is repeated once gossip has changed the
-//! view. If a live owner has failed, it is repeated a few times, after a pause. Otherwise it fails.
+//! If a peer has refused the view of this node, the request is retried once gossip has changed the
+//! view. If a live owner has failed, it is retried a few times, after a pause. Otherwise it fails.
 //! All attempts share one deadline.
 
-use dynamokv_ring::{NodeId, Token};
-use tokio::time::Instant;
+use std::time::Duration;
 
-use super::{Coordinator, RETRY_WAITS_MS, sleep_before_retry};
-use crate::{Answer, Fence, Hints, Membership, QuorumError, Refusal, ReplicaError, Transport};
+use dynamokv_outbox::Backoff;
+use dynamokv_ring::{NodeId, Token};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::{Answer, AnswerKind, Fence, Membership, QuorumError, Refusal, ReplicaError, View};
+
+const PAUSES: Backoff = Backoff {
+    min: Duration::from_millis(25),
+    max: Duration::from_millis(200),
+};
+const PAUSES_MAX: u32 = 4;
 
 /// An attempt that has found no quorum.
 pub(super) struct Miss {
@@ -32,12 +40,12 @@ pub(super) fn note_refusal<R>(
     }
 }
 
-/// The failed attempts of one read.
+/// The failed attempts of one request.
 pub(super) struct Attempts {
     token: Token,
     deadline: Instant,
-    waits: std::slice::Iter<'static, u64>,
-    /// The answers to the previous attempt.
+    pauses: u32,
+    /// The answers to the previous attempt of a read.
     previous: Option<Vec<Answer>>,
 }
 
@@ -46,43 +54,57 @@ impl Attempts {
         Self {
             token,
             deadline,
-            waits: RETRY_WAITS_MS.iter(),
+            pauses: 0,
             previous: None,
         }
     }
 
-    /// Waits until another attempt may succeed.
-    ///
-    /// # Errors
-    /// [`QuorumError::Unreadable`] if none can before the deadline.
-    pub(super) async fn failed<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
+    /// Waits until another attempt may succeed. Returns `false` if none can before the deadline.
+    pub(super) async fn wait(&mut self, membership: &impl Membership, miss: &Miss) -> bool {
+        if let Some(peer) = miss.refused_by {
+            let caught_up = membership.catch_up(peer, miss.fence);
+            return timeout_at(self.deadline, caught_up).await.is_ok();
+        }
+
+        self.pauses += 1;
+        let until = Instant::now() + PAUSES.after(self.pauses);
+        let may_succeed = self.pauses <= PAUSES_MAX
+            && until < self.deadline
+            && may_recover(&membership.view(), self.token, &miss.answers);
+        if may_succeed {
+            sleep_until(until).await;
+        }
+        may_succeed
+    }
+
+    /// As [`wait`](Self::wait), for a read. Fails with [`QuorumError::Unreadable`].
+    pub(super) async fn failed(
         &mut self,
-        coordinator: &Coordinator<S, M, T>,
+        membership: &impl Membership,
         miss: Miss,
     ) -> Result<(), QuorumError> {
         let needed = miss.needed;
-        let answers = miss.answers;
-        let deadline = self.deadline;
-
-        if Instant::now() >= deadline {
+        if Instant::now() >= self.deadline {
             // The deadline may have cut the last attempt short, so its answers would blame healthy
             // nodes as silent.
-            let answers = self.previous.take().unwrap_or(answers);
+            let answers = self.previous.take().unwrap_or(miss.answers);
             return Err(QuorumError::Unreadable { needed, answers });
         }
 
-        let may_succeed = match miss.refused_by {
-            Some(peer) => coordinator.catch_up_with(peer, miss.fence, deadline).await,
-            None => {
-                coordinator.may_recover(self.token, &answers)
-                    && sleep_before_retry(self.waits.next(), deadline).await
-            }
-        };
-        if !may_succeed {
+        if !self.wait(membership, &miss).await {
+            let answers = miss.answers;
             return Err(QuorumError::Unreadable { needed, answers });
         }
 
-        self.previous = Some(answers);
+        self.previous = Some(miss.answers);
         Ok(())
     }
+}
+
+/// Returns whether a failed owner counts as live. It may have just started or changed its address,
+/// or be down without the failure detector knowing yet.
+fn may_recover(view: &View, token: Token, answers: &[Answer]) -> bool {
+    let failed = |answer: &&Answer| matches!(answer.kind, AnswerKind::Failed(_));
+    let mut failed = answers.iter().filter(failed).map(|answer| answer.node);
+    failed.any(|node| node != view.me && view.live.contains(&node) && view.stores(node, token))
 }

@@ -17,10 +17,9 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Coordinator, Shared};
+use super::{Coordinator, Shared, is_answered};
 use crate::{
-    Config, Hinted, Key, Membership, NodeId, Replica, ReplicaError, SetupError, Store, Transport,
-    View, Write,
+    Config, Hinted, Key, Membership, NodeId, Replica, SetupError, Store, Transport, View, Write,
 };
 
 type HintBatch<S> = Batch<(<S as Store>::Key, <S as Store>::Value)>;
@@ -146,13 +145,7 @@ async fn send<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
         tracing::warn!(%target, error = shared.reason(target, error), "hint delivery failed");
     }
 
-    let is_missed = |result: &Result<_, _>| {
-        matches!(
-            result,
-            Err(ReplicaError::Unreachable(_) | ReplicaError::Lost(_))
-        )
-    };
-    if results.iter().all(is_missed) {
+    if !results.iter().any(is_answered) {
         return None;
     }
 

@@ -53,7 +53,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
             match outcome {
                 Ok(reply) => return Ok(reply),
-                Err(miss) => attempts.failed(self, miss).await?,
+                Err(miss) => attempts.failed(&*self.shared.membership, miss).await?,
             }
         }
     }

@@ -136,7 +136,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
         loop {
             let MissedGet { get, miss } = *missed;
-            attempts.failed(self, miss).await?;
+            attempts.failed(&*self.shared.membership, miss).await?;
 
             let mut batch = Batch::begin(&self.shared, 1);
             batch.push(self.start_read(&batch.view, batch.began, get), None);

@@ -105,7 +105,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                         refused_by,
                         fence: view.fence,
                     };
-                    attempts.failed(self, miss).await?;
+                    attempts.failed(&*self.shared.membership, miss).await?;
                 }
             }
         }

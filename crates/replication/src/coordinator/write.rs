@@ -5,8 +5,8 @@
 //! 2. Its value is either *given* by the caller ([`Coordinator::put`]), or made by *applying* the
 //!    write to this node's store ([`Writes::apply`]).
 //! 3. The [driver](super::driver) sends the value to the other nodes while this node syncs.
-//! 4. A write without a quorum leaves its batch, and is repeated with the same value: after gossip
-//!    if a peer has refused the view, or after a pause if a live owner has failed.
+//! 4. A write without a quorum leaves its batch, and is [retried](super::attempts) with the same
+//!    value.
 //!
 //! Invariant: once a value may have been stored anywhere, the only error is
 //! [`QuorumError::Unknown`].
@@ -20,9 +20,10 @@ use smallvec::SmallVec;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use super::attempts::Attempts;
 use super::driver::{Batch, OwnCall, Slots};
 use super::writing::{MissedPut, Put, WriteAttempt};
-use super::{Coordinator, RETRY_WAITS_MS, Reply, check_member, sleep_before_retry};
+use super::{Coordinator, Reply, check_member};
 use crate::batch::{self, Progress};
 use crate::{
     Hints, Key, LocalRole, Membership, Options, QuorumError, ReplicaError, Token, Transport, View,
@@ -99,16 +100,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         &self,
         mut missed: Box<MissedPut<S::Key, S::Value>>,
     ) -> Result<Reply<()>, QuorumError> {
-        let mut waits = RETRY_WAITS_MS.iter();
+        let mut attempts = Attempts::new(missed.put.key.token(), missed.put.deadline);
         loop {
             let MissedPut { put, miss } = *missed;
-            let may_succeed = match miss.refused_by {
-                Some(peer) => self.catch_up_with(peer, miss.fence, put.deadline).await,
-                None => {
-                    self.may_recover(put.key.token(), &miss.answers)
-                        && sleep_before_retry(waits.next(), put.deadline).await
-                }
-            };
+            let may_succeed = attempts.wait(&*self.shared.membership, &miss).await;
 
             // The new attempt stores this node's copy again: under a newer view it may have become
             // a hint, which needs its marker.
