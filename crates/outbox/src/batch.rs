@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use crate::Message;
-use crate::outbox::lock;
+use crate::lock::lock;
 use crate::queues::Pass;
 
 /// Receivers whose batches were dropped. Apart from the outbox, so that a drop never waits for the

@@ -10,6 +10,7 @@ pub mod encoding;
 mod error;
 #[cfg(feature = "file")]
 mod file_store;
+mod lock;
 mod memory_store;
 mod outbox;
 mod queues;

@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use crate::batch::{Dropped, Lease};
+use crate::lock::lock;
 use crate::queues::{ALL, Pass, Queues};
 use crate::{Batch, Config, Error, MemoryStore, Message, Order, Store};
 
@@ -29,12 +30,6 @@ struct State<S> {
     store: S,
     queues: Queues,
     last_id: u64,
-}
-
-/// Locks despite an earlier panic. Only a store or a message type can panic under these locks, and
-/// the queues are consistent whenever those are called.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<M: Clone + Send> Outbox<M> {

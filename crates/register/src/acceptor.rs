@@ -31,6 +31,7 @@ use dynamokv_storage::{
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
+use crate::message::{PAGE_ITEMS, PAGE_KEY_BYTES};
 use crate::summary::Summary;
 use crate::{Listed, Outline, ReadVote, Response, Slot, Standing, Survey};
 
@@ -43,9 +44,7 @@ const ERA_OF_NEWCOMER: u64 = 2;
 const ERA_AFTER_LOSS: u64 = 1;
 /// Number of locks that the partitions share.
 const STRIPES: usize = 256;
-/// Limits of a page: its registers, their keys, and the bytes that are read for it.
-pub(crate) const PAGE_ITEMS: usize = 512;
-pub(crate) const PAGE_KEY_BYTES: usize = 128 << 10;
+/// Limit of the bytes that are read for a page.
 const PAGE_READ_BYTES: usize = 4 << 20;
 
 /// The acceptor of one node. Calls block for reads and writes of the engine, not for syncs: the

@@ -5,6 +5,10 @@ use prost::{Message, Oneof};
 
 use crate::{Register, Slot, Standing};
 
+/// Limits of a page: its registers, and their keys.
+pub(crate) const PAGE_ITEMS: usize = 512;
+pub(crate) const PAGE_KEY_BYTES: usize = 128 << 10;
+
 /// A request to an owner.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Request {

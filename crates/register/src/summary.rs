@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::acceptor::{PAGE_ITEMS, PAGE_KEY_BYTES};
+use crate::message::{PAGE_ITEMS, PAGE_KEY_BYTES};
 use crate::{Listed, Standing};
 
 /// The digest of a partition, and a page of its registers that are due.

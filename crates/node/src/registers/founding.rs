@@ -19,10 +19,9 @@ use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{NodeId, PartitionId};
 
-use super::Registers;
-use super::catch_up::catch_up_group;
 use super::electorate::Electorate;
 use super::survey::{Quorum, groups};
+use super::{Registers, promotion};
 
 /// Makes this node a voter wherever a majority of the owners is `answering`. Returns `false`, and
 /// does nothing, if a linearizable keyspace is open.
@@ -56,7 +55,7 @@ pub(crate) async fn run(
     for group in groups(&view, view.current.partition_ids().filter(lacks_vote)) {
         let electorate = Electorate::new(registers, Arc::clone(&view), group[0]);
         if electorate.owners.could_decide(&electorate.live()) {
-            catch_up_group(registers, &view, &group, Quorum::OfOwners, losses).await?;
+            promotion::run(registers, &view, &group, Quorum::OfOwners, losses).await?;
         }
     }
     Ok(true)

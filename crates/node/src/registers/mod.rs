@@ -11,7 +11,7 @@
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
 //! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
-//! - [`founding`]: the first voters, while a member is away.
+//! - [`founding`]: the first voters, while a member is away. Both run a [`promotion`].
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
 //! - [`lost_votes`]: the report and the wait if most owners have lost their disks.
 //! - [`salvage`]: the copies of former owners, if all owners are removed.
@@ -35,6 +35,7 @@ pub(crate) mod local;
 pub(crate) mod lost_votes;
 mod message;
 pub(crate) mod programs;
+mod promotion;
 mod proposer;
 mod queue;
 pub(crate) mod requests;
