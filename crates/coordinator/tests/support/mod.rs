@@ -75,7 +75,6 @@ pub type TestCoordinator = Coordinator<Seat, Net, Markers>;
 
 #[derive(Default)]
 pub struct Net {
-    replicas: Mutex<BTreeMap<NodeId, Arc<TestReplica>>>,
     coordinators: Mutex<BTreeMap<NodeId, TestCoordinator>>,
     faults: Mutex<BTreeMap<NodeId, Fault>>,
     /// Number of copies sent in answers.
@@ -109,7 +108,7 @@ impl Net {
     }
 
     fn replica(&self, node: NodeId) -> Arc<TestReplica> {
-        Arc::clone(&self.replicas.lock()[&node])
+        Arc::clone(self.coordinators.lock()[&node].replica())
     }
 }
 
@@ -232,11 +231,10 @@ impl Cluster {
                 config.clone(),
                 Arc::clone(&seat),
                 Arc::clone(&net),
-                Arc::clone(&replica),
+                replica,
                 wall_clock(Arc::clone(&net), me),
                 pauses.clone(),
             );
-            net.replicas.lock().insert(me, replica);
             net.coordinators.lock().insert(me, coordinator);
             seats.insert(me, seat);
         }
@@ -314,15 +312,7 @@ pub fn key(name: &str) -> ObjectKey {
 }
 
 pub fn put(name: &str, value: &str, context: &CausalContext) -> PutRequest {
-    PutRequest {
-        key: key(name),
-        value: Some(value.as_bytes().to_vec().into()),
-        content_type: None,
-        context: context.clone(),
-        return_values: false,
-        idempotency_key: None,
-        options: Options::default(),
-    }
+    PutRequest::new(key(name), Some(value.to_owned().into()), context.clone())
 }
 
 /// A put with an idempotency key.
