@@ -187,14 +187,22 @@ impl Failure {
     /// Returns a failure of any kind as an unknown outcome, since an earlier attempt may be applied.
     /// The reason stays: it tells a client whether to try another node.
     #[must_use]
-    pub fn into_unknown(mut self) -> Self {
-        if self.kind != ErrorKind::Unknown {
-            // These words would contradict the new message.
-            let cause = self.message.replace("not applied: ", "");
-            self.message =
-                format!("unknown: an earlier attempt may be applied; this one failed: {cause}");
-            self.kind = ErrorKind::Unknown;
+    pub fn into_unknown(self) -> Self {
+        match self.kind {
+            ErrorKind::Unknown => self,
+            _ => self.unknown_since("an earlier attempt may be applied; this one failed"),
         }
+    }
+
+    /// Returns the failure as an unknown outcome, whose message begins with the explanation, once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unknown_since(mut self, explanation: &str) -> Self {
+        let lead = format!("unknown: {explanation}: ");
+        // These words would contradict the new message, or repeat it.
+        let cause = self.message.replace("not applied: ", "").replace(&lead, "");
+        self.message = lead + &cause;
+        self.kind = ErrorKind::Unknown;
         self
     }
 

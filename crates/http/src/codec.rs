@@ -145,8 +145,8 @@ impl Http {
             Err(refusal) => {
                 let (method, id) = named();
                 return Box::pin(async move {
-                    let denied = refusal.report(&method, id).await;
-                    Ok(Problem::from(Failure::from(denied)).into_response())
+                    let denied = refusal.into_failure(&method, id).await;
+                    Ok(Problem::from(denied).into_response())
                 });
             }
         };

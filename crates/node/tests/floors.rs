@@ -3,6 +3,9 @@
 //! above the whole product.
 #![allow(clippy::unwrap_used)]
 
+#[path = "floors/message_texts.rs"]
+mod message_texts;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,16 +37,7 @@ fn imports_are_found_in_paths_and_groups_but_not_in_comments() {
 /// the `deprecated` modules as long as they mark all their items, and no other module mutes it.
 #[test]
 fn the_product_uses_nothing_of_a_deprecated_module() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let sources = fs::read_dir(crates)
-        .unwrap()
-        .flat_map(|entry| files(&entry.unwrap().path().join("src")))
-        .filter(|file| file.extension().is_some_and(|ending| ending == "rs"));
-
-    for file in sources {
-        let code = fs::read_to_string(&file).unwrap();
-        let name = file.strip_prefix(crates).unwrap().to_string_lossy();
-
+    for (name, code) in sources() {
         if name.contains("deprecated") {
             // The files of such a folder may share items among themselves.
             let is_inner = name.contains("deprecated/") && !name.ends_with("mod.rs");
@@ -179,6 +173,19 @@ fn word(text: &str) -> String {
     signs
         .take_while(|sign| sign.is_alphanumeric() || *sign == '_')
         .collect()
+}
+
+/// Returns the source files of all crates: the path below `crates`, and the code.
+fn sources() -> impl Iterator<Item = (String, String)> {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    fs::read_dir(crates)
+        .unwrap()
+        .flat_map(|entry| files(&entry.unwrap().path().join("src")))
+        .filter(|file| file.extension().is_some_and(|ending| ending == "rs"))
+        .map(move |file| {
+            let name = file.strip_prefix(crates).unwrap().display().to_string();
+            (name, fs::read_to_string(file).unwrap())
+        })
 }
 
 fn files(path: &Path) -> Vec<PathBuf> {

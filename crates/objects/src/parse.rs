@@ -297,7 +297,7 @@ fn open(field: &'static str, token: &Bytes, key: &ObjectKey) -> Result<CausalCon
     let (keyspace, key) = key.name();
     ContextToken::open(token, keyspace.as_bytes(), &key).map_err(|error| {
         let error = error.to_string();
-        let error = error.strip_prefix("context: ").unwrap_or(&error);
+        let error = error.trim_start_matches("context: ");
         Failure::malformed(format!("{field}: {error}"))
     })
 }

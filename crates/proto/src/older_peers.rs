@@ -1,5 +1,5 @@
-//! The facts that released nodes send only as text. This is the one place that reads the text of a
-//! peer in order to decide something.
+//! The facts that released nodes send only as text. Only files of this name read the text of a
+//! peer in order to decide something; `node/tests/floors` checks that.
 //!
 //! The messages that carry these facts cannot grow, so the texts are a part of the protocol.
 

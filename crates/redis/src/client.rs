@@ -95,12 +95,13 @@ impl<'a> Client<'a> {
         match self.session.authorize(Need::Identity, header) {
             Ok(access) => Ok(access),
             Err(refusal) => {
-                let mut denied = Box::pin(refusal.report("redis", None)).await;
+                let mut denied = Box::pin(refusal.into_failure("redis", None)).await;
                 let is_required = self.session.guard().clients == TlsMode::Required;
                 if is_required && !self.session.caller().is_encrypted() {
-                    denied.reason = "this port requires TLS: use `rediss://` or `--tls`".to_owned();
+                    denied.message =
+                        "this port requires TLS: use `rediss://` or `--tls`".to_owned();
                 }
-                Err(denied.into())
+                Err(denied)
             }
         }
     }

@@ -12,7 +12,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::fault::Fault;
 use crate::inquiry::{Facts, Inquiry, explain};
-use crate::keyspace::{Keyspace, decode, is_our_refusal};
+use crate::keyspace::{Keyspace, decode};
+use crate::older_peers::is_our_refusal;
 use crate::{about, heavy};
 
 /// Longest delay of an error by its report.

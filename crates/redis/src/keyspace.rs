@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use crate::FrontEnd;
 use crate::database::Database;
 use crate::fault::Fault;
+use crate::older_peers::is_our_refusal;
 use crate::stall::Arrival;
 
 /// The pauses between attempts.
@@ -275,9 +276,4 @@ pub(crate) fn interrupted() -> Failure {
 pub(crate) fn decode<M: Message + Default>(mut response: Values) -> Result<M, Failure> {
     let encoded = response.values.pop().map(|value| value.bytes);
     M::decode(encoded.unwrap_or_default()).map_err(|_| Failure::mismatch())
-}
-
-/// Returns whether a script has ended with an error that Redis would not have had.
-pub(crate) fn is_our_refusal(reply: &[u8]) -> bool {
-    reply.starts_with(b"-CROSSSLOT") || reply.starts_with(b"-ERR Unknown Redis command")
 }

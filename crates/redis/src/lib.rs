@@ -18,6 +18,8 @@ mod keyless;
 mod keyspace;
 mod link;
 mod listing;
+#[doc(hidden)]
+pub mod older_peers;
 mod order;
 mod output;
 mod pages;

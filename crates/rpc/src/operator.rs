@@ -10,8 +10,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Response, Status, TimeoutExpired};
+use tonic::{Code, Request, Response, Status};
 
+use crate::deadline::less_response_time;
 use crate::pb;
 pub use crate::shortage::Shortage;
 
@@ -83,10 +84,13 @@ impl Link {
         };
 
         request.set_timeout(timeout);
+        let due = Instant::now() + less_response_time(timeout);
         match tokio::time::timeout(timeout, method(self.channel(), request)).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            // The channel has a timer too, and either may end first.
-            Ok(Err(status)) if status.message() != TimeoutExpired(()).to_string() => Err(status),
+            // The channel and the server have timers too, which may cancel the call first.
+            Ok(Err(status)) if status.code() != Code::Cancelled || Instant::now() < due => {
+                Err(status)
+            }
             _ => {
                 let message = format!("no answer within {} ms", timeout.as_millis());
                 Err(Status::deadline_exceeded(message))

@@ -7,9 +7,9 @@ use dynamokv_api::{ErrorKind, Failure, Reason};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::access::{CALLER_HEADER, SERIALS_HEADER, TOKEN_HEADER, bearer, naming, token_in};
+use crate::denied::{Denied, unknown};
 use crate::failures::Failures;
 use crate::presented::DENIED;
-use crate::tokens::NOT_CURRENT;
 use crate::{Access, Caller, Credentials, Identity, Protocol, Role, ServerStream, TlsMode, Tokens};
 
 /// What a request needs.
@@ -21,37 +21,6 @@ pub enum Need {
     Identity,
     /// An identity with a role, for all keys.
     Role(Role),
-}
-
-/// Why a request is refused. Nothing was done.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
-pub struct Denied {
-    /// Whether the caller is known, but lacks a role.
-    pub is_known: bool,
-    /// What is missing.
-    pub reason: String,
-}
-
-impl Denied {
-    /// Returns whether the server cannot check the token yet, so that the same request may succeed
-    /// later or elsewhere.
-    pub fn is_temporary(&self) -> bool {
-        self.reason == NOT_CURRENT
-    }
-}
-
-impl From<Denied> for Failure {
-    fn from(denied: Denied) -> Self {
-        let (kind, reason) = if denied.is_temporary() {
-            (ErrorKind::NotApplied, Reason::Unavailable)
-        } else if denied.is_known {
-            (ErrorKind::Denied, Reason::Denied)
-        } else {
-            (ErrorKind::Denied, Reason::Unauthenticated)
-        };
-        Self::new(kind, reason, denied.reason)
-    }
 }
 
 /// The rules of one server: the certificates that it uses, and which callers must identify
@@ -155,6 +124,17 @@ impl Guard {
         header: impl Fn(&'static str) -> Option<&'a str> + Copy,
         need: Need,
     ) -> Result<Access, Denied> {
+        self.admit(caller, header, need).map_err(Denied::of)
+    }
+
+    /// As [`check`](Self::check). A refusal of the kind `NotApplied` is no fault of the caller.
+    #[doc(hidden)]
+    pub fn admit<'a>(
+        &self,
+        caller: &Caller,
+        header: impl Fn(&'static str) -> Option<&'a str> + Copy,
+        need: Need,
+    ) -> Result<Access, Failure> {
         let mode = match need {
             Need::Nothing => return Ok(Access::default()),
             Need::Role(Role::Node) => self.nodes,
@@ -172,7 +152,7 @@ impl Guard {
         // Identify the caller, and record the attempt, so that guessing is slowed down.
         let identified = self.identify(caller, header);
         match &identified {
-            Err(denied) if denied.is_temporary() => {}
+            Err(failure) if failure.kind == ErrorKind::NotApplied => {}
             Err(_) => self.attempts.record(caller, false),
             Ok(_) if header(TOKEN_HEADER).is_some() => self.attempts.record(caller, true),
             Ok(_) => {}
@@ -215,13 +195,13 @@ impl Guard {
             match (tokens, token, serials) {
                 (Some(tokens), Some(token), _) => {
                     tokens.ended(token).await;
-                    unknown("the token is not valid any more")
+                    Denied::of(unknown("the token is not valid any more"))
                 }
                 (Some(tokens), None, Some(serials)) => {
                     let is_denied = || serials.split(',').any(|serial| tokens.denies(serial));
                     let mut denials = tokens.denials.subscribe();
                     while !is_denied() && denials.changed().await.is_ok() {}
-                    unknown(DENIED)
+                    Denied::of(unknown(DENIED))
                 }
                 _ => std::future::pending().await,
             }
@@ -246,7 +226,7 @@ impl Guard {
         &self,
         caller: &Caller,
         header: impl Fn(&'static str) -> Option<&'a str>,
-    ) -> Result<Access, Denied> {
+    ) -> Result<Access, Failure> {
         let serial = caller.presented().map(|of| of.number.as_str());
         self.check_serials(serial)?;
 
@@ -256,7 +236,7 @@ impl Guard {
             let token =
                 token.ok_or_else(|| unknown("authorization: must be `Bearer` and a token"))?;
             match &self.tokens {
-                Some(tokens) => (Some(Arc::new(tokens.check(token).map_err(unknown)?)), None),
+                Some(tokens) => (Some(Arc::new(tokens.identify(token)?)), None),
                 None => (None, Some(bearer(token))),
             }
         } else {
@@ -286,7 +266,7 @@ impl Guard {
         })
     }
 
-    fn check_serials<'a>(&self, serials: impl IntoIterator<Item = &'a str>) -> Result<(), Denied> {
+    fn check_serials<'a>(&self, serials: impl IntoIterator<Item = &'a str>) -> Result<(), Failure> {
         match &self.tokens {
             Some(tokens) if serials.into_iter().any(|serial| tokens.denies(serial)) => {
                 Err(unknown(DENIED))
@@ -298,12 +278,12 @@ impl Guard {
 
 /// Returns the caller that a gateway names. It can have roles for keys only, so that a gateway is
 /// no way to the nodes and the operators' requests.
-fn forwarded(named: &str) -> Result<Identity, Denied> {
+fn forwarded(named: &str) -> Result<Identity, Failure> {
     let wrong = |error: crate::Error| unknown(format!("{CALLER_HEADER}: {error}"));
     Ok(named.parse::<Identity>().map_err(wrong)?.for_keys())
 }
 
-fn lacks(identity: &Identity, role: Role) -> Denied {
+fn lacks(identity: &Identity, role: Role) -> Failure {
     let limited = if identity.has(role) {
         " for all keys"
     } else {
@@ -316,17 +296,8 @@ fn lacks(identity: &Identity, role: Role) -> Denied {
     };
     let name = identity.name();
     let role = role.name();
-    Denied {
-        is_known: true,
-        reason: format!("{name} does not have the role {above}`{role}`{limited}"),
-    }
-}
-
-fn unknown(reason: impl Into<String>) -> Denied {
-    Denied {
-        is_known: false,
-        reason: reason.into(),
-    }
+    let message = format!("{name} does not have the role {above}`{role}`{limited}");
+    Failure::new(ErrorKind::Denied, Reason::Denied, message)
 }
 
 #[cfg(test)]

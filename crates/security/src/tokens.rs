@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
+use dynamokv_api::Failure;
 use tokio::sync::watch;
 
+use crate::denied::{not_current, unknown};
 use crate::{Error, Identity, Result, Token, TokenRecord};
 
 /// The tokens that identify callers, and the certificates that do not. Checking a token costs a
@@ -122,21 +124,26 @@ impl Tokens {
     /// # Errors
     /// What is wrong with it.
     pub fn check(&self, text: &str) -> Result<Identity, String> {
-        let token: Token = text.parse().map_err(|error: Error| error.to_string())?;
+        self.identify(text).map_err(|failure| failure.message)
+    }
+
+    pub(crate) fn identify(&self, text: &str) -> Result<Identity, Failure> {
+        let malformed = |error: Error| unknown(error.to_string());
+        let token: Token = text.parse().map_err(malformed)?;
         if !self.is_current.load(Ordering::Acquire) {
-            return Err(NOT_CURRENT.to_owned());
+            return Err(not_current());
         }
         let records = self.shards[shard_of(token.id())].records.load();
         // A token of another cluster is looked up too, since a restore may have brought its record.
         let record = records.get(&token.id());
-        let record = record.ok_or(match token.cluster() == self.cluster() {
-            true => "the token is unknown",
-            false => "the token belongs to another cluster",
+        let record = record.ok_or_else(|| match token.cluster() == self.cluster() {
+            true => unknown("the token is unknown"),
+            false => unknown("the token belongs to another cluster"),
         })?;
         match record.hash {
-            None => Err("the token was revoked".to_owned()),
-            Some(hash) if hash != token.hash() => Err("the token is unknown".to_owned()),
-            Some(_) if remaining(record).is_zero() => Err("the token has expired".to_owned()),
+            None => Err(unknown("the token was revoked")),
+            Some(hash) if hash != token.hash() => Err(unknown("the token is unknown")),
+            Some(_) if remaining(record).is_zero() => Err(unknown("the token has expired")),
             Some(_) => Ok(record.identity.clone()),
         }
     }
@@ -214,5 +221,3 @@ fn remaining(record: &TokenRecord) -> Duration {
 const SHARDS: usize = 128;
 /// RFC 5280 allows 40; some authorities exceed that.
 const SERIAL_DIGITS_MAX: usize = 64;
-pub(crate) const NOT_CURRENT: &str =
-    "this node has not caught up with the tokens of the cluster; retry later";

@@ -76,12 +76,12 @@ impl Session {
         if self.guard.is_open() {
             return Ok(self.unchecked.clone());
         }
-        let checked = self.guard.check(&self.caller, header, need);
+        let checked = self.guard.admit(&self.caller, header, need);
         if checked.is_ok() && !matches!(need, Need::Nothing) {
             self.slot.set_anonymous(false);
         }
-        checked.map_err(|denied| Refusal {
-            denied,
+        checked.map_err(|failure| Refusal {
+            failure: Box::new(failure),
             caller: self.caller.clone(),
             name: self.guard.claimed_name(&self.caller, header),
             attempts: self.guard.attempts.clone(),
@@ -112,7 +112,9 @@ impl Session {
         Box::pin(async move {
             tokio::select! {
                 biased;
-                denied = revoked => denied.into(),
+                denied = revoked => {
+                    Failure::new(ErrorKind::Denied, Reason::Unauthenticated, denied.reason)
+                }
                 () = stopping => Failure::new(ErrorKind::NotApplied, Reason::NotMember, message),
             }
         })
@@ -139,7 +141,7 @@ impl Session {
 /// protocol can answer without the audit record and the delay.
 #[derive(Debug)]
 pub struct Refusal {
-    denied: Denied,
+    failure: Box<Failure>,
     caller: Caller,
     name: Option<String>,
     attempts: Attempts,
@@ -149,13 +151,19 @@ impl Refusal {
     /// Writes the audit record, waits if the caller's address has failed too often, and returns the
     /// reason for the response.
     pub async fn report(self, method: &str, request: Option<RequestId>) -> Denied {
-        // That is no fault of the caller.
-        if !self.denied.is_temporary() {
+        Denied::of(self.into_failure(method, request).await)
+    }
+
+    /// As [`report`](Self::report), for a protocol that answers with a [`Failure`].
+    #[doc(hidden)]
+    pub async fn into_failure(self, method: &str, request: Option<RequestId>) -> Failure {
+        // Any other kind is no fault of the caller.
+        if self.failure.kind == ErrorKind::Denied {
             let name = self.name.as_deref();
             let request = request.as_ref().map(RequestId::as_str);
-            audit(&self.caller, name, request, method, &self.denied.reason);
+            audit(&self.caller, name, request, method, &self.failure.message);
             self.attempts.wait(&self.caller).await;
         }
-        self.denied
+        *self.failure
     }
 }

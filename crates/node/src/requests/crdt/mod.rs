@@ -160,15 +160,7 @@ pub(super) async fn delete_all(
 
 /// Once a part of a key is written, no failure may say that nothing was done.
 pub(super) fn partly_applied(core: &DataPath, error: Error) -> Error {
-    const PARTLY: &str = "unknown: only some members or fields are changed: ";
-
-    let mut failure = Failure::from(error);
-    let cause = failure
-        .message
-        .replace("not applied: ", "")
-        .replace(PARTLY, "");
-    failure.message = [PARTLY, &cause].concat();
-    failure.kind = ErrorKind::Unknown;
+    let failure = Failure::from(error).unknown_since("only some members or fields are changed");
     reported(core.me, failure)
 }
 

@@ -9,10 +9,16 @@ const DEPTH_MAX: usize = 200;
 /// The work of trying one item of a pattern at one position, beside its length.
 const STEP_WORK: usize = 8;
 
-pub(super) const TOO_COMPLEX: &str = "pattern too complex";
+/// Why a search has failed.
+#[derive(Debug)]
+pub(super) enum Error {
+    /// The pattern is nested too deeply.
+    TooComplex,
+    /// With a message for the script.
+    Raised(&'static str),
+}
 
-/// The error is a message for the script.
-type Result<T> = std::result::Result<T, &'static str>;
+type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Clone)]
 pub(super) enum Capture {
@@ -69,7 +75,7 @@ impl<'a> Matcher<'a> {
     fn spend(&mut self, work: usize) -> Result<()> {
         self.work += work;
         if self.work > self.work_max {
-            Err("pattern too slow")
+            Err(Error::Raised("pattern too slow"))
         } else {
             Ok(())
         }
@@ -78,7 +84,7 @@ impl<'a> Matcher<'a> {
     /// Matches the rest of a pattern, and returns the end. A mismatch changes no capture.
     fn rest(&mut self, mut pattern: &[u8], mut at: usize, depth: usize) -> Result<Option<usize>> {
         if depth > DEPTH_MAX {
-            return Err(TOO_COMPLEX);
+            return Err(Error::TooComplex);
         }
 
         loop {
@@ -92,7 +98,7 @@ impl<'a> Matcher<'a> {
                 [b'(', tail @ ..] => return self.open(Capture::Open(at), tail, at, depth),
                 [b')', tail @ ..] => return self.close(tail, at, depth),
                 [b'%', b'b', open, close, tail @ ..] => (self.balanced(*open, *close, at)?, tail),
-                [b'%', b'b', ..] => return Err("unbalanced pattern"),
+                [b'%', b'b', ..] => return Err(Error::Raised("unbalanced pattern")),
                 [b'%', b'f', tail @ ..] => self.frontier(tail, at)?,
                 [b'%', digit @ b'0'..=b'9', tail @ ..] => (self.repeated(*digit, at)?, tail),
                 _ => match self.split_class(pattern)? {
@@ -154,7 +160,7 @@ impl<'a> Matcher<'a> {
         depth: usize,
     ) -> Result<Option<usize>> {
         if self.captures.len() == CAPTURES_MAX {
-            return Err("too many captures");
+            return Err(Error::Raised("too many captures"));
         }
         self.captures.push(capture);
         let end = self.rest(tail, at, depth + 1)?;
@@ -174,7 +180,7 @@ impl<'a> Matcher<'a> {
                 Capture::Open(start) => Some((index, *start)),
                 _ => None,
             });
-        let (index, start) = innermost.ok_or("invalid pattern capture")?;
+        let (index, start) = innermost.ok_or(Error::Raised("invalid pattern capture"))?;
         self.captures[index] = Capture::Text(start..at);
         let end = self.rest(tail, at, depth + 1)?;
         if end.is_none() {
@@ -204,7 +210,7 @@ impl<'a> Matcher<'a> {
 
     fn frontier<'p>(&mut self, pattern: &'p [u8], at: usize) -> Result<(Option<usize>, &'p [u8])> {
         if !pattern.starts_with(b"[") {
-            return Err("missing '[' after '%f' in pattern");
+            return Err(Error::Raised("missing '[' after '%f' in pattern"));
         }
         let (set, tail) = self.split_class(pattern)?;
         let has = |at| is_in_class(set, self.subject.get(at).copied().unwrap_or(0));
@@ -216,7 +222,7 @@ impl<'a> Matcher<'a> {
         let text = match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
             Some(Capture::Text(range)) => &self.subject[range.clone()],
             Some(Capture::Position(_)) => return Ok(None),
-            _ => return Err("invalid capture index"),
+            _ => return Err(Error::Raised("invalid capture index")),
         };
         self.spend(text.len() / 8)?;
         Ok(self.subject[at..]
@@ -227,13 +233,17 @@ impl<'a> Matcher<'a> {
     /// Splits off the first item, which matches one byte.
     fn split_class<'p>(&mut self, pattern: &'p [u8]) -> Result<(&'p [u8], &'p [u8])> {
         let length = match pattern {
-            [b'%'] | [b'%', 0, ..] => return Err("malformed pattern (ends with '%')"),
+            [b'%'] | [b'%', 0, ..] => {
+                return Err(Error::Raised("malformed pattern (ends with '%')"));
+            }
             [b'%', ..] => 2,
             [b'[', set @ ..] => {
                 let mut end = 1 + usize::from(set.starts_with(b"^"));
                 loop {
                     end += match pattern.get(end) {
-                        None | Some(0) => return Err("malformed pattern (missing ']')"),
+                        None | Some(0) => {
+                            return Err(Error::Raised("malformed pattern (missing ']')"));
+                        }
                         Some(b'%') => 2,
                         Some(_) => 1,
                     };

@@ -8,7 +8,7 @@ use mlua::{Function, Lua, LuaString, MultiValue, Nil, Result, Table, Value};
 use super::args::{Args, is_true, length, type_name};
 use super::errors::{self, raise};
 use super::library::{charged, function, native};
-use super::pattern::{Capture, Matcher, TOO_COMPLEX};
+use super::pattern::{self, Capture, Matcher};
 use super::session::{self, Session, append, charge};
 
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
@@ -94,9 +94,9 @@ impl Search {
         };
         charge(lua, 150 + matcher.work)?;
 
-        let found = found.map_err(|message| match message {
-            TOO_COMPLEX => errors::refuse(lua, message),
-            _ => raise(lua, message),
+        let found = found.map_err(|error| match error {
+            pattern::Error::TooComplex => errors::refuse(lua, "pattern too complex"),
+            pattern::Error::Raised(message) => raise(lua, message),
         })?;
         let captures = matcher.captures;
         Ok(found.map(|range| Match { range, captures }))
