@@ -74,7 +74,7 @@ pub trait PeerService: Send + Sync + 'static {
         ready(Err(ReplicaError::Failed(reason.to_owned())))
     }
 
-    /// Answers an encoded request about the catalog of the cluster.
+    /// Answers an encoded question of another node, about the catalog or anything else.
     fn ask_catalog(
         &self,
         _fence: Fence,

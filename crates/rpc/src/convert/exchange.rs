@@ -9,7 +9,7 @@ use dynamokv_ring::{NodeId, Token, TokenRange};
 
 use super::fence::fence_from;
 use super::{all, from_halves, halves, saturating_usize};
-use crate::convert::required;
+use crate::convert::{required, unreadable};
 use crate::pb::exchange_trees_request::Question as Asked;
 use crate::pb::exchange_trees_response::Outcome;
 use crate::{Error, Result, pb};
@@ -145,7 +145,6 @@ impl TryFrom<pb::ExchangeTreesResponse> for ExchangeResponse<Entry> {
     type Error = ReplicaError;
 
     fn try_from(message: pb::ExchangeTreesResponse) -> Result<Self, ReplicaError> {
-        let unreadable = |error: Error| ReplicaError::Failed(error.to_string());
         Ok(
             match required("outcome", message.outcome).map_err(unreadable)? {
                 Outcome::Same(same) => Self::Same(same),

@@ -10,7 +10,7 @@ use dynamokv_storage::{ObjectKey, StateHash};
 use super::fence::fence_from;
 use super::object::{key_from, state_bytes, state_from};
 use super::{all, from_halves, halves, saturating_u32, saturating_usize};
-use crate::convert::required;
+use crate::convert::{required, unreadable};
 use crate::pb::object_page_response::Outcome;
 use crate::{Error, Result, pb};
 
@@ -72,7 +72,6 @@ impl TryFrom<pb::ObjectPageResponse> for Page {
     type Error = ReplicaError;
 
     fn try_from(message: pb::ObjectPageResponse) -> Result<Self, ReplicaError> {
-        let unreadable = |error: Error| ReplicaError::Failed(error.to_string());
         match required("outcome", message.outcome).map_err(unreadable)? {
             Outcome::Page(page) => page.try_into().map_err(unreadable),
             Outcome::Failure(failure) => Err(failure.into()),

@@ -6,7 +6,7 @@ use dynamokv_storage::{ItemRange, StateHash};
 use super::fence::fence_from;
 use super::object::{key_from, state_bytes, state_from};
 use super::{all, from_halves, halves, saturating_usize};
-use crate::convert::required;
+use crate::convert::{required, unreadable};
 use crate::pb::fetch_items_response::Outcome;
 use crate::{Error, ItemScan, ItemState, ItemStates, Result, pb};
 
@@ -74,7 +74,6 @@ impl TryFrom<pb::FetchItemsResponse> for ItemStates {
     type Error = ReplicaError;
 
     fn try_from(message: pb::FetchItemsResponse) -> Result<Self, ReplicaError> {
-        let unreadable = |error: Error| ReplicaError::Failed(error.to_string());
         match required("outcome", message.outcome).map_err(unreadable)? {
             Outcome::Page(page) => Ok(Self {
                 items: all(page.items).map_err(unreadable)?,

@@ -8,7 +8,7 @@ use super::fence::fence_from;
 use super::handoff::{further_partitions, partition_numbers};
 use super::object::key_from;
 use super::{from_halves, halves, saturating_u32, saturating_usize};
-use crate::convert::required;
+use crate::convert::{required, unreadable};
 use crate::pb::fetch_keys_response::Outcome;
 use crate::{Error, KeyScan, KeyState, KeyStates, Result, pb};
 
@@ -85,7 +85,6 @@ impl TryFrom<pb::FetchKeysResponse> for KeyStates {
     type Error = ReplicaError;
 
     fn try_from(message: pb::FetchKeysResponse) -> Result<Self, ReplicaError> {
-        let unreadable = |error: Error| ReplicaError::Failed(error.to_string());
         let page = match required("outcome", message.outcome).map_err(unreadable)? {
             Outcome::Page(page) => page,
             Outcome::Failure(failure) => return Err(failure.into()),

@@ -1,6 +1,7 @@
 //! Converts domain types to protobuf messages and back. Each `TryFrom` checks its input and returns
 //! a typed error; what it accepts encodes to the same message again.
 
+mod encoded;
 mod exchange;
 mod facts;
 mod fence;
@@ -15,6 +16,7 @@ mod replica;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use encoded::Encoded;
 pub use facts::{decode_facts, encode_facts};
 pub(crate) use fence::fence_from;
 pub(crate) use forward::{forwarded_outcome, forwarded_reply, forwarded_verdict, replied_verdict};
@@ -22,8 +24,14 @@ pub(crate) use options::{mode_from, mode_into};
 pub(crate) use replica::{Replicated, WantedPart, copy_of, part_wanted, replicated_from};
 
 use bytes::Bytes;
+use dynamokv_coordinator::ReplicaError;
 
 use crate::{Error, Result};
+
+/// Returns the error for a malformed response of a peer.
+pub(crate) fn unreadable(error: Error) -> ReplicaError {
+    ReplicaError::Failed(format!("unreadable response: {error}"))
+}
 
 /// Converts a count to `usize`. A larger one becomes the greatest `usize`, which means unlimited.
 pub(crate) fn saturating_usize(count: u64) -> usize {

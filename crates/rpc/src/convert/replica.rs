@@ -14,7 +14,7 @@ use super::object::{
     decode_context, delta_bytes, delta_from, encode_context, key_from, state_bytes, state_from,
 };
 use super::{from_halves, halves, saturating_usize};
-use crate::convert::required;
+use crate::convert::{required, unreadable};
 use crate::pb::replica_result;
 use crate::{Error, Result, pb};
 
@@ -178,7 +178,6 @@ pub(crate) fn copy_of(
     outcome: Option<replica_result::Outcome>,
 ) -> Result<ReplicaAnswer, ReplicaError> {
     use replica_result::Outcome;
-    let unreadable = |error: Error| ReplicaError::Failed(format!("unreadable answer: {error}"));
     match required("outcome", outcome).map_err(unreadable)? {
         Outcome::State(state) => Ok(ReplicaAnswer::Copy(state.try_into().map_err(unreadable)?)),
         Outcome::SameAndMarked(marked) => Ok(ReplicaAnswer::Same { marked }),

@@ -34,7 +34,7 @@ use self::handles::Handles;
 use self::pool::{ConnectionPool, Traffic};
 use self::stream::{Outcome, PendingList};
 use crate::connection::{Connector, channel_over};
-use crate::convert::{forwarded_verdict, replied_verdict};
+use crate::convert::{Encoded, forwarded_verdict, replied_verdict, unreadable};
 use crate::pb::{push_gossip_response, replica_result};
 use crate::{
     Envelope, Error, ItemScan, ItemStates, KeyScan, KeyStates, attach_request_id, deadline, pb,
@@ -400,7 +400,7 @@ impl Peers {
 }
 
 impl Peers {
-    /// Sends an encoded request about the catalog of the cluster, and returns the encoded response.
+    /// Sends an encoded question, about the catalog or anything else, and returns the encoded answer.
     ///
     /// # Errors
     /// Why the node did not answer it.
@@ -411,26 +411,8 @@ impl Peers {
         request: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, ReplicaError> {
-        let request = pb::ReplicaRequest {
-            delta: Some(request),
-            for_catalog: true,
-            ..Default::default()
-        };
-        self.ask_encoded(to, fence, request, timeout).await
-    }
-
-    async fn ask_encoded(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: pb::ReplicaRequest,
-        timeout: Duration,
-    ) -> Result<Bytes, ReplicaError> {
-        match self.replicate(to, fence, request, timeout).await? {
-            Some(replica_result::Outcome::State(response)) => Ok(response.state),
-            Some(replica_result::Outcome::Failure(failure)) => Err(failure.into()),
-            _ => Err(unreadable(Error::field("outcome", "no encoded response"))),
-        }
+        let request = Encoded::Question(request).into();
+        Encoded::answer_in(self.replicate(to, fence, request, timeout).await?)
     }
 }
 
@@ -476,12 +458,8 @@ impl ReplicaTransport for Peers {
         request: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, ReplicaError> {
-        let request = pb::ReplicaRequest {
-            delta: Some(request),
-            for_acceptor: true,
-            ..Default::default()
-        };
-        self.ask_encoded(to, fence, request, timeout).await
+        let request = Encoded::ForAcceptor(request).into();
+        Encoded::answer_in(self.replicate(to, fence, request, timeout).await?)
     }
 
     async fn forward(
@@ -603,8 +581,4 @@ fn stored(outcome: Option<replica_result::Outcome>) -> Result<(), ReplicaError> 
             "a copy in the answer to a write",
         ))),
     }
-}
-
-fn unreadable(error: Error) -> ReplicaError {
-    ReplicaError::Failed(format!("unreadable response: {error}"))
 }

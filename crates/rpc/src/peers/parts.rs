@@ -12,8 +12,8 @@ use futures_util::future::Either;
 use futures_util::{Stream, StreamExt};
 use tokio::time::Instant;
 
-use super::{Peers, PeersConfig, stored, unreadable};
-use crate::convert::{copy_of, part_wanted};
+use super::{Peers, PeersConfig, stored};
+use crate::convert::{copy_of, part_wanted, unreadable};
 use crate::pb::{self, replica_result};
 
 impl PeersConfig {

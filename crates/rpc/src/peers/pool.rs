@@ -15,8 +15,6 @@ use crate::endpoint;
 use crate::pb::dynamo_rpc_client::DynamoRpcClient;
 use crate::pb::peer_client::PeerClient;
 
-pub(super) type Client = DynamoRpcClient<Channel>;
-
 /// The connections to a node: a bulk transfer must not delay requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Traffic {
@@ -84,7 +82,7 @@ impl ConnectionPool {
         })
     }
 
-    pub(super) fn client(&self, channel: Channel) -> Client {
+    pub(super) fn client(&self, channel: Channel) -> DynamoRpcClient<Channel> {
         DynamoRpcClient::new(channel).max_decoding_message_size(self.config.message_bytes_max)
     }
 

@@ -17,10 +17,11 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 use tonic::Request;
+use tonic::transport::Channel;
 
 use super::failure::{cause, lost, replica_error, unreachable};
 use super::in_flight::InFlight;
-use super::pool::Client;
+use crate::pb::dynamo_rpc_client::DynamoRpcClient;
 use crate::pb::replica_result;
 use crate::{Envelope, pb};
 
@@ -34,7 +35,11 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    pub(super) fn open(client: Client, to: NodeId, envelope: Option<Envelope>) -> Self {
+    pub(super) fn open(
+        client: DynamoRpcClient<Channel>,
+        to: NodeId,
+        envelope: Option<Envelope>,
+    ) -> Self {
         let queue = SendQueue::default();
         // A task of its own, so that its timer is not polled for each message.
         tokio::spawn(queue.clone().time_out_requests());
@@ -59,7 +64,7 @@ impl Drop for Stream {
     }
 }
 
-async fn run(mut client: Client, envelope: Option<Envelope>, queue: SendQueue) {
+async fn run(mut client: DynamoRpcClient<Channel>, envelope: Option<Envelope>, queue: SendQueue) {
     let messages = stream::unfold(queue.clone(), |queue| async move {
         Some((queue.message().await, queue))
     });

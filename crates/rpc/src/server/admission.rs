@@ -11,8 +11,8 @@ use tonic::service::Routes;
 
 use super::Load;
 use super::budgeted::BudgetedCall;
-use super::codec::Answer;
-use super::traced::{STORE_BATCH, serves, serves_clients, serves_peers};
+use super::call::Answer;
+use super::paths::{STORE_BATCH, serves, serves_clients, serves_peers};
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::status_of;
 

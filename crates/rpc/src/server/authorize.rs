@@ -14,8 +14,8 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 
 use super::Stopping;
-use super::codec::Answer;
-use super::traced::{serves, serves_clients, serves_peers};
+use super::call::Answer;
+use super::paths::{serves, serves_clients, serves_peers};
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::backups_server::SERVICE_NAME as BACKUPS;
 use crate::pb::control_server::SERVICE_NAME as CONTROL;
@@ -102,8 +102,8 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
         Err(refused) => {
             let method = path.to_owned();
             let refuse = async move {
-                let denied = refused.report(&method, RequestId::current()).await;
-                Ok(status_of(Failure::from(denied).into()).into_http())
+                let denied = refused.into_failure(&method, RequestId::current()).await;
+                Ok(status_of(denied.into()).into_http())
             };
             return Either::Right(refuse.boxed());
         }

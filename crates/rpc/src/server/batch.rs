@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::kv::within;
+use super::call::within;
 use super::panics;
 use crate::pb;
 use crate::pb::reply::Outcome;

@@ -22,8 +22,8 @@ use tonic::service::Routes;
 
 use super::KvFrontEnd;
 use super::inbound::{HEADER_BYTES, Inbound, Received, refusal};
+use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use super::pipeline::{Charged, Input};
-use super::traced::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use crate::pb;
 
 const KV_PIPELINE: &str = "/dynamokv.v1.Kv/Pipeline";

@@ -1,6 +1,5 @@
 //! gRPC as a protocol of the server: each stream of HTTP/2 is a call.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +14,18 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::Request;
 use tonic::service::Routes;
 use tonic::{Status, TimeoutExpired};
 
 use super::admission::admitted;
 use super::authorize::authorized;
 use super::budgeted::Budgeted;
-use super::traced::{STORE_BATCH, STORE_PIPELINE, traced};
+use super::call::Answer;
+use super::paths::{STORE_BATCH, STORE_PIPELINE};
+use super::traced::traced;
 use super::{KvFrontEnd, Load, http1, panics};
 use crate::{RequestIds, deadline, status_of};
-
-/// The result of a call. A failure is a response too.
-pub(super) type Answer = Result<Response<Body>, Infallible>;
 
 pub(super) struct Grpc {
     http2: http2::Builder<TokioExecutor>,
@@ -143,13 +141,6 @@ impl Codec for Grpc {
 fn stream_window_bytes(memory_limit: Option<usize>) -> usize {
     let share = memory_limit.map_or(usize::MAX, |limit| limit / 4_096);
     share.clamp(STREAM_WINDOW_BYTES_MIN, STREAM_WINDOW_BYTES_MAX)
-}
-
-/// Ends the call if its caller has cancelled it. After a network outage the request and its
-/// cancellation arrive together, and the server only looks for the cancellation when the handler
-/// waits.
-pub(super) async fn stop_if_cancelled() {
-    tokio::task::yield_now().await;
 }
 
 /// Enough to tell the preface of HTTP/2 from a method of HTTP/1.

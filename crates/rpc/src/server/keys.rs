@@ -8,7 +8,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::Status;
 
 use super::admission::Permit;
-use super::kv::within;
+use super::call::within;
 use super::panics;
 use crate::{pb, status_of};
 

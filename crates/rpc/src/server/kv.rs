@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Permit;
 use super::budgeted::Charges;
-use super::codec::stop_if_cancelled;
+use super::call::{stop_if_cancelled, within};
 use super::pipeline::{Charged, Input, Pipeline};
 use super::read_only::ReadOnly;
 use super::watches::{self, concerns_watch, interruption_of};
@@ -27,9 +27,6 @@ use crate::{Topology, deadline, pb, status_of};
 
 /// Metadata key that marks the response to a degraded read.
 const DEGRADED_HEADER: &str = "dynamokv-degraded";
-
-/// The part of the timeout of a call that a watch leaves to the read after its wait.
-const LAST_READ: Duration = Duration::from_secs(1);
 
 type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
@@ -220,17 +217,6 @@ impl KvFrontEnd {
                 Err(status)
             }
         }
-    }
-}
-
-/// Limits the timeout of a request by that of its call.
-pub(super) fn within(request: &mut dynamokv_api::Request, carried: Option<Duration>) {
-    if let Some(mut carried) = carried {
-        if let Operation::Watch(watch) = &mut request.operation {
-            watch.wait = watch.wait.min(carried - LAST_READ.min(carried / 2));
-            carried -= watch.wait;
-        }
-        request.timeout = Some(request.timeout.map_or(carried, |own| own.min(carried)));
     }
 }
 

@@ -10,7 +10,7 @@ use futures_util::stream::{BoxStream, StreamExt};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::codec::stop_if_cancelled;
+use super::call::stop_if_cancelled;
 use super::replication::Replication;
 use super::stopping_of;
 use crate::convert::{forwarded_outcome, forwarded_reply, required};

@@ -12,7 +12,7 @@ use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use crate::convert::{Replicated, WantedPart, fence_from, replicated_from};
+use crate::convert::{Encoded, Replicated, WantedPart, fence_from, replicated_from};
 use crate::pb::replica_result::Outcome;
 use crate::{PeerService, pb, status};
 
@@ -73,15 +73,15 @@ impl<S: PeerService, I> Replication<S, I> {
         let mut ids = Vec::new();
         let mut writes = Vec::new();
         let mut reads = Vec::new();
-        for request in message.requests {
+        for mut request in message.requests {
             let id = request.id;
             // A span costs as much as a small read, so it is only made when a log line needs it.
             if tracing::enabled!(tracing::Level::DEBUG) && !request.request_id.is_empty() {
                 let span = tracing::debug_span!("request", id = %request.request_id);
                 tracing::debug!(parent: &span, is_write = request.delta.is_some(), "taken");
             }
-            if request.for_acceptor || request.for_catalog {
-                let answered = ask_encoded(Arc::clone(&self.service), fence, request);
+            if let Some(call) = Encoded::take(&mut request) {
+                let answered = ask_encoded(Arc::clone(&self.service), id, fence, call);
                 self.reads.push(holding(Arc::clone(&permit), answered));
                 continue;
             }
@@ -236,28 +236,17 @@ fn copy(
 
 async fn ask_encoded<S: PeerService>(
     service: Arc<S>,
+    id: u64,
     fence: Fence,
-    request: pb::ReplicaRequest,
+    call: Encoded,
 ) -> pb::ReplicaResult {
-    let id = request.id;
-    let encoded = request.delta.unwrap_or_default();
-    let answered = if request.for_catalog {
+    let answer = match call {
+        Encoded::ForAcceptor(request) => service.ask_acceptor(fence, request).await,
         // Boxed, so that the future of a vote stays small.
-        Box::pin(service.ask_catalog(fence, encoded)).await
-    } else {
-        service.ask_acceptor(fence, encoded).await
+        Encoded::Question(request) => Box::pin(service.ask_catalog(fence, request)).await,
     };
-    match answered {
-        Ok(state) => {
-            let response = pb::ReplicaState {
-                state,
-                ..Default::default()
-            };
-            let outcome = Some(Outcome::State(response));
-            pb::ReplicaResult { id, outcome }
-        }
-        Err(error) => failure(id, error),
-    }
+    let outcome = Some(Encoded::outcome_of(answer));
+    pb::ReplicaResult { id, outcome }
 }
 
 async fn write_all<S: PeerService>(

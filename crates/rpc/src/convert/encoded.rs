@@ -1,0 +1,62 @@
+//! The calls that the node encodes itself.
+//!
+//! They share the replication stream, whose messages are released and cannot grow. So each travels
+//! as the `delta` of a request without a key, and its answer as the `state` of a copy.
+
+use bytes::Bytes;
+use dynamokv_coordinator::ReplicaError;
+
+use super::unreadable;
+use crate::pb::replica_result::Outcome;
+use crate::{Error, pb};
+
+pub(crate) enum Encoded {
+    /// A request about linearizable keys.
+    ForAcceptor(Bytes),
+    /// Any other question between nodes.
+    Question(Bytes),
+}
+
+impl Encoded {
+    /// Takes the call out of a request. Returns `None` for a read or a write.
+    #[inline]
+    pub(crate) fn take(request: &mut pb::ReplicaRequest) -> Option<Self> {
+        let call = match (request.for_catalog, request.for_acceptor) {
+            (true, _) => Self::Question,
+            (_, true) => Self::ForAcceptor,
+            _ => return None,
+        };
+        Some(call(request.delta.take().unwrap_or_default()))
+    }
+
+    pub(crate) fn outcome_of(answer: Result<Bytes, ReplicaError>) -> Outcome {
+        match answer {
+            Ok(state) => Outcome::State(pb::ReplicaState {
+                state,
+                ..Default::default()
+            }),
+            Err(error) => Outcome::Failure(error.into()),
+        }
+    }
+
+    pub(crate) fn answer_in(outcome: Option<Outcome>) -> Result<Bytes, ReplicaError> {
+        match outcome {
+            Some(Outcome::State(answer)) => Ok(answer.state),
+            Some(Outcome::Failure(failure)) => Err(failure.into()),
+            _ => Err(unreadable(Error::field("outcome", "no encoded response"))),
+        }
+    }
+}
+
+impl From<Encoded> for pb::ReplicaRequest {
+    fn from(call: Encoded) -> Self {
+        let for_acceptor = matches!(call, Encoded::ForAcceptor(_));
+        let (Encoded::ForAcceptor(bytes) | Encoded::Question(bytes)) = call;
+        Self {
+            delta: Some(bytes),
+            for_acceptor,
+            for_catalog: !for_acceptor,
+            ..Default::default()
+        }
+    }
+}
