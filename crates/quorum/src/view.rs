@@ -40,7 +40,8 @@ pub struct Fence {
     pub seen: u64,
 }
 
-/// Number of bits below the lag in [`Fence::seen`].
+/// Number of bits below the lag in [`Fence::seen`]. The lag has no field of its own, since programs
+/// write a fence in full. Only this file knows the bits.
 const CHANGE_BITS: u32 = 62;
 
 /// Orders values of [`Fence::seen`]: by the change, and then by the lesser lag.

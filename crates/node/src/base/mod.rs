@@ -15,5 +15,6 @@ mod shared; // the struct `Base`, which holds the modules above
 pub(crate) mod workers; // paces, restarts and reports the background loops
 
 pub(crate) mod joiner_copies; // whether a former joiner may still send its copies
+pub(crate) mod question; // the node's own call between peers
 
 pub(crate) use shared::{Base, deref_to_base};

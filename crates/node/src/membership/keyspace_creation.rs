@@ -27,10 +27,12 @@ use futures_util::future::join_all;
 use crate::Error;
 use crate::base::Base;
 use crate::base::keyspaces::Defined;
+use crate::base::question::{Question, question};
 use crate::base::workers::{Ended, Worker};
-use crate::cluster::catalog::{Creations, Entry, Next, Proposer, Question, reachable};
+use crate::cluster::catalog::{Entry, Next, Proposer, reachable};
 use crate::cluster::settings::attendance::{Attendance, Missing};
-use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Metadata, late_keys};
+use crate::cluster::settings::keyspace_entry::KeyspaceEntry;
+use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Creations, Metadata};
 use crate::registers::{Registers, catch_up, founding};
 
 /// Records read in one step.
@@ -226,6 +228,11 @@ fn missing(
     })
 }
 
+question! {
+    /// Asks how far a member is with the new keyspaces.
+    3: ReportCreations(() as message) -> Creations
+}
+
 /// Returns the reports of the other members that answer. One that is skipped is not asked, since each
 /// step would wait for its timeout.
 async fn ask_others(base: &Base, attendance: &Attendance) -> BTreeMap<NodeId, Creations> {
@@ -235,7 +242,7 @@ async fn ask_others(base: &Base, attendance: &Attendance) -> BTreeMap<NodeId, Cr
     let slow = Duration::from_millis(base.config.slow_ms);
 
     let ask = |node| async move {
-        let mut asked = pin!(Question::Creations(()).ask(base, node, COMMAND_WAIT / 2));
+        let mut asked = pin!(ReportCreations(()).ask(base, node, COMMAND_WAIT / 2));
         let prompt = tokio::time::timeout(slow, &mut asked).await;
         if !matches!(prompt, Ok(Ok(_))) {
             // Gossip needs seconds to notice a frozen member, and never notices one that only gossips.
@@ -310,9 +317,14 @@ async fn finish(
                 // node has not learned of it yet.
                 let is_switched = metadata.allows_absent_members() || entry.rank == 0;
                 let keeps_late_keys = defined.keeps_late_keys || in_next_incarnation && is_switched;
+                let opened = KeyspaceEntry {
+                    settings: &settings.to_string(),
+                    crdt_ttl_s: None,
+                    keeps_late_keys,
+                };
                 Next {
                     rank: incarnation,
-                    value: Some(late_keys::marked_if(keeps_late_keys, settings.to_string())),
+                    value: Some(opened.to_string()),
                 }
             }
         };

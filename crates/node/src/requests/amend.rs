@@ -16,7 +16,7 @@ use dynamokv_vclock::{CausalContext, HybridTime};
 use futures_util::stream::{self, StreamExt};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-use super::gate;
+use super::ordinary;
 use super::time_left::TimeLeft;
 use crate::base::lost;
 use crate::base::relayed::reported;
@@ -68,7 +68,7 @@ pub(super) async fn object(
     }
 
     // After a degraded read, these writes could bring back an old value or an old ttl.
-    let found = gate::read_visible(core, keyspace, read, Degrade::Never).await;
+    let found = ordinary::read_visible(core, keyspace, read, Degrade::Never).await;
     let found = found.map_err(lost::refusal)?;
     if kind.replaces_all() || terms.last_writer {
         request.context.merge(found.state.context());
@@ -129,7 +129,7 @@ async fn replace(
     };
 
     let r = read.options.quorum;
-    let is_degraded = match gate::read(core, keyspace, read, degrade).await {
+    let is_degraded = match ordinary::read(core, keyspace, read, degrade).await {
         Ok(found) if found.is_degraded() && deletes_nothing(&request, terms, &found.state) => {
             return Err(Error::Unreadable {
                 needed: r.unwrap_or_else(|| core.read_quorum(&core.cluster.view()).get()),

@@ -20,7 +20,7 @@ use futures_util::future::join;
 use super::data_path::DataPath;
 use super::items::{self, OnLoss, Scope};
 use super::time_left::{TimeLeft, check_after_read};
-use super::{crdt, data_types, delete_range, gate};
+use super::{crdt, data_types, delete_range, ordinary, write};
 use crate::base::{keyspaces, lost};
 use crate::registers;
 use crate::repair::expiry;
@@ -69,7 +69,7 @@ pub(super) async fn value_only(
 ) -> Result<Reply, Error> {
     core.prefetch_for(&mut call.request).await?;
     let key = call.request.key.clone();
-    let is_blind = gate::is_blind(core, keyspace, &call.kind);
+    let is_blind = write::is_blind(core, keyspace, &call.kind);
     let options = Options {
         timeout: Some(core.timeout(&call.request.options) / REMAINS_SHARES),
         ..Options::default()
@@ -91,7 +91,7 @@ pub(super) async fn value_only(
         found.await.unwrap_or_default()
     };
 
-    let (reply, remains) = join(gate::write(core, keyspace, call, r), remains).await;
+    let (reply, remains) = join(write::write(core, keyspace, call, r), remains).await;
     Ok(Reply::Leaving(Box::new(reply?), remains))
 }
 
@@ -168,7 +168,7 @@ impl Deletion<'_> {
             age: attempt.age,
             deadline_ms: attempt.deadline_ms,
         };
-        gate::write(core, self.keyspace, write, self.r).await?;
+        write::write(core, self.keyspace, write, self.r).await?;
 
         self.done.count += u64::from(exists);
         Ok(())
@@ -188,7 +188,7 @@ impl Deletion<'_> {
             return Ok((CausalContext::new(), exists));
         }
 
-        let found = gate::read(core, self.keyspace, request, Degrade::IfInformed).await?;
+        let found = ordinary::read(core, self.keyspace, request, Degrade::IfInformed).await?;
         self.done.degraded |= found.is_degraded();
 
         let state = keyspaces::resolve(self.keyspace, found.state);

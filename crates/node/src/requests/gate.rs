@@ -1,14 +1,10 @@
 //! The rules that a well-formed request must pass, and the access to the data that they grant.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{Deleted, ErrorKind, Failure, Reason};
-use dynamokv_coordinator::{
-    Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
-    Terms, View,
-};
+use dynamokv_coordinator::{Degrade, Error, GetRequest, PutRequest, Terms, View};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
@@ -17,10 +13,11 @@ use dynamokv_storage::{Error as StorageError, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
 
 use super::items::{Filling, OnLoss, Scope};
-use super::time_left::TimeLeft;
-use super::{Gate, amend, crdt, delete_key, delete_range, items, keys, programs, room, typed_keys};
+use super::ordinary::{self, complete, read_visible, terms};
+use super::write::{is_blind, write};
+use super::{Gate, crdt, delete_key, delete_range, items, keys, programs, room, typed_keys};
+use crate::base::keyspaces;
 use crate::base::relayed::reported;
-use crate::base::{keyspaces, lost};
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
 use crate::registers;
@@ -335,7 +332,7 @@ impl<'a> Admitted<'a> {
 
         write.context = context;
         if room::is_limited(keyspace) {
-            let read = |read| self::read(core, keyspace, read, Degrade::Never);
+            let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
             Box::pin(room::check(core, keyspace, &mut write, true, read)).await?;
         }
         Ok((write, terms(core, keyspace, false, None)))
@@ -426,120 +423,6 @@ fn with_clock(core: &DataPath, deadline_ms: Option<u64>, mut deleted: Deleted) -
 /// Returns whether a write deletes the value of a key that may hold other data too.
 fn may_leave_data(keyspace: &KeyspaceSettings, write: &WriteCall) -> bool {
     write.request.value.is_none() && write.request.key.sort().is_none() && !keyspace.linearizable
-}
-
-/// Returns whether a write needs no read before it.
-pub(super) fn is_blind(core: &DataPath, keyspace: &KeyspaceSettings, kind: &WriteKind) -> bool {
-    match kind {
-        WriteKind::Plain => true,
-        WriteKind::Replace => terms(core, keyspace, false, None).last_writer,
-        _ => false,
-    }
-}
-
-/// Writes a key in the way of its keyspace. `r` is the quorum of a read before the write.
-pub(super) async fn write(
-    core: &DataPath,
-    keyspace: &KeyspaceSettings,
-    mut call: WriteCall,
-    r: Option<usize>,
-) -> Result<Reply, Error> {
-    let request = &mut call.request;
-    if room::is_limited(keyspace) && !call.kind.keeps_value() {
-        let read = |read| self::read(core, keyspace, read, Degrade::Never);
-        let replaces_all = call.kind.replaces_all();
-        Box::pin(room::check(core, keyspace, request, replaces_all, read)).await?;
-    }
-
-    if keyspace.linearizable {
-        request.options = TimeLeft::of(core, &request.options).limit(request.options)?;
-        return Box::pin(registers::requests::put(&core.registers, call)).await;
-    }
-
-    let terms = terms(core, keyspace, call.repeated, call.deadline_ms);
-    let visible = |reply| Reply::Put(visible_after_write(core, keyspace, reply));
-    if call.kind == WriteKind::Plain {
-        return Ok(visible(core.coordinator.write(call.request, terms).await?));
-    }
-
-    let amended = amend::object(core, keyspace, call.request, call.kind, terms, r);
-    let amended = Box::pin(amended).await?;
-    Ok(visible(amended.reply).degraded_if(amended.is_degraded))
-}
-
-/// Returns the terms of a client's write in a keyspace that is not linearizable.
-pub(super) fn terms(
-    core: &DataPath,
-    keyspace: &KeyspaceSettings,
-    repeated: bool,
-    deadline_ms: Option<u64>,
-) -> Terms {
-    let mut terms = Terms::default();
-    if core.metadata.is_on(Feature::WriteOrder) {
-        terms.last_writer = keyspace.last_writer;
-        terms.repeated = repeated;
-        // Where siblings are kept, marks disarm late attempts, so clients need not learn the clock.
-        terms.deadline_ms = deadline_ms.filter(|_| keyspace.last_writer);
-    }
-    terms
-}
-
-/// Returns the state of an ordinary key as a client gets it.
-pub(super) async fn read_visible(
-    core: &DataPath,
-    keyspace: &KeyspaceSettings,
-    request: GetRequest,
-    degrade: Degrade,
-) -> Result<GetReply, Error> {
-    let stored = read(core, keyspace, request, degrade).await?;
-    visible_after_read(core, keyspace, stored)
-}
-
-/// Hides the values that have expired, or that a resolver hides.
-pub(super) fn visible_after_read(
-    core: &DataPath,
-    keyspace: &KeyspaceSettings,
-    mut reply: GetReply,
-) -> Result<GetReply, Error> {
-    // The last value may have expired: an older one does not come back.
-    let state = keyspaces::resolve(keyspace, reply.state);
-    reply.state = expiry::visible(&core.clock, state)?;
-    Ok(reply)
-}
-
-/// As [`visible_after_read`], for the values that a write returns.
-pub(super) fn visible_after_write(
-    core: &DataPath,
-    keyspace: &KeyspaceSettings,
-    mut reply: PutReply,
-) -> PutReply {
-    let resolved = reply.state.map(|state| keyspaces::resolve(keyspace, state));
-    reply.state = resolved.map(|state| expiry::visible_after_write(&core.clock, state));
-    reply
-}
-
-/// Returns the state of an ordinary key, with values that have expired or that a resolver hides.
-pub(super) async fn read(
-    core: &DataPath,
-    keyspace: &KeyspaceSettings,
-    mut request: GetRequest,
-    degrade: Degrade,
-) -> Result<GetReply, Error> {
-    complete(&mut request.options, keyspace.read_quorum, keyspace.strict);
-    core.prefetch([&request.key]).await;
-
-    let read = core.coordinator.read(request, degrade).await;
-    read.map_err(|error| lost::explain(&core.cluster.view(), error))
-}
-
-/// Fills in what a request leaves to its keyspace.
-fn complete(options: &mut Options, quorum: Option<NonZeroU32>, strict: bool) {
-    options.quorum = options
-        .quorum
-        .or(quorum.map(|quorum| quorum.get() as usize));
-    if strict {
-        options.mode = QuorumMode::Strict;
-    }
 }
 
 /// Longest time after a start for which requests wait for the end of the quarantine.

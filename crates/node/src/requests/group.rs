@@ -12,7 +12,7 @@ use futures_util::{FutureExt, Stream, StreamExt, stream};
 
 use super::Gate;
 use super::batch::Open;
-use super::gate::{visible_after_read, visible_after_write};
+use super::ordinary::{visible_after_read, visible_after_write};
 use super::time_left::TimeLeft;
 use crate::base::lost;
 use crate::local::prefetch::BATCH_WAIT_MAX;

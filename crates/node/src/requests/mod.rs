@@ -35,6 +35,7 @@ mod group;
 mod inquiry;
 pub(crate) mod items;
 pub(crate) mod keys;
+mod ordinary;
 mod probe;
 mod programs;
 pub(crate) mod records;
@@ -43,7 +44,8 @@ mod room;
 mod sizes;
 mod time_left;
 mod typed_keys;
-mod watch;
+pub(crate) mod watch;
+mod write;
 
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use dynamokv_vclock::CausalContext;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::time_left::TimeLeft;
-use super::{amend, gate, room};
+use super::{amend, ordinary, room};
 use crate::base::relayed::reported;
 use crate::cluster::settings::first_use;
 use crate::registers::programs::{self, Input, Runner};
@@ -161,7 +161,7 @@ async fn by_last_writer(
     let attempt = run.write.as_ref();
     let repeated = attempt.is_some_and(|it| it.repeated);
     let deadline_ms = attempt.and_then(|it| it.deadline_ms);
-    let mut terms = gate::terms(core, keyspace, repeated, deadline_ms);
+    let mut terms = ordinary::terms(core, keyspace, repeated, deadline_ms);
 
     let expiry = expiry.map(|expiry| match expiry {
         Expiry::Keep => end_ms.map_or(Expiry::Never, Expiry::At),
@@ -192,7 +192,7 @@ async fn by_last_writer(
     // The gate could not apply these rules, since only the result tells ttl and size.
     expiry::admit(&core.clock, &core.metadata, &mut write)?;
     if write.value.is_some() && room::is_limited(keyspace) {
-        let read = |read| gate::read(core, keyspace, read, Degrade::Never);
+        let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
         room::check(core, keyspace, &mut write, true, read).await?;
     }
 
@@ -229,7 +229,8 @@ async fn read(
         options.timeout = options.timeout.map(|left| left / 2);
     }
     let key = run.key.clone();
-    let found = gate::read_visible(core, keyspace, GetRequest { key, options }, degrade).await?;
+    let found =
+        ordinary::read_visible(core, keyspace, GetRequest { key, options }, degrade).await?;
     Ok(found.state)
 }
 

@@ -11,7 +11,7 @@ use dynamokv_storage::{ObjectKey, lives_until};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::data_path::DataPath;
-use super::{data_types, gate, keys};
+use super::{data_types, keys, ordinary};
 
 /// Each key of a page may take a read.
 const PAGE_KEYS: usize = 250;
@@ -78,7 +78,7 @@ async fn types_of(
             key: key.clone(),
             options,
         };
-        let found = gate::read_visible(core, keyspace, read, Degrade::Never).await?;
+        let found = ordinary::read_visible(core, keyspace, read, Degrade::Never).await?;
         has_value = lives_until(&found.state) > 0;
     }
 

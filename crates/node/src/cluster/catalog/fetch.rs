@@ -19,10 +19,11 @@ use dynamokv_ring::NodeId;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::message::{Question, Response, Standing};
+use super::message::{FetchCatalog, Standing};
 use super::quorum::{Answers, Members};
 use super::{Ballot, Catalog, Proposer, reachable, standing};
 use crate::base::Base;
+use crate::base::question::Question;
 use crate::base::workers::{Ended, Worker};
 
 /// Gossip key of the digest of a node's records.
@@ -153,8 +154,8 @@ async fn fetch(base: &Base, catalog: &Catalog, from: NodeId) -> Result<Source, R
     let mut next = 0;
     let mut first = None;
     loop {
-        let question = Question::Fetch(catalog.state.lock().table.fetch(next));
-        let page: Response = question.ask(base, from, TIMEOUT).await?;
+        let question = FetchCatalog(catalog.state.lock().table.fetch(next));
+        let page = question.ask(base, from, TIMEOUT).await?;
         catalog.merge(page.records);
 
         // A node that restarts between two pages may have lost records of the later ones.

@@ -2,35 +2,11 @@
 
 use dynamokv_testkit::golden::check_fields;
 
-use super::message::{Creations, Fetch, Request, Response, Standing};
+use super::message::{Fetch, Response, Standing};
 use super::record::{Ballot, CatalogRecord, Entry};
-use crate::base::subscribers::{Subscribe, WakeUp};
 
 #[test]
 fn the_fields_in_message_are_stable() {
-    check_fields::<Request>(
-        r#"0a 090a0161120212001a00 = question: Some(Merge({ name: "a"
-           12 0308ac02             = question: Some(Fetch({ first: 300
-           1a 00                   = question: Some(Creations(()))
-           22 00                   = question: Some(Usage(()))
-           2a 01ff                 = question: Some(Count(b"\xff"))
-           32 01ff                 = question: Some(Records(b"\xff"))
-           38 8080808010           = question: Some(Floor(4294967296))
-           42 00                   = question: Some(Health(()))
-           4a 09090100000000000000 = question: Some(Subscribe({ from: 1
-           52 00                   = question: Some(WakeUp({ tokens: []"#,
-    );
-
-    check_fields::<Subscribe>(
-        "09 0100000000000000   = from: 1
-         11 0100000000000000   = session: 1
-         18 8080808010         = sequence: 4294967296
-         22 080100000000000000 = added: [1]
-         2a 080100000000000000 = removed: [1]",
-    );
-
-    check_fields::<WakeUp>("0a 080100000000000000 = tokens: [1]");
-
     check_fields::<Fetch>(
         "08 ac02                       = first: 300
          12 0c08ac02110100000000000000 = digests: {300: 1}",
@@ -48,12 +24,6 @@ fn the_fields_in_message_are_stable() {
          10 01                       = is_voter: true
          18 01                       = has_copy: true
          22 0b0901000000000000001001 = generations: {1: 1}",
-    );
-
-    check_fields::<Creations>(
-        r#"0a 050a01611001 = refused: {"a": 1}
-           12 050a01611001 = empty: {"a": 1}
-           1a 050a01611001 = skipping: {"a": 1}"#,
     );
 }
 

@@ -1,59 +1,20 @@
-//! Requests between members about the catalog and its keyspaces.
+//! The questions between members about the catalog, and their answers.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use bytes::Bytes;
-use dynamokv_coordinator::ReplicaError;
-use dynamokv_ring::NodeId;
-use prost::{Message, Oneof};
+use prost::Message;
 
 use super::record::CatalogRecord;
-use crate::base::Base;
-use crate::base::subscribers::{Subscribe, WakeUp};
+use crate::base::question::question;
 
-#[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
-    question: Option<Question>,
+question! {
+    /// Merges a record into the member's, and returns the result.
+    1: MergeCatalog(CatalogRecord as message) -> Response
 }
 
-/// What a member is asked, with the type of its answer.
-#[derive(Clone, PartialEq, Eq, Oneof)]
-pub(crate) enum Question {
-    /// Merges a record into the member's. The answer is a [`Response`] with the result.
-    #[prost(message, boxed, tag = "1")]
-    Merge(Box<CatalogRecord>),
-    /// Fetches records that the sender may lack. The answer is a [`Response`] with a page of them.
-    #[prost(message, tag = "2")]
-    Fetch(Fetch),
-    /// Asks how far the member is with new keyspaces. The answer is [`Creations`].
-    #[prost(message, tag = "3")]
-    Creations(()),
-    /// Asks for the member's usage reports. The answer is their text.
-    #[prost(message, tag = "4")]
-    Usage(()),
-    /// Counts keyspaces from a cursor on. The answer is a `CountKeyspacesResponse`.
-    #[prost(bytes = "bytes", tag = "5")]
-    Count(Bytes),
-    /// An encoded `Scan` of its records. `Scanned`.
-    #[prost(bytes = "bytes", tag = "6")]
-    Records(Bytes),
-    /// Raises the floor of its registers. The answer is empty.
-    #[prost(uint64, tag = "7")]
-    Floor(u64),
-    /// Probes the member's health. The answer is the text of what impairs it, or empty.
-    #[prost(message, tag = "8")]
-    Health(()),
-    /// Changes and renews the sender's subscriptions. The answer is the number of their lease.
-    #[prost(message, tag = "9")]
-    Subscribe(Subscribe),
-    /// Tells a subscriber of changes. The answer is empty.
-    #[prost(message, tag = "10")]
-    WakeUp(WakeUp),
-    /// Asks a joiner whether it can take part. The answer is the text of its stage, or empty.
-    #[prost(message, tag = "11")]
-    Join(()),
+question! {
+    /// Fetches a page of the records that the sender may lack.
+    2: FetchCatalog(Fetch as message) -> Response
 }
 
 /// Requests the buckets that differ.
@@ -97,47 +58,4 @@ pub(super) struct Standing {
     /// The latest generation (number of the start) that the member knows of each node and itself.
     #[prost(btree_map = "fixed64, uint64", tag = "4")]
     pub(super) generations: BTreeMap<u64, u64>,
-}
-
-/// The keyspaces that are being created and that a member refuses, by the version of their entry.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Creations {
-    #[prost(btree_map = "string, uint64", tag = "1")]
-    pub(crate) refused: BTreeMap<String, u64>,
-    /// Those of which it has no key.
-    #[prost(btree_map = "string, uint64", tag = "2")]
-    pub(crate) empty: BTreeMap<String, u64>,
-    /// Those that it has searched without waiting for some member, whose keys may arrive later.
-    #[prost(btree_map = "string, uint64", tag = "3")]
-    pub(crate) skipping: BTreeMap<String, u64>,
-}
-
-impl Question {
-    pub(crate) fn decode(request: Bytes) -> Result<Self, ReplicaError> {
-        let unknown = || ReplicaError::Failed("this release does not know the request".to_owned());
-        decode::<Request>(request)?.question.ok_or_else(unknown)
-    }
-
-    /// Asks another member.
-    pub(crate) async fn ask<A: Message + Default>(
-        self,
-        base: &Base,
-        to: NodeId,
-        timeout: Duration,
-    ) -> Result<A, ReplicaError> {
-        let request = Request {
-            question: Some(self),
-        }
-        .encode_to_vec()
-        .into();
-        let answered = base
-            .transport
-            .ask_catalog(to, base.cluster.fence(), request, timeout)
-            .await;
-        decode(answered?)
-    }
-}
-
-fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, ReplicaError> {
-    M::decode(bytes).map_err(|error| ReplicaError::Failed(error.to_string()))
 }

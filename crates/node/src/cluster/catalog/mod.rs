@@ -34,8 +34,8 @@ use parking_lot::Mutex;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(crate) use self::message::{Creations, Question};
 use self::message::{Fetch, Response, Standing};
+pub(crate) use self::message::{FetchCatalog, MergeCatalog};
 pub(crate) use self::proposer::{Next, Proposer};
 pub(crate) use self::record::{Ballot, CatalogRecord, Entry};
 use self::table::{Changed, Table};

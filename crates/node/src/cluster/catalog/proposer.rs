@@ -28,10 +28,11 @@ use dynamokv_storage::planted::{self, Bug};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::message::{Question, Response};
+use super::message::{MergeCatalog, Response};
 use super::quorum::{Answers, Members, votes};
 use super::{Ballot, Catalog, CatalogRecord, Entry, reachable};
 use crate::base::Base;
+use crate::base::question::Question;
 
 /// Longest wait for one member. One that is silent for longer counts as not reached.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -316,10 +317,7 @@ impl<'a> Proposer<'a> {
 
         loop {
             let timeout = until.saturating_duration_since(Instant::now());
-            match Question::Merge(record.clone().into())
-                .ask(base, to, timeout)
-                .await
-            {
+            match MergeCatalog(record.clone()).ask(base, to, timeout).await {
                 // An empty response means that the member has not switched the catalog on yet.
                 // Gossip is about to make it do so.
                 Ok(Response { standing, .. }) if standing.generations.is_empty() => {

@@ -11,16 +11,29 @@ use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_coordinator::{Membership, ReplicaError};
 use dynamokv_ring::NodeId;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use prost::Message;
 use tokio::time::{sleep, timeout};
 
 use crate::base::Base;
+use crate::base::question::{Question, question};
 use crate::base::workers::{Ended, Worker};
-use crate::cluster::catalog::Question;
 use crate::local::problems::Kind;
 
 /// Least patience of a probe. An operator may set `slow-ms` below the time of a healthy sync, to
 /// hedge reads early.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
+
+question! {
+    /// Probes the health of a peer.
+    8: ProbeHealth(() as message) -> Health
+}
+
+#[derive(Message)]
+pub(crate) struct Health {
+    /// What impairs the peer, for operators.
+    #[prost(string, optional, tag = "1")]
+    pub(crate) impairment: Option<String>,
+}
 
 /// Returns the time that a probe allows for the disk, and again for the network.
 fn patience(base: &Base) -> Duration {
@@ -49,10 +62,10 @@ async fn probe(base: &Base, peer: NodeId, pause: Duration) {
         return base.cluster.breakers.forget(peer);
     }
 
-    let fault = match ask(base, peer).await {
-        Ok(impairment) if !impairment.is_empty() => Some((PeerHealth::Impaired, impairment)),
+    let fault = match ask(base, peer).await.map(|health| health.impairment) {
+        Ok(Some(impairment)) => Some((PeerHealth::Impaired, impairment)),
         // An earlier release does not know the question.
-        Ok(_) | Err(ReplicaError::Failed(_)) => None,
+        Ok(None) | Err(ReplicaError::Failed(_)) => None,
         Err(error) => Some((PeerHealth::Unreachable, error.to_string())),
     };
     match &fault {
@@ -81,10 +94,10 @@ async fn await_live(base: &Base, peer: NodeId) -> bool {
 
 /// Returns what impairs a peer. A late peer is avoided at once, but has the time of a request
 /// before it counts as unreachable: that decides whether this node is ready.
-async fn ask(base: &Base, peer: NodeId) -> Result<String, ReplicaError> {
+async fn ask(base: &Base, peer: NodeId) -> Result<Health, ReplicaError> {
     let limit = Duration::from_millis(base.config.timeout_ms);
     let late = patience(base) * 2;
-    let mut answer = pin!(Question::Health(()).ask(base, peer, limit.max(late)));
+    let mut answer = pin!(ProbeHealth(()).ask(base, peer, limit.max(late)));
     if let Ok(answer) = timeout(late, &mut answer).await {
         return answer;
     }

@@ -15,14 +15,19 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Quotas;
 use crate::base::Base;
+use crate::base::question::{Question, question};
 use crate::base::workers::{Ended, Worker};
-use crate::cluster::catalog::Question;
 
 /// Begins a hash in place of reports.
 const HASH: char = '#';
 
 /// What a member gossips, and the reports that this stands for, by stored name.
 type Known = BTreeMap<NodeId, (String, BTreeMap<String, UsageReport>)>;
+
+question! {
+    /// Asks a member for its reports, in the form that they have in gossip.
+    4: ReportUsage(() as message) -> String
+}
 
 /// Exchanges reports for as long as the node runs.
 pub(crate) async fn run(base: &Base, quotas: &Quotas, worker: &Worker) -> Ended {
@@ -54,8 +59,8 @@ async fn follow(base: &Base, known: &mut Known) {
     known.retain(|node, _| gossiped.contains_key(node));
     gossiped.retain(|node, value| known.get(node).is_none_or(|(before, _)| before != value));
     let read = gossiped.into_iter().map(|(node, value)| async move {
-        let text: String = if value.starts_with(HASH) {
-            Question::Usage(())
+        let text = if value.starts_with(HASH) {
+            ReportUsage(())
                 .ask(base, node, base.config.gossip_interval())
                 .await
                 .ok()?

@@ -18,8 +18,9 @@ use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
 
 use super::dry_run::DryRun;
-use super::in_force::settings_in;
+use super::error::CommandError;
 use super::keyspace_command::KeyspaceCommand;
+use super::keyspace_entry::settings_in;
 use super::names::{DENIED, Name, ON};
 use super::rules::{self, Assumed, Change};
 use super::{Metadata, majority_loss, token_commands};
@@ -33,48 +34,6 @@ pub(crate) struct Changed {
     pub(crate) replaced: BTreeMap<String, String>,
     /// The members that have not acknowledged one of them.
     pub(crate) lacking: BTreeSet<NodeId>,
-}
-
-/// Why a command failed.
-#[derive(Debug)]
-pub(crate) enum CommandError {
-    /// The keyspace was pending, and did not open.
-    CreationWithdrawn {
-        keyspace: String,
-    },
-    Other(AdminError),
-}
-
-impl CommandError {
-    /// Returns the error of a command whose change of `name` has failed after `done` others. A
-    /// refusal would tell the caller that nothing has changed.
-    fn after(self, done: usize, name: &str) -> Self {
-        if done == 0 {
-            return self;
-        }
-        let error = AdminError::from(self);
-        AdminError::Unknown(format!(
-            "{name}: {error}; {done} other changes are confirmed"
-        ))
-        .into()
-    }
-}
-
-impl From<AdminError> for CommandError {
-    fn from(error: AdminError) -> Self {
-        Self::Other(error)
-    }
-}
-
-impl From<CommandError> for AdminError {
-    fn from(error: CommandError) -> Self {
-        match error {
-            CommandError::CreationWithdrawn { keyspace } => Self::Precondition(format!(
-                "keyspace {keyspace:?} was not created: it has keys, or was dropped meanwhile; use another name, or drop it first"
-            )),
-            CommandError::Other(error) => error,
-        }
-    }
 }
 
 /// Changes settings, keyspaces, certificates or tokens.

@@ -1,9 +1,7 @@
 //! The setting by which the counters, sets and maps of a keyspace expire as a whole.
 //!
-//! Like the mark of [late keys](super::late_keys), it is a word behind the settings in the
-//! keyspace's own entry, so one vote decides all of them. Only a cluster with the switch `format-9`
-//! has the word. Earlier programs could not read it, so clients get it as a setting of its own, and
-//! a command that does not name it keeps it.
+//! It is a word in the [entry](super::keyspace_entry) of the keyspace. Earlier programs could not
+//! read it, so clients get it as a separate setting, and a command that does not name it keeps it.
 
 use std::mem::discriminant;
 
@@ -11,29 +9,13 @@ use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::AdminError;
 
 use super::added::FORMAT_9;
+use super::error::invalid;
 use super::keyspace_command::KeyspaceCommand;
-use super::rules::invalid;
 
 /// The word in commands and entries. Clients see the setting as `crdt-ttl-s/KEYSPACE`.
 pub(crate) const NAME: &str = "crdt-ttl-s";
 /// Ten years, as for any other TTL.
 const SECONDS_MAX: u64 = 3_650 * 24 * 3_600;
-
-/// Returns the text of the other settings, followed by this one.
-pub(super) fn append(settings: String, ttl_s: Option<u64>) -> String {
-    match ttl_s {
-        Some(ttl_s) => format!("{settings} {NAME}={ttl_s}"),
-        None => settings,
-    }
-}
-
-/// Undoes [`append`].
-pub(super) fn split(text: &str) -> (&str, Option<u64>) {
-    match text.rsplit_once(' ') {
-        Some((settings, word)) if word.starts_with(NAME) => (settings, seconds_in(word)),
-        _ => (text, None),
-    }
-}
 
 /// Applies the words `crdt-ttl-s=N` and `-crdt-ttl-s` of a command, and returns its other words.
 pub(super) fn take(command: &str, ttl_s: &mut Option<u64>) -> Result<String, AdminError> {
@@ -84,7 +66,7 @@ pub(super) fn switched_off() -> AdminError {
     ))
 }
 
-fn seconds_in(word: &str) -> Option<u64> {
+pub(super) fn seconds_in(word: &str) -> Option<u64> {
     let seconds = word.strip_prefix(NAME)?.strip_prefix('=')?.parse().ok();
     seconds.filter(|seconds| (1..=SECONDS_MAX).contains(seconds))
 }

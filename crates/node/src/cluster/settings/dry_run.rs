@@ -11,10 +11,10 @@ use dynamokv_rpc::AdminError;
 use dynamokv_security::serial_number;
 use dynamokv_storage::Keyspace;
 
-use super::commands::CommandError;
-use super::in_force::settings_in;
+use super::error::{CommandError, invalid};
+use super::keyspace_entry::settings_in;
 use super::names::Name;
-use super::rules::{self, Assumed, Change, invalid};
+use super::rules::{self, Assumed, Change};
 use super::tokens::unknown;
 use super::{Metadata, majority_loss, token_commands};
 use crate::base::Base;

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use super::Metadata;
 use super::attendance::Attendance;
-use super::commands::{self, CommandError};
+use super::commands;
+use super::error::CommandError;
 use super::names::Name;
 use super::rules::Change;
 use crate::base::Base;

@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, missing_before};
+use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{Name, ON};
 use super::restores::Restores;
 use super::tokens::ClusterTokens;
-use super::{crdt_ttl, late_keys};
 use crate::base::keyspaces::{Defined, Keyspaces};
 use crate::base::view::ViewPublisher;
 use crate::cluster::catalog::{Changes, Entry};
@@ -142,7 +142,8 @@ impl InForce {
                 (Name::Keyspace(name), _) => defined.extend(defined_by(name, entry)),
                 (Name::Token(id), value) => tokens.push((id, value)),
                 (Name::Restore(name), value) => self.restores.apply(name, value.as_deref()),
-                (Name::Backup(_) | Name::Change(_) | Name::Database(_) | Name::Loss, _) => {}
+                (Name::Backup(_) | Name::Change(_) | Name::Database(_), _) => {}
+                (Name::Loss | Name::LossReport, _) => {}
                 (Name::Verdicts, _) => self.cluster.wake(),
                 (Name::Origin, value) => {
                     listed.origin = value.and_then(|text| text.parse().ok()).unwrap_or_default()
@@ -298,23 +299,13 @@ impl InForce {
     }
 }
 
-/// Returns the settings in the entry of a keyspace; those of a dropped one only tell its kind.
-pub(super) fn settings_in(entry: &Entry) -> Option<KeyspaceSettings> {
-    let (settings, _) = crdt_ttl::split(late_keys::unmarked(entry)?);
-    settings.parse().ok()
-}
-
-pub(super) fn crdt_ttl_s_in(entry: &Entry) -> Option<u64> {
-    let (_, ttl_s) = crdt_ttl::split(late_keys::unmarked(entry)?);
-    ttl_s
-}
-
 fn defined_by(name: &str, entry: &Entry) -> Option<Defined> {
+    let stored = KeyspaceEntry::of(entry).unwrap_or_default();
     Some(Defined {
         keyspace: Keyspace::new(name).ok()?.in_incarnation(entry.rank),
         settings: settings_in(entry).filter(|settings| settings.dropped.is_none()),
-        crdt_ttl_s: crdt_ttl_s_in(entry),
+        crdt_ttl_s: stored.crdt_ttl_s,
         version: entry.version,
-        keeps_late_keys: late_keys::is_marked(entry),
+        keeps_late_keys: stored.keeps_late_keys,
     })
 }

@@ -15,12 +15,9 @@ use super::{COMMAND_WAIT, Metadata};
 use crate::base::Base;
 use crate::cluster::catalog::{Proposer, fetch};
 
-/// Earlier releases keep the entries below `backup/`, and take no notice of them.
-const ENTRY: &str = "backup/linearizable-loss";
-
 /// Returns the nodes whose loss is reported, and not accepted yet.
 pub(crate) fn unaccepted(metadata: &Metadata) -> Option<BTreeSet<NodeId>> {
-    let value = metadata.catalog.entry(ENTRY).value;
+    let value = metadata.catalog.entry(&name()).value;
     parse_ids(&value.filter(|value| value != ACCEPTED)?).ok()
 }
 
@@ -33,7 +30,7 @@ pub(crate) async fn report(
     nodes.extend(unaccepted(metadata).unwrap_or_default());
 
     let proposer = Proposer::new(base, &metadata.catalog, COMMAND_WAIT);
-    proposer.declare_next(ENTRY, next_rank(base, metadata), Some(format_ids(&nodes)));
+    proposer.declare_next(&name(), next_rank(base, metadata), Some(format_ids(&nodes)));
     metadata.catalog.sync().await
 }
 
@@ -47,14 +44,18 @@ pub(super) async fn accept(
     check_reported(metadata)?;
 
     if unaccepted(metadata).is_some() {
-        proposer.declare_next(ENTRY, next_rank(base, metadata), Some(ACCEPTED.to_owned()));
+        proposer.declare_next(
+            &name(),
+            next_rank(base, metadata),
+            Some(ACCEPTED.to_owned()),
+        );
     }
-    proposer.confirm(ENTRY, |_, _| true).await
+    proposer.confirm(&name(), |_, _| true).await
 }
 
 /// Fails if this node knows of no loss to accept.
 pub(super) fn check_reported(metadata: &Metadata) -> Result<(), AdminError> {
-    if metadata.catalog.entry(ENTRY).value.is_none() {
+    if metadata.catalog.entry(&name()).value.is_none() {
         return Err(AdminError::Precondition(format!(
             "{}: none is reported; accept one when `dynamokv status` shows it",
             Name::Loss
@@ -64,6 +65,10 @@ pub(super) fn check_reported(metadata: &Metadata) -> Result<(), AdminError> {
 }
 
 fn next_rank(base: &Base, metadata: &Metadata) -> u64 {
-    let present = metadata.catalog.entry(ENTRY).rank;
+    let present = metadata.catalog.entry(&name()).rank;
     base.clock.now_ms().max(present + 1)
+}
+
+fn name() -> String {
+    Name::LossReport.to_string()
 }

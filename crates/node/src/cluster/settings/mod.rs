@@ -18,12 +18,13 @@ pub(crate) mod backups;
 pub(crate) mod commands;
 pub(crate) mod crdt_ttl;
 pub(crate) mod dry_run;
+mod error;
 mod features;
 pub(crate) mod first_use;
 pub(crate) mod gossiped;
 mod in_force;
 mod keyspace_command;
-pub(crate) mod late_keys;
+pub(crate) mod keyspace_entry;
 pub(crate) mod majority_loss;
 pub(crate) mod names;
 mod origin;
@@ -41,6 +42,7 @@ use std::time::Duration;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
 use parking_lot::Mutex;
+use prost::Message;
 
 use self::attendance::Attendance;
 use self::features::Rollout;
@@ -48,7 +50,7 @@ use self::in_force::InForce;
 use crate::Error;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, saved_state};
-use crate::cluster::catalog::{Catalog, Changes, Creations, Proposer, fetch};
+use crate::cluster::catalog::{Catalog, Changes, Proposer, fetch};
 use crate::cluster::quotas::Quotas;
 
 /// Longest interval between checks whether a feature can be switched on automatically.
@@ -79,6 +81,19 @@ pub(crate) struct CreationProgress {
     pub(crate) own: Creations,
     /// By keyspace, the members that have not taken the present step.
     pub(crate) waits_for: BTreeMap<String, Vec<NodeId>>,
+}
+
+/// The keyspaces that are being created and that a member refuses, by the version of their entry.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Creations {
+    #[prost(btree_map = "string, uint64", tag = "1")]
+    pub(crate) refused: BTreeMap<String, u64>,
+    /// Those of which it has no key.
+    #[prost(btree_map = "string, uint64", tag = "2")]
+    pub(crate) empty: BTreeMap<String, u64>,
+    /// Those that it has searched without waiting for some member, whose keys may arrive later.
+    #[prost(btree_map = "string, uint64", tag = "3")]
+    pub(crate) skipping: BTreeMap<String, u64>,
 }
 
 impl std::ops::Deref for Metadata {

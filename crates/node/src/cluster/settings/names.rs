@@ -11,9 +11,13 @@ pub(crate) const ON: &str = "on";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
 const BACKUP: &str = "backup/";
-/// Earlier releases keep the entries below `backup/`, and take no notice of them.
+// These three lie below `backup/`, since earlier releases keep such entries and ignore them. They
+// would take any new name for a setting.
 const DATABASE: &str = "backup/database/";
 const RESTORE: &str = "backup/restoring/";
+const LOSS_REPORT: &str = "backup/linearizable-loss";
+/// Begins the name under which operators see and export the late keys of a keyspace.
+pub(crate) const LATE_KEYS: &str = "late-keys/";
 /// The value of a certificate.
 pub(crate) const DENIED: &str = "denied";
 /// The value that revokes a token.
@@ -38,6 +42,8 @@ pub(crate) enum Name<'a> {
     Token(u64),
     /// The consent to a [loss](super::majority_loss). Only commands use this name.
     Loss,
+    /// The nodes of that loss, until it is accepted.
+    LossReport,
     /// One of the last membership changes, by its slot.
     Change(u64),
     /// The verdicts on the last membership changes, and the withdrawn requests.
@@ -61,6 +67,7 @@ impl<'a> Name<'a> {
         (name == ORIGIN)
             .then_some(Self::Origin)
             .or_else(|| (name == LOSS).then_some(Self::Loss))
+            .or_else(|| (name == LOSS_REPORT).then_some(Self::LossReport))
             .or_else(|| (name == VERDICTS).then_some(Self::Verdicts))
             .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
@@ -79,6 +86,7 @@ impl std::fmt::Display for Name<'_> {
             Self::Origin => f.write_str(ORIGIN),
             Self::Verdicts => f.write_str(VERDICTS),
             Self::Loss => f.write_str(LOSS),
+            Self::LossReport => f.write_str(LOSS_REPORT),
             Self::Setting(name) => f.write_str(name),
             Self::Keyspace(name) => f.write_str(&KeyspaceSettings::name_of(name)),
             Self::Certificate(serial) => write!(f, "{CERTIFICATE}{serial}"),

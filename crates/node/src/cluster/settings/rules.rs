@@ -10,10 +10,11 @@ use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
 use super::added::{ABSENT_MEMBERS, FORMAT_9, missing_before};
-use super::in_force::{crdt_ttl_s_in, settings_in};
+use super::crdt_ttl;
+use super::error::{invalid, refusal};
 use super::keyspace_command::KeyspaceCommand;
+use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{ACCEPTED, DENIED, Name, ON, REVOKED};
-use super::{crdt_ttl, late_keys};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next};
 
@@ -75,6 +76,7 @@ pub(super) fn next(
             | Name::Backup(_)
             | Name::Change(_)
             | Name::Verdicts
+            | Name::LossReport
             | Name::Database(_)
             | Name::Restore(_)
             | Name::Setting(_),
@@ -133,7 +135,8 @@ fn next_keyspace(
     entry: &Entry,
 ) -> Result<Option<Next>, AdminError> {
     Keyspace::new(keyspace).map_err(invalid)?;
-    let mut crdt_ttl_s = value.and(crdt_ttl_s_in(entry));
+    let stored = KeyspaceEntry::of(entry).unwrap_or_default();
+    let mut crdt_ttl_s = value.and(stored.crdt_ttl_s);
     let others = value.map(|value| crdt_ttl::take(value, &mut crdt_ttl_s));
     let others = others.transpose()?;
     let command = KeyspaceCommand::of(others.as_deref());
@@ -149,9 +152,12 @@ fn next_keyspace(
         gossip.with(|gossip| checked_value(gossip, keyspaces, assumed, Change { name, value }))
     };
 
-    let keeps_late_keys = late_keys::is_marked(entry);
-    let unmarked = late_keys::unmarked(entry).map(str::to_owned);
-    if command == KeyspaceCommand::Discard && keeps_late_keys {
+    let unmarked = KeyspaceEntry {
+        keeps_late_keys: false,
+        ..stored
+    };
+    let unmarked = entry.value.is_some().then(|| unmarked.to_string());
+    if command == KeyspaceCommand::Discard && stored.keeps_late_keys {
         return Ok(Some(Next {
             rank: entry.rank,
             value: unmarked,
@@ -180,7 +186,7 @@ fn next_keyspace(
 
     let value = command.value(keyspace, before)?;
     let value = check(value.as_deref())?;
-    if value == before.map(|before| before.to_string()) && crdt_ttl_s == crdt_ttl_s_in(entry) {
+    if value == before.map(|before| before.to_string()) && crdt_ttl_s == stored.crdt_ttl_s {
         return Ok(None);
     }
 
@@ -190,7 +196,6 @@ fn next_keyspace(
             return Err(crdt_ttl::switched_off());
         }
     }
-    let value = value.map(|settings| crdt_ttl::append(settings, crdt_ttl_s));
 
     let created = || base.keyspaces.table().created().count();
     if before.is_none() && created().saturating_add_signed(assumed.keyspaces) >= KEYSPACES_MAX {
@@ -206,9 +211,14 @@ fn next_keyspace(
         )));
     }
 
+    let next = value.as_deref().map(|settings| KeyspaceEntry {
+        settings,
+        crdt_ttl_s,
+        keeps_late_keys: stored.keeps_late_keys || replaces,
+    });
     Ok(Some(Next {
         rank: entry.rank + u64::from(replaces),
-        value: value.map(|settings| late_keys::marked_if(keeps_late_keys || replaces, settings)),
+        value: next.map(|next| next.to_string()),
     }))
 }
 
@@ -248,18 +258,4 @@ fn checked_value(
         )));
     }
     Ok(changed.get(change.name).map(str::to_owned))
-}
-
-pub(super) fn refusal(error: dynamokv_gossip::Error) -> AdminError {
-    match error {
-        dynamokv_gossip::Error::FeatureUnknown { .. } => AdminError::Precondition(error.to_string()),
-        dynamokv_gossip::Error::TooLong { .. } => AdminError::Precondition(
-            "there are too many keyspaces for a cluster without the catalog; run `dynamokv settings catalog=on`".to_owned(),
-        ),
-        error => invalid(error),
-    }
-}
-
-pub(super) fn invalid(reason: impl ToString) -> AdminError {
-    AdminError::InvalidArgument(reason.to_string())
 }

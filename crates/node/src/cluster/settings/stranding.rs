@@ -12,7 +12,7 @@ use dynamokv_storage::DEFAULT_KEYSPACE;
 
 use super::Metadata;
 use super::dry_run::DryRun;
-use super::in_force::{crdt_ttl_s_in, settings_in};
+use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{Name, ON};
 use super::rules::Change;
 use crate::base::Base;
@@ -151,7 +151,8 @@ impl Forecast {
                         forecast.emptied.insert(keyspace.to_owned());
                     }
 
-                    let has_crdt_ttl = crdt_ttl_s_in(&entry).is_some();
+                    let has_crdt_ttl =
+                        KeyspaceEntry::of(&entry).is_some_and(|of| of.crdt_ttl_s.is_some());
                     let after = OfKeyspace {
                         settings,
                         has_crdt_ttl,

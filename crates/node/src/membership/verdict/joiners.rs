@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 
 use super::Open;
 use super::ledger::Ledger;
+use crate::base::question::{Question, question};
 use crate::base::{Base, joiner_copies};
-use crate::cluster::catalog::Question;
 use crate::cluster::settings::Metadata;
 use crate::membership::absence::GRACE_INTERVALS;
 
@@ -29,6 +29,11 @@ const RESTARTS_MAX: u32 = 5;
 const PROBATION_INTERVALS: u32 = 10;
 /// Number of aborts after which a join is withdrawn. Each one makes tombstones wait anew.
 pub(super) const ABORTS_MAX: usize = 6;
+
+question! {
+    /// Asks a joiner whether it can take part. The answer is its stage as in gossip, or empty.
+    11: ReportStage(() as message) -> String
+}
 
 /// What this member has seen of each joiner.
 #[derive(Default)]
@@ -129,8 +134,8 @@ impl Joiners {
 
     /// Returns the stage of a joiner, if it answers and has one.
     async fn call(&self, base: &Base, id: NodeId) -> Option<StageMark> {
-        let answer: Option<String> = match base.cluster.gossip().with(|gossip| gossip.is_live(id)) {
-            true => Question::Join(()).ask(base, id, TIMEOUT).await.ok(),
+        let answer = match base.cluster.gossip().with(|gossip| gossip.is_live(id)) {
+            true => ReportStage(()).ask(base, id, TIMEOUT).await.ok(),
             false => None,
         };
         self.note(base, id, answer.is_some());

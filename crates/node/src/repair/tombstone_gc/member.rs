@@ -28,7 +28,7 @@ pub(crate) async fn answer(
     // open change asks only about obsolete tombstones.
     let (_guard, view) = gc.coordinator.begin();
     view.fence.admit(&fence, view.required)?;
-    let misses_change = view.next.is_some() && fence.seen == fence.number;
+    let misses_change = view.next.is_some() && fence.change() == fence.number;
     if view.fence != fence || misses_change {
         return Err(Refusal::StaleRing {
             required: view.fence.change().max(fence.change()),

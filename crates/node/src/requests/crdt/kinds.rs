@@ -13,7 +13,7 @@ use super::Run;
 use super::read::Purpose;
 use crate::repair::expiry;
 use crate::requests::data_types::Search;
-use crate::requests::{gate, items};
+use crate::requests::{items, ordinary};
 
 /// A read for a check leaves most of the time to the write after it.
 const CHECK_SHARES: u32 = 4;
@@ -120,7 +120,7 @@ impl Run<'_> {
             options: self.read_options(CHECK_SHARES)?,
         };
 
-        let read = gate::read_visible(self.core, self.keyspace, request, Degrade::Always).await;
+        let read = ordinary::read_visible(self.core, self.keyspace, request, Degrade::Always).await;
         Ok(read.is_ok_and(|found| lives_until(&found.state) > 0))
     }
 

@@ -14,12 +14,11 @@ use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
-use prost::Message;
 
 use super::TIMEOUT;
-use super::scan::{self, Scan, Scanned};
+use super::scan::{self, Scan, ScanRecords, Scanned};
 use crate::base::merged_page::MergedPage;
-use crate::cluster::catalog::Question;
+use crate::base::question::Question;
 use crate::requests::data_path::DataPath;
 
 /// What the members have, as far as all of them have read.
@@ -128,8 +127,7 @@ async fn ask(
     scan: Scan,
 ) -> Result<Scanned, ReplicaError> {
     if node != view.me {
-        let question = Question::Records(scan.encode_to_vec().into());
-        return question.ask(core, node, TIMEOUT).await;
+        return ScanRecords(scan).ask(core, node, TIMEOUT).await;
     }
 
     // The scan blocks this task, so the requests to the others are sent first.

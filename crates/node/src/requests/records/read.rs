@@ -23,7 +23,7 @@ use super::lifetimes::Dated;
 use super::scan::{Filter, Scan};
 use super::{REGISTERS_AT_ONCE, TIMEOUT, authorize_all};
 use crate::base::keyspaces;
-use crate::cluster::settings::late_keys;
+use crate::cluster::settings::names::LATE_KEYS;
 use crate::registers;
 use crate::repair::expiry;
 use crate::requests::Gate;
@@ -66,7 +66,7 @@ impl Gate {
     ) -> Result<pb::ReadRecordsResponse, Failure> {
         let mut late_of = None;
         if let [only] = request.keyspaces.as_mut_slice()
-            && let Some(name) = only.strip_prefix(late_keys::PREFIX)
+            && let Some(name) = only.strip_prefix(LATE_KEYS)
         {
             late_of = Some(Keyspace::new(name)?);
             *only = name.to_owned();

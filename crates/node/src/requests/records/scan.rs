@@ -11,8 +11,14 @@ use dynamokv_storage::{ObjectKey, encode_state};
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::base::question::question;
 use crate::registers::restore;
 use crate::requests::data_path::DataPath;
+
+question! {
+    /// Reads a page of the records of a member.
+    6: ScanRecords(Scan as message) -> Scanned
+}
 
 /// Which keys a caller wants.
 #[derive(Clone, PartialEq, Message)]

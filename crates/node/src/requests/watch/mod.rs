@@ -14,7 +14,7 @@ mod link;
 mod places;
 mod read;
 mod seen;
-mod subscriptions;
+pub(crate) mod subscriptions;
 mod waiter;
 
 use std::fmt;

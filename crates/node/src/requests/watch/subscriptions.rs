@@ -23,9 +23,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::feed::Feed;
 use super::link::Link;
 use super::places::Places;
+use crate::base::question::{Question, question};
 use crate::base::subscribers::{Subscribe, WakeUp};
 use crate::base::{Base, keyspaces};
-use crate::cluster::catalog::Question;
+
+question! {
+    /// Changes and renews the sender's subscriptions. The answer is the number of their lease.
+    9: RenewSubscriptions(Subscribe as message) -> u64
+}
+
+question! {
+    /// Tells a subscriber of changes.
+    10: WakeSubscriber(WakeUp as message) -> ()
+}
 
 /// Interval between renewals of leases, and between checks of the ring and the keyspaces.
 const TICK: Duration = Duration::from_secs(1);
@@ -268,7 +278,7 @@ impl Subscriptions {
         let lease = if to == self.base.me {
             Some(self.grant(message.clone()))
         } else {
-            self.ask(to, Question::Subscribe(message.clone())).await
+            self.ask(to, RenewSubscriptions(message.clone())).await
         };
 
         let mut table = self.table.lock();
@@ -286,7 +296,7 @@ impl Subscriptions {
             self.wake(&message);
             Some(())
         } else {
-            self.ask(to, Question::WakeUp(message.clone())).await
+            self.ask(to, WakeSubscriber(message.clone())).await
         };
 
         let unacknowledged = acknowledgement.map_or(message.tokens, |()| Vec::new());
@@ -294,7 +304,7 @@ impl Subscriptions {
     }
 
     /// Asks a peer. Returns `None` after a failure, once the next attempt is due.
-    async fn ask<A: prost::Message + Default>(&self, to: NodeId, question: Question) -> Option<A> {
+    async fn ask<Q: Question>(&self, to: NodeId, question: Q) -> Option<Q::Answer> {
         let began = Instant::now();
         let answer = question.ask(&self.base, to, TICK).await.ok();
         if answer.is_none() {

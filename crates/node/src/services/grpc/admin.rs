@@ -1,20 +1,19 @@
 //! Answers operators, and carries out the changes that they request.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use dynamokv_coordinator::{Membership, ReplicaState};
-use dynamokv_gossip::{KEY_REMOVE, Status, TEXT_BYTES_MAX};
+use dynamokv_gossip::{KEY_REMOVE, Status};
 use dynamokv_handoff::Held;
-use dynamokv_ring::{NodeId, Zone};
+use dynamokv_ring::NodeId;
 use dynamokv_rpc::{AdminError, AdminService, local_copy, pb};
 use dynamokv_security::{Access, Role};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 
+use super::admin_fields::{node_id, object_key, weight, zone};
 use super::admin_format::{
-    count, locate, members, object_key, open_change, pending_requests, problem, ring_shares,
-    transfers, unmet,
+    count, locate, members, open_change, pending_requests, problem, ring_shares, transfers, unmet,
 };
 use super::{
     Services, admin_settings, admin_tokens, control, exchanges, keyspace_count, keyspace_size,
@@ -410,31 +409,4 @@ impl Services {
             })
             .collect()
     }
-}
-
-/// Parses the node id in a field.
-pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, AdminError> {
-    text.parse().map_err(|error: dynamokv_ring::Error| {
-        AdminError::InvalidArgument(format!("{field}: {error}"))
-    })
-}
-
-pub(super) fn weight(given: u32) -> Result<NonZeroU32, AdminError> {
-    let zero = || AdminError::InvalidArgument("weight: is 0, but must be at least 1".to_owned());
-    NonZeroU32::new(given).ok_or_else(zero)
-}
-
-pub(super) fn zone(given: String) -> Result<Zone, AdminError> {
-    let wrong = |reason: String| AdminError::InvalidArgument(format!("zone: {reason}"));
-    if given.len() > TEXT_BYTES_MAX {
-        let reason = format!(
-            "has {} bytes, but may have at most {TEXT_BYTES_MAX}",
-            given.len()
-        );
-        return Err(wrong(reason));
-    }
-    if given.chars().any(char::is_control) {
-        return Err(wrong("contains a control character".to_owned()));
-    }
-    Ok(Zone::from(given))
 }

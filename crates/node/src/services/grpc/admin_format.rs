@@ -10,8 +10,8 @@ use dynamokv_gossip::{
 use dynamokv_handoff::{Progress, Stream, TransferConfig};
 use dynamokv_ring::{Member, NodeId, Placement};
 use dynamokv_rpc::{AdminError, pb};
-use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
 
+use super::admin_fields::object_key;
 use crate::cluster::settings::names::TOKEN;
 use crate::local::problems::Problem;
 use crate::membership::advice;
@@ -285,18 +285,4 @@ pub(super) fn locate(locator: pb::KeyLocator, view: &View) -> Result<pb::KeyLoca
         ),
         fallbacks: names(view.fallbacks(token, &[owners])),
     })
-}
-
-pub(super) fn object_key(keyspace: &str, key: bytes::Bytes) -> Result<ObjectKey, AdminError> {
-    let key = ObjectKey::within(keyspace_named(keyspace)?, key);
-    key.map_err(|error| AdminError::InvalidArgument(error.to_string()))
-}
-
-pub(super) fn keyspace_named(name: &str) -> Result<Keyspace, AdminError> {
-    let name = if name.is_empty() {
-        DEFAULT_KEYSPACE
-    } else {
-        name
-    };
-    Keyspace::new(name).map_err(|error| AdminError::InvalidArgument(error.to_string()))
 }

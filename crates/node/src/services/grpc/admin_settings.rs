@@ -12,7 +12,7 @@ use super::admin_format::names;
 use crate::cluster::settings::added::ADDED;
 use crate::cluster::settings::names::{DENIED, Name};
 use crate::cluster::settings::rules::Change;
-use crate::cluster::settings::{COMMAND_WAIT, commands, crdt_ttl, dry_run, late_keys};
+use crate::cluster::settings::{COMMAND_WAIT, commands, crdt_ttl, dry_run, names};
 use crate::requests::data_path::DataPath;
 use crate::requests::keys;
 
@@ -112,7 +112,7 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
     }
 
     for late in table.late().filter(|late| is_wanted(late.as_str())) {
-        let name = format!("{}{late}", late_keys::PREFIX);
+        let name = format!("{}{late}", names::LATE_KEYS);
         let meaning = "keys written on members that missed the creation of the keyspace: see \
             `dynamokv keyspace discard`";
         settings.push(with_usage(core, &late, set(name, "kept", meaning)));

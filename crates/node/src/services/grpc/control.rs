@@ -6,7 +6,7 @@ use dynamokv_rpc::pb::control_call::Operation;
 use dynamokv_rpc::pb::control_reply::Outcome;
 use dynamokv_rpc::{AdminError, pb};
 
-use super::admin::node_id;
+use super::admin_fields::node_id;
 use super::admin_settings::wait;
 use super::stranded;
 use crate::membership::cancel::{self, Request, Scope};

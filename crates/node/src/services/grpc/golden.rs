@@ -1,8 +1,73 @@
-//! Golden bytes of the messages of a count of keys.
+//! Golden bytes of the questions between nodes, and of their answers.
 
-use dynamokv_testkit::golden::check_fields;
+use dynamokv_testkit::golden::{check_fields, from_hex};
 
-use super::keyspace_count::{Count, Cursor, Part, Types};
+use super::keyspace_count::{Count, CountKeys, Cursor, Part, Types};
+use super::records::RaiseFloor;
+use crate::base::question::{Question, decode, number_of};
+use crate::base::subscribers::{Subscribe, WakeUp};
+use crate::cluster::catalog::{FetchCatalog, MergeCatalog};
+use crate::cluster::probes::ProbeHealth;
+use crate::cluster::quotas::reports::ReportUsage;
+use crate::cluster::settings::Creations;
+use crate::membership::keyspace_creation::ReportCreations;
+use crate::membership::verdict::joiners::ReportStage;
+use crate::requests::records::scan::ScanRecords;
+use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
+
+#[test]
+fn each_question_and_its_answer_are_stable() {
+    check::<MergeCatalog>(
+        "0a 09 0a0161120212001a00",
+        "0a020801 12090a0161120212001a00",
+    );
+    check::<FetchCatalog>("12 03 08ac02", "0a020801 18ac02");
+    check::<ReportCreations>("1a 00", "1a050a01611001");
+    check::<ReportUsage>("22 00", "0a0161");
+    check::<CountKeys>("2a 00", "0a030a0161 12021001");
+    check::<CountKeys>("2a 05 1001 1a01ff", "");
+    check::<ScanRecords>("32 04 0a00 4801", "0a030a01ff 3001");
+    check::<RaiseFloor>("38 00", "");
+    check::<RaiseFloor>("38 8080808010", "");
+    check::<ProbeHealth>("42 00", "");
+    check::<ProbeHealth>("42 00", "0a0161");
+    check::<RenewSubscriptions>("4a 09 090100000000000000", "088080808010");
+    check::<WakeSubscriber>("52 0a 0a080100000000000000", "");
+    check::<ReportStage>("5a 00", "0a0161");
+
+    let RaiseFloor(floor) = decode(from_hex("38 8080808010").into()).unwrap();
+    assert_eq!(floor, 1 << 32);
+}
+
+/// Checks that these bytes are decoded without a loss, and encoded in the same way.
+#[track_caller]
+fn check<Q: Question>(question: &str, answer: &str) {
+    assert_eq!(number_of(&from_hex(question)), Ok(Q::NUMBER));
+    let decoded: Q = decode(from_hex(question).into()).unwrap();
+    assert_eq!(decoded.encode_to_vec(), from_hex(question));
+
+    let decoded = decode(from_hex(answer).into()).unwrap();
+    assert_eq!(Q::answer(&decoded), from_hex(answer));
+}
+
+#[test]
+fn the_fields_of_subscriptions_and_creations_are_stable() {
+    check_fields::<Subscribe>(
+        "09 0100000000000000   = from: 1
+         11 0100000000000000   = session: 1
+         18 8080808010         = sequence: 4294967296
+         22 080100000000000000 = added: [1]
+         2a 080100000000000000 = removed: [1]",
+    );
+
+    check_fields::<WakeUp>("0a 080100000000000000 = tokens: [1]");
+
+    check_fields::<Creations>(
+        r#"0a 050a01611001 = refused: {"a": 1}
+           12 050a01611001 = empty: {"a": 1}
+           1a 050a01611001 = skipping: {"a": 1}"#,
+    );
+}
 
 #[test]
 fn the_fields_in_keyspace_count_are_stable() {

@@ -13,7 +13,7 @@ use dynamokv_storage::{ObjectKey, State, Usage, visible_values};
 use prost::Message;
 
 use crate::base::Base;
-use crate::cluster::catalog::Question;
+use crate::base::question::{Question, question};
 use crate::cluster::quotas::counting::walk_linearizable;
 
 /// Work for one part. A record counts as `OVERHEAD_BYTES` more than it has.
@@ -21,9 +21,14 @@ const PART_BYTES: usize = 32 << 20;
 const OVERHEAD_BYTES: usize = 1 << 10;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+question! {
+    /// Counts the keys of an owner, from a cursor on.
+    5: CountKeys(Cursor as message) -> Part
+}
+
 /// Where a count continues. In each partition the ordinary keys come first, then the linearizable ones.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Cursor {
+pub(crate) struct Cursor {
     /// The first token of the partition.
     #[prost(fixed64, tag = "1")]
     token: u64,
@@ -35,7 +40,7 @@ pub(super) struct Cursor {
 
 /// The count of an owner. It extends [`pb::CountKeyspacesResponse`], which earlier releases send.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Part {
+pub(crate) struct Part {
     #[prost(message, repeated, tag = "1")]
     pub(super) keyspaces: Vec<Count>,
     /// The next [`Cursor`]; empty at the end.
@@ -116,9 +121,9 @@ pub(super) async fn part(base: &Base, cursor: Bytes) -> Result<Part, AdminError>
             "cursor: malformed; pass back `next` of the last response".to_owned(),
         )
     };
-    let token = Token(Cursor::decode(cursor.clone()).map_err(malformed)?.token);
+    let cursor = Cursor::decode(cursor).map_err(malformed)?;
     let view = base.cluster.view();
-    let mut owners = view.current.owners(token).to_vec();
+    let mut owners = view.current.owners(Token(cursor.token)).to_vec();
     owners.sort_by_key(|owner| (*owner != base.me, !view.live.contains(owner)));
 
     let mut failure = "this node knows no cluster".to_owned();
@@ -126,9 +131,7 @@ pub(super) async fn part(base: &Base, cursor: Bytes) -> Result<Part, AdminError>
         let counted = if owner == base.me {
             count_own(base, cursor.clone()).await
         } else {
-            Question::Count(cursor.clone())
-                .ask(base, owner, TIMEOUT)
-                .await
+            CountKeys(cursor.clone()).ask(base, owner, TIMEOUT).await
         };
         match counted {
             Ok(counted) => return Ok(counted),
@@ -142,12 +145,11 @@ pub(super) async fn part(base: &Base, cursor: Bytes) -> Result<Part, AdminError>
 }
 
 /// Counts from the cursor on, for as long as this node has whole copies of the partitions.
-pub(super) async fn count_own(base: &Base, cursor: Bytes) -> Result<Part, ReplicaError> {
-    base.blocking.run(async { count_part(base, cursor) }).await
+pub(super) async fn count_own(base: &Base, cursor: Cursor) -> Result<Part, ReplicaError> {
+    base.blocking.run(async { count_part(base, &cursor) }).await
 }
 
-fn count_part(base: &Base, cursor: Bytes) -> Result<Part, ReplicaError> {
-    let first = Cursor::decode(cursor).map_err(|error| ReplicaError::Failed(error.to_string()))?;
+fn count_part(base: &Base, first: &Cursor) -> Result<Part, ReplicaError> {
     let view = base.cluster.view();
     let snapshot = base.store.snapshot();
     let mut sums = BTreeMap::<String, Count>::new();
@@ -157,7 +159,7 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<Part, ReplicaError> {
     while let Some(at) = next.clone().filter(|_| work < PART_BYTES) {
         let partition = view.current.partition_of(Token(at.token));
         if !view.current.owns(base.me, partition) || view.forgotten.contains(&partition) {
-            if at == first {
+            if at == *first {
                 return Err(Refusal::NotOwner.into());
             }
             break;

@@ -7,7 +7,7 @@ use dynamokv_ring::TokenRange;
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 
-use super::admin_format::keyspace_named;
+use super::admin_fields::keyspace_named;
 use crate::base::Base;
 use crate::cluster::quotas::counting::{walk_linearizable, walk_ordinary};
 

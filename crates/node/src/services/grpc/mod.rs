@@ -1,11 +1,12 @@
 //! Services of a node: for clients (`topology`, and the gate of [`request`](crate::requests)), for
-//! other nodes (`peer`), for operators (`admin` and what it uses), for backups (`records`), and for
-//! the console (`monitor`). Their gRPC side is in `dynamokv_rpc`.
+//! other nodes (`peer`, `questions`), for operators (`admin` and what it uses), for backups
+//! (`records`), and for the console (`monitor`). Their gRPC side is in `dynamokv_rpc`.
 //!
 //! Rule: a node in quarantine serves nobody. Requests wait for up to a second after a start, and
 //! are then refused.
 
 mod admin;
+mod admin_fields;
 mod admin_format;
 mod admin_settings;
 mod admin_tokens;
@@ -19,6 +20,7 @@ mod keyspace_size;
 mod monitor;
 mod peer;
 mod preview;
+mod questions;
 mod records;
 mod snapshot;
 mod stranded;

@@ -7,7 +7,8 @@ use dynamokv_serve::system::System;
 use tokio::time::Instant;
 
 use super::Services;
-use super::admin_format::{object_key, problem, transfers};
+use super::admin_fields::object_key;
+use super::admin_format::{problem, transfers};
 use crate::cluster::settings::backups;
 use crate::services::activity::orders;
 use crate::services::health;

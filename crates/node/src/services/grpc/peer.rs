@@ -18,19 +18,16 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, RecordKind};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use prost::Message as _;
 use tokio::time::timeout;
 
-use super::{Services, keyspace_count};
+use super::Services;
 use crate::base::{keyspaces, relayed};
-use crate::cluster::catalog::Question;
 use crate::local::prefetch::{BATCH_WAIT_MAX, Prefetch};
 use crate::membership::rebalance::stream_out::{self, Wanted};
-use crate::membership::verdict::joiners;
 use crate::recovery::restart_ticket;
 use crate::registers;
 use crate::repair::{anti_entropy, expiry, tombstone_gc};
-use crate::requests::{items, keys, records};
+use crate::requests::{items, keys};
 
 /// Limits of one page, whatever the request asks for.
 const PAGE_ITEMS_MAX: usize = 4_096;
@@ -117,56 +114,7 @@ impl PeerService for Services {
     }
 
     async fn ask_catalog(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
-        let core = &self.core;
-        let metadata = &self.core.metadata;
-        if fence.cluster != core.cluster.fence().cluster {
-            return Err(Refusal::OtherCluster.into());
-        }
-
-        let catalog = &metadata.catalog;
-        let subscriptions = &self.gate.watches.subscriptions;
-        let question = Question::decode(request)?;
-        let is_in_memory = matches!(question, Question::Subscribe(_) | Question::WakeUp(_));
-        let answer = async {
-            Ok(match question {
-                // An empty response tells that this node has not switched the catalog on yet.
-                Question::Merge(_) | Question::Fetch(_) if !catalog.is_on() => Vec::new(),
-                Question::Merge(record) => catalog
-                    .answer_merge(core, fence, *record)
-                    .await?
-                    .encode_to_vec(),
-                Question::Fetch(fetch) => catalog.answer_fetch(core, fence, &fetch).encode_to_vec(),
-                Question::Creations(()) => metadata.creations.lock().own.encode_to_vec(),
-                Question::Usage(()) => metadata.quotas.reports.lock().encode_to_vec(),
-                Question::Count(cursor) => keyspace_count::count_own(core, cursor)
-                    .await?
-                    .encode_to_vec(),
-                Question::Records(scan) => {
-                    let scan = records::scan::Scan::decode(scan);
-                    let scan = scan.map_err(|error| ReplicaError::Failed(error.to_string()))?;
-                    records::scan::own(core, self.admit(&fence)?.as_ref(), &scan)?.encode_to_vec()
-                }
-                Question::Health(()) => {
-                    let impairment = core.self_test.health(core).await.err();
-                    impairment.unwrap_or_default().encode_to_vec()
-                }
-                Question::Join(()) => joiners::answer(core)?.encode_to_vec(),
-                Question::Floor(floor) => {
-                    registers::restore::raise_floor(&core.registers, floor).await?;
-                    Vec::new()
-                }
-                Question::Subscribe(message) => subscriptions.grant(message).encode_to_vec(),
-                Question::WakeUp(message) => {
-                    subscriptions.wake(&message);
-                    Vec::new()
-                }
-            })
-        };
-
-        if is_in_memory {
-            return answer.await.map(Bytes::from);
-        }
-        core.blocking.run(answer).await.map(Bytes::from)
+        self.answer(fence, request).await
     }
 
     async fn forward_put(&self, forwarded: Forwarded) -> Result<PutReply, Error> {
@@ -393,7 +341,7 @@ impl Services {
         Err(ReplicaError::Failed(reason.to_owned()))
     }
 
-    fn admit(&self, fence: &Fence) -> Result<Arc<View>, ReplicaError> {
+    pub(super) fn admit(&self, fence: &Fence) -> Result<Arc<View>, ReplicaError> {
         if self.core.cluster.is_quarantined() {
             return Err(ReplicaError::Failed(QUARANTINED.to_owned()));
         }

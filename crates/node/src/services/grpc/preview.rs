@@ -10,7 +10,7 @@ use dynamokv_ring::{Forecast, Member, NodeId, PartitionRing, Placement, Token, T
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::ObjectStore;
 
-use super::admin::{node_id, weight, zone};
+use super::admin_fields::{node_id, weight, zone};
 use super::admin_format::{count, names};
 use crate::local::config::Quorums;
 use crate::membership::cancel::{self, Scope};

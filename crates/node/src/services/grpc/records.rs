@@ -10,13 +10,18 @@ use dynamokv_storage::Keyspace;
 use futures_util::future::join_all;
 
 use super::Services;
-use crate::cluster::catalog::Question;
+use crate::base::question::{Question, question};
 use crate::cluster::settings::commands::has_most_owners;
 use crate::cluster::settings::{COMMAND_WAIT, backups, token_commands};
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::requests::records::{self, Mode};
 
 const PAGE_TOKENS: usize = 1_024;
+
+question! {
+    /// Raises the floor of the registers of a member.
+    7: RaiseFloor(u64 as uint64) -> ()
+}
 
 impl RecordService for Services {
     async fn read_records(
@@ -201,8 +206,8 @@ impl RecordService for Services {
         let raise = |&node| async move {
             let is_raised = match node == core.me {
                 true => restore::raise_floor(&core.registers, floor).await.is_ok(),
-                false => Question::Floor(floor)
-                    .ask::<()>(core, node, COMMAND_WAIT)
+                false => RaiseFloor(floor)
+                    .ask(core, node, COMMAND_WAIT)
                     .await
                     .is_ok(),
             };

@@ -12,9 +12,10 @@ use super::Gossiped;
 use super::switch::{self, Obstacle};
 use crate::cluster::catalog::Proposer;
 use crate::cluster::settings::commands::{self, Changed};
+use crate::cluster::settings::error::{invalid, refusal};
 use crate::cluster::settings::keyspace_command::KeyspaceCommand;
 use crate::cluster::settings::names::{Name, ON};
-use crate::cluster::settings::rules::{Change, invalid, refusal};
+use crate::cluster::settings::rules::Change;
 use crate::cluster::settings::{crdt_ttl, failed};
 
 impl Gossiped<'_> {

@@ -16,7 +16,7 @@ use dynamokv_ring::NodeId;
 use super::{Locked, tokens};
 use crate::Error;
 use crate::cluster::catalog::CatalogRecord;
-use crate::cluster::settings::in_force::settings_in;
+use crate::cluster::settings::keyspace_entry::settings_in;
 use crate::cluster::settings::origin::{entries, origin};
 use crate::cluster::settings::tokens::record_of;
 

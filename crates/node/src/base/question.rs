@@ -1,0 +1,70 @@
+//! The node's own call between peers. Each part declares its questions by [`question!`], and
+//! `services::grpc::questions` answers all of them.
+//!
+//! A question is encoded as a protobuf message with one field, whose number tells which question it
+//! is. Transports carry it as `ask_catalog`: programs implement that method, so it keeps the name of
+//! its first use.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::ReplicaError;
+use dynamokv_ring::NodeId;
+use prost::{DecodeError, Message};
+
+use crate::base::Base;
+
+/// What a node asks of another one.
+pub(crate) trait Question: Message + Default {
+    const NUMBER: u32;
+    type Answer: Message + Default;
+
+    /// Asks another node. One that does not know the question returns [`ReplicaError::Failed`].
+    async fn ask(
+        self,
+        base: &Base,
+        to: NodeId,
+        timeout: Duration,
+    ) -> Result<Self::Answer, ReplicaError> {
+        let fence = base.cluster.fence();
+        let request = self.encode_to_vec().into();
+        let answer = base.transport.ask_catalog(to, fence, request, timeout);
+        decode(answer.await?)
+    }
+
+    /// Encodes the answer to this question.
+    fn answer(answer: &Self::Answer) -> Bytes {
+        answer.encode_to_vec().into()
+    }
+}
+
+/// Declares a [`Question`]: its number, its name, the type of its content in Rust and in protobuf,
+/// and the type of its answer.
+macro_rules! question {
+    ($(#[$doc:meta])+ $number:tt: $name:ident($content:ty as $form:ident) -> $answer:ty) => {
+        $(#[$doc])+
+        #[derive(prost::Message)]
+        pub(crate) struct $name(#[prost($form, required, tag = $number)] pub(crate) $content);
+
+        impl $crate::base::question::Question for $name {
+            const NUMBER: u32 = $number;
+            type Answer = $answer;
+        }
+    };
+}
+pub(crate) use question;
+
+/// Returns the number of an encoded question.
+pub(crate) fn number_of(mut request: &[u8]) -> Result<u32, ReplicaError> {
+    let (number, _) = prost::encoding::decode_key(&mut request).map_err(malformed)?;
+    Ok(number)
+}
+
+/// Decodes a question or an answer.
+pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, ReplicaError> {
+    M::decode(bytes).map_err(malformed)
+}
+
+fn malformed(error: DecodeError) -> ReplicaError {
+    ReplicaError::Failed(error.to_string())
+}

@@ -1,0 +1,59 @@
+//! The errors of the commands of operators.
+
+use dynamokv_rpc::AdminError;
+
+/// Why a command failed.
+#[derive(Debug)]
+pub(crate) enum CommandError {
+    /// The keyspace was pending, and did not open.
+    CreationWithdrawn {
+        keyspace: String,
+    },
+    Other(AdminError),
+}
+
+impl CommandError {
+    /// Returns the error of a command whose change of `name` has failed after `done` others. A
+    /// refusal would tell the caller that nothing has changed.
+    pub(super) fn after(self, done: usize, name: &str) -> Self {
+        if done == 0 {
+            return self;
+        }
+        let error = AdminError::from(self);
+        AdminError::Unknown(format!(
+            "{name}: {error}; {done} other changes are confirmed"
+        ))
+        .into()
+    }
+}
+
+impl From<AdminError> for CommandError {
+    fn from(error: AdminError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<CommandError> for AdminError {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::CreationWithdrawn { keyspace } => Self::Precondition(format!(
+                "keyspace {keyspace:?} was not created: it has keys, or was dropped meanwhile; use another name, or drop it first"
+            )),
+            CommandError::Other(error) => error,
+        }
+    }
+}
+
+pub(super) fn refusal(error: dynamokv_gossip::Error) -> AdminError {
+    match error {
+        dynamokv_gossip::Error::FeatureUnknown { .. } => AdminError::Precondition(error.to_string()),
+        dynamokv_gossip::Error::TooLong { .. } => AdminError::Precondition(
+            "there are too many keyspaces for a cluster without the catalog; run `dynamokv settings catalog=on`".to_owned(),
+        ),
+        error => invalid(error),
+    }
+}
+
+pub(super) fn invalid(reason: impl ToString) -> AdminError {
+    AdminError::InvalidArgument(reason.to_string())
+}

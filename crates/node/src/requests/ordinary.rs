@@ -1,0 +1,87 @@
+//! What the settings of its keyspace mean for a key that is not linearizable.
+
+use std::num::NonZeroU32;
+
+use dynamokv_coordinator::{
+    Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms,
+};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+
+use super::data_path::DataPath;
+use crate::base::{keyspaces, lost};
+use crate::repair::expiry;
+
+/// Returns the terms of a client's write in a keyspace that is not linearizable.
+pub(super) fn terms(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    repeated: bool,
+    deadline_ms: Option<u64>,
+) -> Terms {
+    let mut terms = Terms::default();
+    if core.metadata.is_on(Feature::WriteOrder) {
+        terms.last_writer = keyspace.last_writer;
+        terms.repeated = repeated;
+        // Where siblings are kept, marks disarm late attempts, so clients need not learn the clock.
+        terms.deadline_ms = deadline_ms.filter(|_| keyspace.last_writer);
+    }
+    terms
+}
+
+/// Returns the state of an ordinary key as a client gets it.
+pub(super) async fn read_visible(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    request: GetRequest,
+    degrade: Degrade,
+) -> Result<GetReply, Error> {
+    let stored = read(core, keyspace, request, degrade).await?;
+    visible_after_read(core, keyspace, stored)
+}
+
+/// Hides the values that have expired, or that a resolver hides.
+pub(super) fn visible_after_read(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    mut reply: GetReply,
+) -> Result<GetReply, Error> {
+    // The last value may have expired: an older one does not come back.
+    let state = keyspaces::resolve(keyspace, reply.state);
+    reply.state = expiry::visible(&core.clock, state)?;
+    Ok(reply)
+}
+
+/// As [`visible_after_read`], for the values that a write returns.
+pub(super) fn visible_after_write(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    mut reply: PutReply,
+) -> PutReply {
+    let resolved = reply.state.map(|state| keyspaces::resolve(keyspace, state));
+    reply.state = resolved.map(|state| expiry::visible_after_write(&core.clock, state));
+    reply
+}
+
+/// Returns the state of an ordinary key, with values that have expired or that a resolver hides.
+pub(super) async fn read(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    mut request: GetRequest,
+    degrade: Degrade,
+) -> Result<GetReply, Error> {
+    complete(&mut request.options, keyspace.read_quorum, keyspace.strict);
+    core.prefetch([&request.key]).await;
+
+    let read = core.coordinator.read(request, degrade).await;
+    read.map_err(|error| lost::explain(&core.cluster.view(), error))
+}
+
+/// Fills in what a request leaves to its keyspace.
+pub(super) fn complete(options: &mut Options, quorum: Option<NonZeroU32>, strict: bool) {
+    options.quorum = options
+        .quorum
+        .or(quorum.map(|quorum| quorum.get() as usize));
+    if strict {
+        options.mode = QuorumMode::Strict;
+    }
+}

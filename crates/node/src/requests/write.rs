@@ -1,0 +1,50 @@
+//! Writes one key outside a batch.
+
+use dynamokv_coordinator::{Degrade, Error};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_objects::{Reply, WriteCall, WriteKind};
+
+use super::data_path::DataPath;
+use super::ordinary::{self, terms, visible_after_write};
+use super::time_left::TimeLeft;
+use super::{amend, room};
+use crate::registers;
+
+/// Returns whether a write needs no read before it.
+pub(super) fn is_blind(core: &DataPath, keyspace: &KeyspaceSettings, kind: &WriteKind) -> bool {
+    match kind {
+        WriteKind::Plain => true,
+        WriteKind::Replace => terms(core, keyspace, false, None).last_writer,
+        _ => false,
+    }
+}
+
+/// Writes a key in the way of its keyspace. `r` is the quorum of a read before the write.
+pub(super) async fn write(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    mut call: WriteCall,
+    r: Option<usize>,
+) -> Result<Reply, Error> {
+    let request = &mut call.request;
+    if room::is_limited(keyspace) && !call.kind.keeps_value() {
+        let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
+        let replaces_all = call.kind.replaces_all();
+        Box::pin(room::check(core, keyspace, request, replaces_all, read)).await?;
+    }
+
+    if keyspace.linearizable {
+        request.options = TimeLeft::of(core, &request.options).limit(request.options)?;
+        return Box::pin(registers::requests::put(&core.registers, call)).await;
+    }
+
+    let terms = terms(core, keyspace, call.repeated, call.deadline_ms);
+    let visible = |reply| Reply::Put(visible_after_write(core, keyspace, reply));
+    if call.kind == WriteKind::Plain {
+        return Ok(visible(core.coordinator.write(call.request, terms).await?));
+    }
+
+    let amended = amend::object(core, keyspace, call.request, call.kind, terms, r);
+    let amended = Box::pin(amended).await?;
+    Ok(visible(amended.reply).degraded_if(amended.is_degraded))
+}

@@ -1,0 +1,92 @@
+//! Answers each [`Question`] of other nodes.
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
+
+use super::Services;
+use super::keyspace_count::{CountKeys, count_own};
+use super::records::RaiseFloor;
+use crate::base::question::{Question, decode, number_of};
+use crate::cluster::catalog::{FetchCatalog, MergeCatalog};
+use crate::cluster::probes::{Health, ProbeHealth};
+use crate::cluster::quotas::reports::ReportUsage;
+use crate::membership::keyspace_creation::ReportCreations;
+use crate::membership::verdict::joiners::{self, ReportStage};
+use crate::registers::restore::raise_floor;
+use crate::requests::records::scan::{self, ScanRecords};
+use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
+
+/// The questions that never wait for the disk.
+const IN_MEMORY: [u32; 2] = [RenewSubscriptions::NUMBER, WakeSubscriber::NUMBER];
+
+impl Services {
+    pub(super) async fn answer(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+        if fence.cluster != self.core.cluster.fence().cluster {
+            return Err(Refusal::OtherCluster.into());
+        }
+
+        if IN_MEMORY.contains(&number_of(&request)?) {
+            return self.dispatch(fence, request).await;
+        }
+        self.core.blocking.run(self.dispatch(fence, request)).await
+    }
+
+    /// A number that two questions have is an unreachable pattern here.
+    async fn dispatch(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+        let core = &self.core;
+        let metadata = &core.metadata;
+        let catalog = &metadata.catalog;
+        let subscriptions = &self.gate.watches.subscriptions;
+
+        Ok(match number_of(&request)? {
+            // An empty answer tells that this node has not switched the catalog on yet.
+            MergeCatalog::NUMBER | FetchCatalog::NUMBER if !catalog.is_on() => Bytes::new(),
+            MergeCatalog::NUMBER => {
+                let MergeCatalog(record) = decode(request)?;
+                MergeCatalog::answer(&catalog.answer_merge(core, fence, record).await?)
+            }
+            FetchCatalog::NUMBER => {
+                let FetchCatalog(fetch) = decode(request)?;
+                FetchCatalog::answer(&catalog.answer_fetch(core, fence, &fetch))
+            }
+
+            ReportCreations::NUMBER => ReportCreations::answer(&metadata.creations.lock().own),
+            ReportUsage::NUMBER => ReportUsage::answer(&metadata.quotas.reports.lock()),
+            ReportStage::NUMBER => ReportStage::answer(&joiners::answer(core)?),
+            ProbeHealth::NUMBER => {
+                let impairment = core.self_test.health(core).await.err();
+                ProbeHealth::answer(&Health { impairment })
+            }
+
+            CountKeys::NUMBER => {
+                let CountKeys(cursor) = decode(request)?;
+                CountKeys::answer(&count_own(core, cursor).await?)
+            }
+            ScanRecords::NUMBER => {
+                let ScanRecords(scan) = decode(request)?;
+                let view = self.admit(&fence)?;
+                ScanRecords::answer(&scan::own(core, &view, &scan)?)
+            }
+            RaiseFloor::NUMBER => {
+                let RaiseFloor(floor) = decode(request)?;
+                raise_floor(&core.registers, floor).await?;
+                RaiseFloor::answer(&())
+            }
+
+            RenewSubscriptions::NUMBER => {
+                let RenewSubscriptions(message) = decode(request)?;
+                RenewSubscriptions::answer(&subscriptions.grant(message))
+            }
+            WakeSubscriber::NUMBER => {
+                let WakeSubscriber(message) = decode(request)?;
+                subscriptions.wake(&message);
+                WakeSubscriber::answer(&())
+            }
+
+            _ => {
+                let reason = "this release does not know the request";
+                return Err(ReplicaError::Failed(reason.to_owned()));
+            }
+        })
+    }
+}
