@@ -1,33 +1,23 @@
 // What only this client has: signals, numbers and bigints, its checks, and a `fetch` of the caller.
-// `DYNAMOKV` names the program.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { after, test } from "node:test";
 import { BatchError, ConditionError, LockLostError, RefusedError, SiblingsError } from "dynamokv";
 import { Client, LockUnavailableError, ops } from "dynamokv";
+import { Processes, run } from "./processes.js";
 
-const [program, folder] = [process.env.DYNAMOKV!, mkdtempSync(join(tmpdir(), "dynamokv-"))];
-const [grpc, http] = [await freeAddress(), await freeAddress()];
-const serve = `serve --single --listen ${grpc} --http-listen ${http} --data-dir`;
-const node = spawn(program, [...serve.split(" "), folder], { stdio: "ignore" });
-after(async () => {
-  node.kill("SIGKILL");
-  await once(node, "exit");
-  rmSync(folder, { recursive: true });
-});
+const processes = new Processes({ after }, /listens on (\S+) /);
+const http = await freeAddress();
+const { address: grpc } = await processes.node("n1", "--single", "--http-listen", http);
 
 /** A call that waits for this has not found its cause. */
 const NEVER_MS = 600_000;
 const plain = new Client(http, { timeoutMs: NEVER_MS });
 const exact = plain.withOptions({ keyspace: "exact" });
 await plain.put("started", "");
-execFileSync(program, ["keyspace", "create", "exact", "--kind", "linearizable", "--node", grpc]);
+await run("keyspace", "create", "exact", "--kind", "linearizable", "--node", grpc);
 
 async function freeAddress(): Promise<string> {
   const server = createServer().listen(0, "127.0.0.1");

@@ -1,72 +1,22 @@
-// Starts real processes on loopback, and a headless Chromium.
+// Nodes with a console, and a headless Chromium.
 //
-// DYNAMOKV names the program, and CHROMIUM the browser. SCREENSHOTS names a folder that gets a picture
-// of each page that is inspected.
+// CHROMIUM names the browser. SCREENSHOTS names a folder that gets a picture of each inspected page.
 
 /** @import { TestContext } from "node:test" */
 /** @import { Page, BrowserContextOptions } from "playwright-core" */
 import assert from "node:assert/strict";
-import { execFile, execFileSync, spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { execFileSync } from "node:child_process";
 import { join } from "node:path";
-import { setTimeout } from "node:timers/promises";
-import { promisify } from "node:util";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
+import { PATIENCE_MS, Processes } from "../../../clients/typescript/test/processes.js";
 
-const PROGRAM = process.env.DYNAMOKV ?? new URL("../../../target/debug/dynamokv", import.meta.url).pathname;
-const PATIENCE_MS = 60_000;
+export { eventually, run } from "../../../clients/typescript/test/processes.js";
 
-/** @type {<T>(what: string, condition: () => T | Promise<T>) => Promise<NonNullable<T>>} */
-export async function eventually(what, condition) {
-  for (const began = Date.now(); Date.now() - began < PATIENCE_MS; await setTimeout(50)) {
-    const found = await condition();
-    if (found) return found;
-  }
-  throw new Error(`not in a minute: ${what}`);
-}
-
-/** @param {string[]} args */
-export async function run(...args) {
-  return (await promisify(execFile)(PROGRAM, args)).stdout;
-}
-
-/** The processes and the folder of one test. */
-export class World {
-  folder = mkdtempSync(join(tmpdir(), "dynamokv-console-"));
-  /** @type {(() => Promise<unknown>)[]} */
-  #ends = [];
-
+export class World extends Processes {
   /** @param {TestContext} test */
   constructor(test) {
-    test.after(async () => {
-      for (const end of this.#ends.reverse()) await end();
-      rmSync(this.folder, { recursive: true });
-    });
-  }
-
-  /**
-   * Starts a command, and waits until it has printed the address of its console.
-   * @param {string[]} args
-   */
-  async start(...args) {
-    const child = spawn(PROGRAM, args, { env: { ...process.env, TMPDIR: this.folder } });
-    const [said, exited] = [{ out: "", log: "" }, once(child, "exit")];
-    child.stdout.on("data", (text) => (said.out += String(text)));
-    child.stderr.on("data", (text) => (said.log += String(text)));
-    const kill = async (/** @type {NodeJS.Signals} */ signal = "SIGKILL") => {
-      child.kill(signal);
-      await exited;
-      return child.exitCode;
-    };
-    this.#ends.push(kill);
-    const url = await eventually("a console is served", () => {
-      assert.equal(child.exitCode, null, said.log);
-      return /console is at (\S+)\n/.exec(said.out)?.[1];
-    });
-    return { url, address: /listens on ([\d.:]+)/.exec(said.out)?.[1] ?? "", pid: child.pid, said, kill };
+    super(test, /console is at (\S+)\n/);
   }
 
   /**
@@ -75,8 +25,7 @@ export class World {
    */
   node(name, ...args) {
     const gossip = args.includes("--gossip-interval-ms") ? [] : ["--gossip-interval-ms", "200"];
-    const ports = ["--listen", "127.0.0.1:0", "--console-listen", "127.0.0.1:0", ...gossip];
-    return this.start("serve", "--name", name, "--data-dir", join(this.folder, name), ...ports, ...args);
+    return super.node(name, "--console-listen", "127.0.0.1:0", ...gossip, ...args);
   }
 
   /**
@@ -93,7 +42,7 @@ export class World {
     page.on("pageerror", (error) => faults.push(error.stack ?? error.message));
     page.on("dialog", (dialog) => faults.push(`a dialog: ${dialog.message()}`));
     page.on("console", (line) => /Content Security|Trusted/.test(line.text()) && faults.push(line.text()));
-    this.#ends.push(() => browser.close());
+    this.ends.push(() => browser.close());
     page.setDefaultTimeout(PATIENCE_MS);
     await page.goto(url);
     return { page, inspect: (/** @type {string} */ name) => inspect(page, name, faults) };
