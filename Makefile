@@ -57,7 +57,7 @@ test-console:
 test-clients: python-client
 	@scripts/setup.sh nginx npm
 	scripts/cargo.sh lean build --bin dynamokv --example conformance-driver
-	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && DYNAMOKV=../../target/debug/dynamokv npm test
+	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && npm test
 	target/python/bin/python tests/clients/test_python.py target/debug/dynamokv
 	target/python/bin/python tests/clients/test_python_failures.py
 	target/python/bin/python tests/clients/test_reference.py
@@ -108,6 +108,7 @@ accept:
 	@scripts/setup.sh c++ libclang
 	ACCEPT_ADDITIONS=1 scripts/cargo.sh lean test --test compatibility
 	scripts/public_api.py accept
+	scripts/inner_items.py
 
 # Formats, and applies what clippy can mend by itself.
 fix:

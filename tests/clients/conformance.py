@@ -27,7 +27,7 @@ import lossy
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent))
 import nginx
-from processes import PATIENCE_S, Cluster, await_that, cluster, free_address
+from harness.processes import PATIENCE_S, Cluster, await_that, cluster, free_address
 
 Step = dict[str, Any]
 CLIENTS = HERE.parent.parent / "clients"

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from processes import await_that, free_address, running
+from harness.processes import await_that, free_address, running
 
 SETTINGS = {
     "nginx": "",

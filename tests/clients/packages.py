@@ -20,7 +20,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent))
-from processes import Cluster, await_that, cluster, free_address
+from harness.processes import Cluster, await_that, cluster, free_address
 
 CLIENTS = HERE.parent.parent / "clients"
 REFERENCE = CLIENTS.parent / "docs/reference/clients.md"

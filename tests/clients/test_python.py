@@ -22,7 +22,7 @@ import dynamokv as kv
 import lossy
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
-from processes import PATIENCE_S, await_that, cluster, free_address
+from harness.processes import PATIENCE_S, await_that, cluster, free_address
 
 PROGRAM = str(Path(sys.argv.pop(1)).resolve())
 # A call that waits for this has not found its cause.

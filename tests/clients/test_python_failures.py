@@ -18,7 +18,7 @@ from unittest.mock import patch
 import dynamokv as kv
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
-from processes import PATIENCE_S, await_that, free_address
+from harness.processes import PATIENCE_S, await_that, free_address
 
 Request = BaseHTTPRequestHandler
 

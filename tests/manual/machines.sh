@@ -7,7 +7,7 @@
 set -euo pipefail
 umask 022
 root=$(dirname "$0")/../..
-. "$root/tests/common.sh"
+. "$root/tests/harness/common.sh"
 
 command -v mmdebstrap >/dev/null || skip "machines need Debian or a relative, and mmdebstrap"
 if [ "$(id -u)" -ne 0 ]; then
@@ -21,7 +21,7 @@ fi
 program=$1
 work=$(mktemp -d)
 system=$work/system
-. "$root/tests/release/machines.sh"
+. "$root/tests/harness/machines.sh"
 addresses=([db1]=10.0.0.1 [db2]=10.0.0.2 [db3]=10.0.0.3 [admin]=10.0.0.9)
 
 clean_up() {

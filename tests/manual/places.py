@@ -9,7 +9,7 @@ from shell import Shell
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests"))
-from network import isolate
+from harness.network import isolate
 
 # nginx writes to these folders unless its configuration names others.
 NGINX_FOLDERS = [Path("/run"), Path("/var/lib/nginx"), Path("/var/log/nginx")]

@@ -21,7 +21,7 @@ from reader import Reader
 PAGES = ("README.md", "docs/start/*.md", "docs/guides/*.md")
 # This page compiles for minutes, so it runs only when it is named.
 EMBEDDING = ROOT / "docs/guides/embedding.md"
-# The exit status of a test that this machine cannot run, as in tests/common.sh.
+# The exit status of a test that this machine cannot run, as in tests/harness/common.sh.
 SKIPPED = 77
 VERDICTS = {0: "ok", SKIPPED: "not checked"}
 

@@ -4,8 +4,8 @@
 #   tests/release/archive.sh ARCHIVE
 set -euo pipefail
 tests=$(dirname "$0")/..
-# shellcheck source=tests/common.sh
-. "$tests/common.sh"
+# shellcheck source=tests/harness/common.sh
+. "$tests/harness/common.sh"
 prefix=$(mktemp -d)
 trap 'rm -rf "$prefix"' EXIT
 
@@ -18,4 +18,4 @@ done
 bash -c '. share/bash-completion/completions/dynamokv && complete -p dynamokv' >/dev/null
 bin/dynamokv serve --single --config share/doc/dynamokv/examples/dynamokv.toml --print-config >/dev/null
 cd "$OLDPWD"
-"$tests/restart.py" "$prefix/bin/dynamokv" rocksdb log
+"$tests/release/restart.py" "$prefix/bin/dynamokv" rocksdb log

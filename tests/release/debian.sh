@@ -9,8 +9,8 @@ set -euo pipefail
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
-. tests/common.sh
-. tests/release/machines.sh
+. tests/harness/common.sh
+. tests/harness/machines.sh
 
 clean_up() {
     local code=$?

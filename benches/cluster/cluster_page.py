@@ -1,0 +1,475 @@
+#!/usr/bin/env python3
+"""Writes the part `engines` of docs/reference/benchmarks.md from the results that run.sh keeps.
+
+describe RESULTS DISK NAME=VALUE...   records the machine, the disk of a folder, and the settings
+write RESULTS FOLDER                  writes the page and its charts, usually to `docs/reference`
+"""
+
+import datetime
+import json
+import math
+import os
+import platform
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+import textwrap
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+Run = dict[str, Any]
+Figure = Callable[[Run], float]
+
+STORES = {
+    "log": "DynamoKV, `log`",
+    "rocksdb": "DynamoKV, `rocksdb`",
+    "redis": "Redis",
+    "etcd": "etcd",
+}
+ENGINES = {"log": "#0969da", "rocksdb": "#bc4c00"}
+ACTIONS = {"put": "update", "get": "read"}
+GREY, RULE = "#8c959f", "#d1d9e0"
+WIDTH = 760
+ROOT = Path(__file__).resolve().parents[2]
+DOCS = ROOT / "docs/reference"
+
+# -- The machine
+
+
+def output(*command: str) -> str:
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+def version(program: str) -> str:
+    found = re.search(r"\d+\.\d+\.\d+", output(program, "--version"))
+    return found[0] if found else "of unknown version"
+
+
+def fdatasync_ms(folder: str) -> float:
+    """Returns the median time to append 1 KiB to a file and sync it."""
+    times = []
+    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+        for _ in range(500):
+            begun = time.perf_counter()
+            file.write(os.urandom(1024))
+            os.fdatasync(file)
+            times.append(time.perf_counter() - begun)
+    return statistics.median(times) * 1_000
+
+
+def machine(disk: str) -> dict[str, Any]:
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    return {
+        "cores": len(os.sched_getaffinity(0)),
+        "processor": model[1] if model else platform.machine(),
+        "memory_gib": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30,
+        "system": f"{platform.system()} {platform.release().partition('-')[0]}",
+        "file_system": output("df", "--output=fstype", disk).split()[-1],
+        "fdatasync_ms": fdatasync_ms(disk),
+        "date": str(datetime.datetime.now(datetime.UTC).date()),
+    }
+
+
+def describe(results: str, disk: str, *settings: str) -> None:
+    about = {
+        **machine(disk),
+        "redis": version("redis-server"),
+        "etcd": version("etcd"),
+        **dict(setting.split("=", 1) for setting in settings),
+    }
+    Path(results, "about.json").write_text(json.dumps(about, indent=2) + "\n")
+
+
+# -- The results
+
+
+class Spread(NamedTuple):
+    median: float
+    least: float
+    most: float
+
+    def __str__(self) -> str:
+        return f"{number(self.median)} ({number(self.least)}–{number(self.most)})"
+
+
+class Results:
+    """The runs in a folder of files that are named STORE-LOAD-REPETITION.json."""
+
+    def __init__(self, folder: Path) -> None:
+        self.about: dict[str, Any] = json.loads((folder / "about.json").read_text())
+        self.engines: list[str] = self.about["engines"].split()
+        self.stores = [*self.engines, "redis", "etcd"]
+        self.runs: dict[tuple[str, str, str], list[Run]] = {}
+        for store in self.stores:
+            for load in ("pipelined", "lone"):
+                for repetition in range(1, int(self.about["times"]) + 1):
+                    for run in read(folder / f"{store}-{load}-{repetition}.json"):
+                        workload = run["name"].partition(",")[0]
+                        self.runs.setdefault((store, load, workload), []).append(run)
+        for engine in self.engines:
+            self.runs[engine, "tail", "a"] = read(folder / f"{engine}-tail-1.json")
+
+    def spread(self, store: str, load: str, workload: str, figure: Figure) -> Spread:
+        values = [figure(run) for run in self.runs[store, load, workload]]
+        return Spread(statistics.median(values), min(values), max(values))
+
+    def tail(self, engine: str) -> Run:
+        return self.runs[engine, "tail", "a"][0]
+
+    def tail_latency(self, engine: str, workload: str) -> dict[str, Any]:
+        actions = self.tail(engine)["actions"]
+        return next(
+            dict(each["latency"])
+            for each in actions
+            if each["action"] == ACTIONS[workload]
+        )
+
+
+def read(path: Path) -> list[Run]:
+    if not path.exists():
+        raise SystemExit(
+            f"{path} is missing: let benches/cluster/run.sh run to its end"
+        )
+    return list(json.loads(path.read_text())["runs"])
+
+
+def thousands_a_second(run: Run) -> float:
+    return float(run["throughput"]) / 1_000
+
+
+def cpu_us(run: Run) -> float:
+    return float(run["cpu"]["servers_ms_per_operation"]) * 1_000
+
+
+def median_ms(run: Run) -> float:
+    return float(run["actions"][0]["latency"]["p50_us"]) / 1_000
+
+
+def number(value: float) -> str:
+    """Rounds to two digits, or to a whole number from 10 on."""
+    rounded = float(f"{value:.2g}")
+    if rounded >= 10 or rounded == 0:
+        return f"{value:,.0f}"
+    return f"{rounded:.{1 - math.floor(math.log10(rounded))}f}"
+
+
+# -- The charts
+
+
+def svg(title: str, height: int, parts: Sequence[str]) -> str:
+    """Returns a picture with a background of its own, which suits light and dark pages."""
+    head = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" '
+        f'viewBox="0 0 {WIDTH} {height}" role="img" font-family="Helvetica, Arial, sans-serif" '
+        'font-size="14" fill="#1f2328">'
+    )
+    background = (
+        f'<rect x=".5" y=".5" width="{WIDTH - 1}" height="{height - 1}" rx="10" '
+        f'fill="#f6f8fa" stroke="{RULE}"/>'
+    )
+    heading = f'<text x="18" y="28" font-weight="bold">{title}</text>'
+    return (
+        "\n  ".join([head, f"<title>{title}</title>", background, heading, *parts])
+        + "\n</svg>\n"
+    )
+
+
+def text(x: float, y: float, words: str, anchor: str = "start") -> str:
+    return f'<text x="{x:.0f}" y="{y:.0f}" text-anchor="{anchor}">{words.replace("`", "")}</text>'
+
+
+def line(path: str, colour: str, more: str = "") -> str:
+    return f'<path d="{path}" fill="none" stroke="{colour}"{more}/>'
+
+
+def cpu_chart(results: Results) -> str:
+    spreads = {
+        workload: [
+            results.spread(each, "pipelined", workload, cpu_us)
+            for each in results.stores
+        ]
+        for workload in ACTIONS
+    }
+    scale = 240 / max(spread.most for column in spreads.values() for spread in column)
+    rows = [80 + 28 * at for at in range(len(results.stores))]
+    parts = [text(18, y + 5, STORES[store]) for store, y in zip(results.stores, rows)]
+    for left, (workload, column) in zip((165, 465), spreads.items()):
+        parts.append(text(left, 58, workload))
+        for store, y, spread in zip(results.stores, rows, column):
+            median, least, most = (left + scale * each for each in spread)
+            parts += [
+                line(
+                    f"M{left} {y}H{median:.1f}",
+                    ENGINES.get(store, GREY),
+                    ' stroke-width="18"',
+                ),
+                line(f"M{least:.1f} {y - 4}v8m0 -4H{most:.1f}m0 -4v8", "#1f2328"),
+                text(most + 7, y + 5, number(spread.median)),
+            ]
+    title = "CPU time of three servers for a pipelined request, in µs: median and range"
+    return svg(title, rows[-1] + 26, parts)
+
+
+def tail_chart(results: Results) -> str:
+    """Draws latency over percentile, both on logarithmic scales."""
+    left, right, top, bottom, nines = 75, 590, 50, 230, 4
+    curves = {}
+    for engine in results.engines:
+        for workload in ACTIONS:
+            latency = results.tail_latency(engine, workload)
+            points = [
+                point for point in latency["curve"] if 0.5 <= point[0] < 1 - 10**-nines
+            ]
+            points.append((1 - 10**-nines, latency["p99_99_us"]))
+            curves[engine, workload] = [
+                (share, max(us, 1) / 1_000) for share, us in points
+            ]
+    times = [math.log10(ms) for curve in curves.values() for _, ms in curve]
+    low, high = math.floor(min(times)), math.floor(max(times)) + 1
+
+    def x(share: float) -> float:
+        return left + (right - left) * math.log(2 * (1 - share)) / math.log(
+            2 * 10**-nines
+        )
+
+    def y(ms: float) -> float:
+        return bottom - (bottom - top) * (math.log10(ms) - low) / (high - low)
+
+    parts = []
+    for ms in (10.0**power for power in range(low, high + 1)):
+        parts.append(line(f"M{left} {y(ms):.1f}H{right}", RULE))
+        parts.append(text(left - 8, y(ms) + 5, f"{ms:,g} ms", "end"))
+    for share in (0.5, 0.9, 0.99, 0.999, 0.9999):
+        parts.append(line(f"M{x(share):.1f} {top}V{bottom}", RULE))
+        parts.append(text(x(share), bottom + 22, f"{share * 100:g} %", "middle"))
+    for at, ((engine, workload), curve) in enumerate(curves.items()):
+        style = ' stroke-width="2"' + (
+            ' stroke-dasharray="5 3"' if workload == "get" else ""
+        )
+        path = "M" + " ".join(f"{x(share):.1f},{y(ms):.1f}" for share, ms in curve)
+        parts += [
+            line(path, ENGINES[engine], style),
+            line(f"M{right + 20} {top + 10 + 24 * at}h29", ENGINES[engine], style),
+            text(right + 57, top + 15 + 24 * at, f"{workload}, {engine}"),
+        ]
+    title = f"Latency by percentile, at {float(results.about['rate']):,.0f} requests a second"
+    return svg(title, bottom + 38, parts)
+
+
+# -- The page
+
+
+def table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    lines = ["| " + " | ".join(cells) + " |" for cells in (head, *rows)]
+    return "\n".join([lines[0], "|---|" + "--:|" * (len(head) - 1), *lines[1:]])
+
+
+def comparison(results: Results, load: str, columns: dict[str, Figure]) -> str:
+    """Returns a table of all stores. A heading has `{}` for the workload."""
+    cells = [
+        (head, each, figure) for head, figure in columns.items() for each in ACTIONS
+    ]
+    rows = [
+        [
+            STORES[store],
+            *(str(results.spread(store, load, each, of)) for _, each, of in cells),
+        ]
+        for store in results.stores
+    ]
+    return table(["", *(head.format(each) for head, each, _ in cells)], rows)
+
+
+def tails(results: Results) -> str:
+    columns = {
+        "p50": "50 %",
+        "p99": "99 %",
+        "p99_9": "99.9 %",
+        "p99_99": "99.99 %",
+        "max": "maximum",
+    }
+    rows = []
+    for engine in results.engines:
+        for workload in ACTIONS:
+            latency = results.tail_latency(engine, workload)
+            times = (number(latency[f"{name}_us"] / 1_000) for name in columns)
+            rows.append([f"{workload}, `{engine}`", *times])
+    return table(["ms", *columns.values()], rows)
+
+
+def ratios(results: Results) -> str:
+    """Returns the CPU time of the engine `log` by that of the other stores, as sentences."""
+
+    def ratio(workload: str, other: str) -> str:
+        ours, theirs = (
+            results.spread(s, "pipelined", workload, cpu_us) for s in ("log", other)
+        )
+        return number(ours.median / theirs.median)
+
+    return (
+        f"On `log`, a put takes {ratio('put', 'redis')} times the CPU time of Redis and "
+        f"{ratio('put', 'etcd')} times that of etcd. For a get the factors are "
+        f"{ratio('get', 'redis')} and {ratio('get', 'etcd')}."
+    )
+
+
+def failures(results: Results) -> str:
+    counts = {
+        f"{STORES[store]}, {load}, workload `{workload}`": count
+        for (store, load, workload), runs in results.runs.items()
+        if (count := sum(run["failed"] + run["unsent"] for run in runs))
+    }
+    listed = "; ".join(f"{count:,} of {name}" for name, count in counts.items())
+    return (
+        f"**Requests failed or were never sent:** {listed}."
+        if counts
+        else "No request failed."
+    )
+
+
+def wrapped(block: str) -> str:
+    """Wraps a paragraph or the items of a list. Leaves any other block as it is."""
+    if block.startswith(("#", "|", "```", "![")):
+        return block
+    is_list = block.startswith("- ")
+    wrapper = textwrap.TextWrapper(
+        100,
+        subsequent_indent="  " * is_list,
+        break_on_hyphens=False,
+        break_long_words=False,
+    )
+    items = re.split(r"\n(?=- )", block)
+    return "\n".join(wrapper.fill(" ".join(item.split())) for item in items)
+
+
+def provenance(about: dict[str, Any]) -> str:
+    """Returns the sentences that name the commit and the machine of a part."""
+    trial = "**This is a trial: its runs are too short to compare.**"
+    return f"""\
+These figures are from commit {about["commit"]}, measured on {about["date"]}. The machine has
+{about["cores"]} cores ({about["processor"]}) and {about["memory_gib"]:.0f} GiB of memory, and runs
+{about["system"]}. An `fdatasync` of 1 KiB takes {number(about["fdatasync_ms"])} ms on its disk
+({about["file_system"]}). {trial if about["trial"] else ""}"""
+
+
+def with_part(folder: Path, name: str, part: str) -> str:
+    """Returns the page of a folder, or else that of `docs/reference`, with one part replaced."""
+    path = folder / "benchmarks.md"
+    if not path.exists():
+        path = DOCS / path.name
+
+    begin = f"<!-- begin generated: {name} -->"
+    end = f"<!-- end generated: {name} -->"
+    before, _, rest = path.read_text(encoding="utf-8").partition(begin)
+    _, found, after = rest.partition(end)
+    if not found:
+        raise SystemExit(f"{path} has no place for a part: add {begin} and {end}")
+
+    blocks = map(wrapped, part.strip().split("\n\n"))
+    return "\n\n".join([before + begin, *blocks, end + after])
+
+
+def page(results: Results) -> str:
+    about = results.about
+    warning = (
+        ""
+        if "rocksdb" in results.engines
+        else "**The program was built without RocksDB.**"
+    )
+    lag_ms = (
+        max(results.tail(engine)["lag"]["p99_us"] for engine in results.engines) / 1_000
+    )
+    pipelined: dict[str, Figure] = {
+        "{}s per second, thousands": thousands_a_second,
+        "CPU of a {}, µs": cpu_us,
+    }
+    lone: dict[str, Figure] = {
+        "latency of a {}, ms": median_ms,
+        "CPU of a {}, µs": cpu_us,
+    }
+    return f"""\
+{provenance(about)} {warning}
+
+### What is compared?
+
+Each store has three servers, which share the machine with the load tool and talk over loopback.
+Values have {int(about["value"]):,} bytes, and keys are chosen uniformly.
+
+| | a put is acknowledged after | a get asks |
+|---|---|---|
+| DynamoKV, N = 3, R = W = 2, `durability = sync` | an fsync on 2 of 3 | 2 of 3 |
+| Redis {about["redis"]}, `appendfsync always`, `WAIT 1` | an fsync on 2 of 3 | the primary alone |
+| etcd {about["etcd"]} | an fsync on 2 of 3 | the leader and a majority |
+
+DynamoKV runs with each of its [engines](deployment.md#storage-engines), configured for
+[nodes that share a machine](deployment.md#several-nodes-on-one-machine). Each put passes the
+context of the key's last response.
+
+The stores take turns, each time on new servers. A figure is the median of {about["times"]} runs,
+with the range in brackets. Where two ranges overlap, a difference may be chance.
+CPU time is the sum over the three servers, kernel included. {failures(results)}
+
+### What does a request cost under load?
+
+{about["in_flight"]} requests are in flight, on {int(about["keys"]):,} keys, for
+{about["seconds"]} s per run. All clients pipeline over three connections. The Redis client sends
+a third of the requests at once on each, with one `WAIT` for all their puts. The etcd client
+multiplexes calls over HTTP/2.
+
+{comparison(results, "pipelined", pipelined)}
+
+![CPU time of a pipelined put and get, for each store](benchmarks-cpu.svg)
+
+{ratios(results)} Throughput also depends on the load tool, which takes its share of the cores.
+
+### How long does a single request take?
+
+Each client waits for a response before it sends the next request. A run takes
+{about["lone_seconds"]} s, on {int(about["lone_keys"]):,} keys. Its latency is the median of its
+requests.
+
+{comparison(results, "lone", lone)}
+
+A single request shares no system call, wake-up or fsync with others, so it takes more CPU time.
+
+### How slow are the slowest requests?
+
+{float(about["rate"]):,.0f} requests a second arrive at random times, half of them puts, for
+{about["tail_seconds"]} s: one run for each engine, on {int(about["keys"]):,} keys. Latency counts
+from the moment at which a request was due, so a stall counts for all requests that it delays.
+
+{tails(results)}
+
+![Latency of puts and gets by percentile, for each engine](benchmarks-tails.svg)
+
+These times include the delay of the load tool itself: it started 99 % of the requests within
+{number(lag_ms)} ms. The last two columns rest on a few requests each.
+"""
+
+
+def write(source: str, folder: str) -> None:
+    results = Results(Path(source))
+    files = {
+        "benchmarks.md": with_part(Path(folder), "engines", page(results)),
+        "benchmarks-cpu.svg": cpu_chart(results),
+        "benchmarks-tails.svg": tail_chart(results),
+    }
+    for name, content in files.items():
+        Path(folder, name).write_text(content, encoding="utf-8")
+
+
+def main() -> None:
+    match sys.argv[1:]:
+        case ["describe", results, disk, *settings]:
+            describe(results, disk, *settings)
+        case ["write", results, folder]:
+            write(results, folder)
+        case _:
+            sys.exit(__doc__)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""What the scripts of tests/ and benches/cluster/ share."""
