@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dynamokv_replication::outbox::FileStore;
-use dynamokv_replication::{Config, Coordinator, FixedMembership, Hinted, Merge, NodeId};
+use dynamokv_replication::{Config, Coordinator, FixedMembership, Hinted, Merge, NodeId, Options};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
 
@@ -63,7 +63,9 @@ async fn main() -> Result<(), Error> {
     let lima = start("lima", &root, &tcp)?;
     tokio::spawn(tcp::serve(at_lima.listen(128)?, lima));
     let oslo = start("oslo", &root, &tcp)?;
-    oslo.put(7_u64, Bid(120, "Ada".to_owned())).await?;
+    let bid = Bid(120, "Ada".to_owned());
+    let sloppy = Options::default().sloppy();
+    oslo.put_with(7_u64, bid, sloppy).await?;
     println!("the bid is accepted, although pune is down");
 
     oslo.stop().await;
