@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_compose::{Node, Result, Settings, Transport, Versions};
+use dynamokv_compose::{Member, Node, Result, Settings, Transport, Versions};
+use dynamokv_gossip::Status;
+use dynamokv_ring::NodeId;
 use dynamokv_storage::{DEFAULT_KEYSPACE, Engine, ObjectKey};
 use tokio::time::{Instant, sleep};
 
@@ -12,13 +14,13 @@ use crate::cart::{self, Cart};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-type Name = &'static str;
+pub(crate) type Name = &'static str;
 type OpenEngine = Box<dyn Fn(Name) -> Result<Arc<dyn Engine>>>;
 
 pub(crate) struct Cluster<T> {
     open_engine: OpenEngine,
     transport: T,
-    /// The running nodes. Removing one crashes it.
+    /// The running nodes.
     pub(crate) nodes: BTreeMap<Name, Node>,
     /// The items whose writes were acknowledged, by key.
     pub(crate) carts: BTreeMap<String, Cart>,
@@ -39,18 +41,29 @@ impl<T: Transport> Cluster<T> {
 
     /// Starts a node, or starts it again on its data.
     pub(crate) async fn start(&mut self, name: Name) -> Result<()> {
-        // The last requests of a crashed node may still have its engine open.
-        let engine = eventually(async || (self.open_engine)(name)).await?;
-
         let addresses = self.nodes.values().map(Node::address);
         let settings = Settings {
             listen: "127.0.0.1:0".to_owned(),
             seeds: addresses.map(String::from).collect(),
             bootstrap: self.nodes.is_empty(),
         };
+        self.start_with(name, settings).await
+    }
+
+    pub(crate) async fn start_with(&mut self, name: Name, settings: Settings) -> Result<()> {
+        // The last requests of a crashed node may still have its engine open.
+        let engine = eventually(async || (self.open_engine)(name)).await?;
+
         let node = Node::start(settings, engine, &self.transport).await?;
         self.nodes.insert(name, node);
         Ok(())
+    }
+
+    /// Crashes a node, and returns its id.
+    pub(crate) fn crash(&mut self, name: Name) -> NodeId {
+        let id = self.nodes[name].view().me;
+        self.nodes.remove(name);
+        id
     }
 
     /// Adds an item to a cart through one node, and repeats that after a failure.
@@ -64,11 +77,11 @@ impl<T: Transport> Cluster<T> {
         Ok(())
     }
 
-    /// Returns whether each node has finished the joins of all others, and takes them for live.
+    /// Returns whether the running nodes, and no others, are live members for each of them.
     pub(crate) fn is_joined(&self) -> bool {
-        let count = self.nodes.len();
-        let mut views = self.nodes.values().map(Node::view);
-        views.all(|view| view.current.members().len() == count && view.live.len() == count)
+        let is_up = |member: &Member| member.status == Status::Up && member.is_live;
+        let mut lists = self.nodes.values().map(Node::members);
+        lists.all(|list| list.len() == self.nodes.len() && list.iter().all(is_up))
     }
 
     /// Waits until each cart is complete on all its owners and on no other node, and no hint is

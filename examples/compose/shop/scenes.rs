@@ -1,4 +1,4 @@
-//! Five scenes, each of which checks what it prints.
+//! Six scenes, each of which checks what it prints.
 
 use dynamokv_compose::{Node, Result, Transport};
 use dynamokv_coordinator::Bytes;
@@ -15,6 +15,7 @@ pub(crate) async fn play(mut cluster: Cluster<impl Transport>) -> Result<()> {
     join(&mut cluster).await?;
     fail(&mut cluster).await?;
     recover(&mut cluster).await?;
+    replace(&mut cluster).await?;
     merge_siblings(&cluster).await
 }
 
@@ -58,7 +59,7 @@ async fn join(cluster: &mut Cluster<impl Transport>) -> Result<()> {
 
 async fn fail(cluster: &mut Cluster<impl Transport>) -> Result<()> {
     let missed = carts_on(&cluster.nodes["oslo"])? as u64;
-    cluster.nodes.remove("oslo");
+    cluster.crash("oslo");
 
     for number in 0..CARTS {
         cluster.add("pune", &key(number), "milk").await?;
@@ -77,6 +78,16 @@ async fn recover(cluster: &mut Cluster<impl Transport>) -> Result<()> {
     Ok(())
 }
 
+async fn replace(cluster: &mut Cluster<impl Transport>) -> Result<()> {
+    let lost = cluster.crash("pune");
+    cluster.start("faro").await?;
+    cluster.nodes["lima"].remove(lost).await?;
+    cluster.settle().await?;
+
+    println!("replace    pune lost its disk and faro took its place; each cart has 3 copies");
+    Ok(())
+}
+
 async fn merge_siblings(cluster: &Cluster<impl Transport>) -> Result<()> {
     // Neither write has seen the other.
     for (name, item) in [("oslo", "tea"), ("cork", "jam")] {
@@ -89,7 +100,7 @@ async fn merge_siblings(cluster: &Cluster<impl Transport>) -> Result<()> {
     eventually(async || {
         let add_rice = |siblings: &[Bytes]| cart::with_item(siblings, "rice");
         lima.update("family", add_rice).await?;
-        check_siblings(&cluster.nodes["pune"], &["jam\nrice\ntea"]).await
+        check_siblings(&cluster.nodes["faro"], &["jam\nrice\ntea"]).await
     })
     .await?;
 
@@ -110,7 +121,7 @@ fn key(number: usize) -> String {
     format!("cart {number}")
 }
 
-fn carts_on(node: &Node) -> Result<usize> {
+pub(crate) fn carts_on(node: &Node) -> Result<usize> {
     let page = node
         .store()
         .scan(TokenRange::ALL, None, CARTS, usize::MAX)?;

@@ -43,6 +43,7 @@ impl Node {
     }
 
     pub(crate) async fn read(&self, key: &str, degrade: Degrade) -> Result<Versions, Error> {
+        self.check_member()?;
         let request = GetRequest {
             key: ObjectKey::new(DEFAULT_KEYSPACE, key.to_owned())?,
             options: Options::default(),
@@ -62,9 +63,21 @@ impl Node {
         value: Option<Bytes>,
         seen: CausalContext,
     ) -> Result<(), Error> {
+        self.check_member()?;
         let key = ObjectKey::new(DEFAULT_KEYSPACE, key.to_owned())?;
         let request = PutRequest::new(key, value, seen);
         self.parts.coordinator.put(request).await?;
+        Ok(())
+    }
+
+    /// A change waits only for the requests of members. And a node that is alone in its ring may
+    /// have lost its disk, and created a second cluster in which all keys are absent.
+    fn check_member(&self) -> Result<(), Error> {
+        let view = self.view();
+        let is_alone = view.current.members().len() < QUORUM.get();
+        if is_alone || !view.has_member(view.me) || *self.parts.is_removed.borrow() {
+            return Err(Error::NotMember);
+        }
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! `dynamokv-handoff`: hints go to a node that is back, and partitions to a node that joins. The
+//! `dynamokv-handoff`: hints go to a node that is back, and partitions to their new owners. The
 //! crate decides what is due, and these loops send it.
 //!
 //! Invariant: a node deletes a copy only when its recipients have exactly that state on disk.
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::ClusterFacts;
+use dynamokv_gossip::{ClusterFacts, Gossip};
 use dynamokv_handoff::{
     Delivered, Delivery, DeliveryConfig, DeliveryJob, HintLog, HintPage, PageFetch, PageLimits,
     StoredPage, Transfer, TransferConfig, gained_partitions,
@@ -23,23 +23,18 @@ const PAGE_ITEMS: usize = 128;
 const PAGE_BYTES: usize = 1 << 20;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends the hints of each node as soon as it is live.
+/// Sends the hints of each node as soon as it is live. Those of a removed node go to the owners.
 pub(crate) async fn deliver_hints(parts: Arc<Parts>) {
     let mut delivery = Delivery::new(DeliveryConfig::default());
-    let mut were_live = Arc::new(BTreeSet::new());
     loop {
         // Tell the scheduler what has happened.
-        let live = parts.routing.view().live.clone();
-        for back in live.difference(&were_live) {
-            delivery.on_up(*back);
-        }
-        for gone in were_live.difference(&live) {
-            delivery.on_down(*gone);
-        }
+        let view = parts.routing.view();
+        let mut targets = parts.hints.targets();
+        targets.retain(|target| view.live.contains(target) || !view.has_member(*target));
+        delivery.set_reachable(targets);
         for target in parts.hints.take_marked() {
             delivery.on_marked(target);
         }
-        were_live = live;
 
         let Some(job) = delivery.poll(now()) else {
             pause(delivery.next_wakeup(now())).await;
@@ -63,7 +58,7 @@ async fn deliver_page(parts: &Parts, job: &DeliveryJob) -> Result<Delivered> {
     };
     let HintPage { page, pending } = parts.hints.batch(job, &limits)?;
 
-    // A join waits for this delivery as it does for a write, so the recipients stay the right ones.
+    // A change waits for this delivery as for a write, so the recipients stay the right ones.
     let (_in_progress, view) = parts.coordinator.begin();
     let accepted = parts
         .peers
@@ -80,11 +75,21 @@ pub(crate) async fn fetch_gained_partitions(parts: &Parts, facts: &ClusterFacts)
     let me = parts.routing.view().me;
     let current = facts.current_ring()?;
     let next = facts.next_ring()?.ok_or("no change is open")?;
-    let gains = gained_partitions(&current, &next, me, QUORUM, &BTreeSet::new())?;
+
+    // In place of a removed owner, enough others are read to find each acknowledged write.
+    let given_up = parts.gossip.with(|gossip| gossip.given_up());
+    let gains = gained_partitions(&current, &next, me, QUORUM, &given_up)?;
+    let is_outdated = |gossip: &mut Gossip| {
+        gossip.given_up() != given_up || gossip.facts() != Some(facts) || gossip.is_removed()
+    };
 
     let mut transfer = Transfer::new(TransferConfig::default(), gains);
     let mut reported = BTreeSet::new();
     while !transfer.is_complete() {
+        if parts.gossip.with(is_outdated) {
+            return Err("a node was removed, so the transfer is planned again".into());
+        }
+
         let Some(fetch) = transfer.poll(now()) else {
             pause(transfer.next_wakeup(now())).await;
             continue;
@@ -119,7 +124,7 @@ async fn fetch_page(parts: &Parts, fetch: &PageFetch) -> Result<StoredPage> {
     Ok(page.into())
 }
 
-/// Gives away the keys that this node no longer owns: at the start, and after each join.
+/// Gives away the keys that this node no longer owns: at the start, and after each change.
 pub(crate) async fn clean_up(parts: Arc<Parts>) {
     loop {
         let view = parts.routing.view();

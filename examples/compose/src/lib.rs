@@ -1,9 +1,10 @@
-//! The node of a small Dynamo. Each module uses the crate of its name, and [`Node::start`] joins
-//! them. `docs/guides/embedding.md` walks through it.
+//! The node of a small Dynamo. Seven modules use the crate of their name, and [`Node::start`] joins
+//! them. `docs/internals/example-node.md` walks through it.
 
 mod coordinator; // Reads and writes by quorums.
 mod gossip; // Finds the other nodes, and agrees with them on who is a member.
 mod handoff; // Moves data to its owners.
+mod members; // Lets an operator list the nodes, and remove dead ones.
 mod ring; // Says which nodes own a key.
 mod rpc; // Connects the nodes.
 mod storage; // Keeps what must survive a restart.
@@ -19,12 +20,14 @@ use dynamokv_gossip::GossipHandle;
 use dynamokv_handoff::{HintBounds, HintLog};
 use dynamokv_rpc::{Peers, RunningServer};
 use dynamokv_storage::{Engine, ObjectStore};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::coordinator::Coordinator;
 use crate::ring::Routing;
 use crate::storage::Saved;
 
+pub use crate::members::Member;
 pub use crate::rpc::{Tcp, Transport};
 pub use crate::vclock::Versions;
 
@@ -39,6 +42,8 @@ const QUORUM: NonZeroUsize = NonZeroUsize::new(REPLICAS / 2 + 1).unwrap();
 /// Interval of gossip and of the workers.
 const TICK: Duration = Duration::from_millis(200);
 
+const REMOVED: &str = "the cluster has gone on without this node; start it on an empty disk";
+
 /// A result with the error of any of the crates.
 pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
@@ -46,9 +51,10 @@ pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::
 pub struct Settings {
     /// The `host:port` to listen at, which the other nodes must be able to reach.
     pub listen: String,
-    /// Addresses of other nodes. One that answers is enough.
+    /// Addresses of nodes, which may include this one. To join, one that answers is enough.
     pub seeds: Vec<String>,
-    /// Whether this node creates the cluster, unless its engine has one. Only one node may.
+    /// Whether this node creates the cluster, once all seeds have answered that they know none.
+    /// Only one node may.
     pub bootstrap: bool,
 }
 
@@ -56,8 +62,7 @@ pub struct Settings {
 pub struct Node {
     parts: Arc<Parts>,
     address: String,
-    _server: RunningServer,
-    _workers: JoinSet<()>,
+    _running: JoinSet<()>,
 }
 
 /// What the requests and the workers of a node share.
@@ -68,11 +73,12 @@ struct Parts {
     routing: Arc<Routing>,
     peers: Arc<Peers>,
     coordinator: Coordinator,
+    is_removed: watch::Sender<bool>,
 }
 
 impl Node {
     /// Starts a node. On an empty engine it is a new node, which joins the cluster. Otherwise it
-    /// continues where it stopped, also in the middle of a join.
+    /// continues where it stopped, also in the middle of a change of the members.
     pub async fn start(
         settings: Settings,
         engine: Arc<dyn Engine>,
@@ -83,10 +89,10 @@ impl Node {
         // Load what the disk has.
         let store = storage::open(engine)?;
         let hints = Arc::new(HintLog::open(store.clone(), HintBounds::default())?);
-        let mut saved = Saved::load(&store)?;
+        let saved = Saved::load(&store)?;
 
         // Build each part on those before it.
-        let gossip = gossip::new(&store, &address, settings.seeds)?;
+        let gossip = gossip::new(&store, &address, &settings.seeds)?;
         let routing = Arc::new(Routing::new(gossip.clone())?);
         let peers = Arc::new(transport.peers(Arc::new(gossip.clone())));
         let coordinator = coordinator::new(&store, &hints, &routing, &peers);
@@ -97,38 +103,38 @@ impl Node {
             routing,
             peers,
             coordinator,
+            is_removed: watch::Sender::new(false),
         });
 
         // Take this node's place in the cluster before any peer is answered.
-        if saved.is_none() && settings.bootstrap {
-            saved = Some(gossip::new_cluster(&parts)?);
-        }
         if let Some(saved) = &saved {
-            gossip::commit(&parts, saved).await?;
+            gossip::resume(&parts, saved).await?;
         }
 
-        let mut workers = JoinSet::new();
-        workers.spawn(gossip::exchange(parts.clone()));
-        workers.spawn(gossip::follow_changes(parts.clone(), saved));
-        workers.spawn(ring::follow_liveness(parts.routing.clone()));
-        workers.spawn(handoff::deliver_hints(parts.clone()));
-        workers.spawn(handoff::clean_up(parts.clone()));
-
+        let server = rpc::serve(&parts, listener);
+        let mut running = JoinSet::new();
+        running.spawn(run(parts.clone(), server, settings, saved));
         Ok(Self {
-            _server: rpc::serve(&parts, listener),
-            _workers: workers,
             parts,
             address,
+            _running: running,
         })
     }
 
-    /// Completes when this node is a member, and enough members are live for a quorum.
-    pub async fn ready(&self) {
+    /// Completes when this node is a member, and enough members are live for a quorum. Fails if
+    /// the node was removed.
+    pub async fn ready(&self) -> Result<()> {
         let is_ready = |view: &View| {
             let live = view.live.iter().filter(|id| view.current.contains(**id));
             view.current.contains(view.me) && live.count() >= QUORUM.get()
         };
-        self.parts.routing.until(is_ready).await;
+
+        let mut is_removed = self.parts.is_removed.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_removed.wait_for(|is_removed| *is_removed) => Err(REMOVED.into()),
+            () = self.parts.routing.until(is_ready) => Ok(()),
+        }
     }
 
     /// The address at which the other nodes reach this one.
@@ -150,6 +156,17 @@ impl Node {
     pub fn hints(&self) -> &HintLog {
         &self.parts.hints
     }
+}
+
+/// Keeps the server and the workers running until this node is removed.
+async fn run(parts: Arc<Parts>, _server: RunningServer, settings: Settings, saved: Option<Saved>) {
+    let mut workers = JoinSet::new();
+    workers.spawn(gossip::exchange(parts.clone()));
+    workers.spawn(ring::follow_liveness(parts.routing.clone()));
+    workers.spawn(handoff::deliver_hints(parts.clone()));
+    workers.spawn(handoff::clean_up(parts.clone()));
+
+    gossip::follow_changes(&parts, &settings, saved).await;
 }
 
 /// Reads tokio's clock, which a test can pause. The state machines read none themselves.

@@ -1,6 +1,6 @@
 //! `dynamokv-ring`: the members determine the ring, and the ring the owners of each key.
 //!
-//! A request is routed by a [`View`]: a snapshot of the ring, of the next ring during a join, and
+//! A request is routed by a [`View`]: a snapshot of the ring, of the next ring during a change, and
 //! of the live nodes. A node that is down stays in the ring, so a failure moves no data.
 
 use std::sync::Arc;
@@ -73,10 +73,7 @@ pub(crate) async fn follow_liveness(routing: Arc<Routing>) {
     news.mark_changed();
 
     while news.changed().await.is_ok() {
-        let live = gossip.with(|gossip| {
-            let known = gossip.members().map(|node| node.id);
-            known.filter(|id| gossip.is_live(*id)).collect()
-        });
+        let live = gossip.with(|gossip| gossip.live().collect());
         view.send_modify(|view| Arc::make_mut(view).live = Arc::new(live));
     }
 }

@@ -10,9 +10,11 @@ use crate::{Result, random};
 
 const FACTS: &str = "facts";
 const MARK: &str = "mark";
+const REMOVALS: &str = "removals";
 
 pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Arc<ObjectStore>> {
-    // The id belongs to the data, so an emptied disk cannot pass for the owner of the lost keys.
+    // The id belongs to the data. So an emptied disk is a new node, which neither answers for the
+    // lost keys nor gives a new write the version of an old one.
     let id = ObjectStore::owner(engine.as_ref())?.unwrap_or_else(random);
     let store = ObjectStore::open(engine, StoreOptions::new(id, random()))?;
 
@@ -28,6 +30,8 @@ pub(crate) struct Saved {
     pub(crate) facts: ClusterFacts,
     /// The last stage of a change that this node has entered.
     pub(crate) mark: Option<StageMark>,
+    /// The requests to remove dead nodes, as gossip spells them.
+    pub(crate) removals: String,
 }
 
 impl Saved {
@@ -42,18 +46,33 @@ impl Saved {
             Some(text) => Some(str::from_utf8(&text)?.parse()?),
             None => None,
         };
-        Ok(Some(Self { facts, mark }))
+        let removals = store.meta_get(REMOVALS)?.unwrap_or_default();
+        let removals = str::from_utf8(&removals)?.to_owned();
+        Ok(Some(Self {
+            facts,
+            mark,
+            removals,
+        }))
     }
 
-    /// Writes both fields or neither, and completes when they are on disk.
+    /// Writes all fields or none, and completes when they are on disk.
     pub(crate) async fn save(&self, store: &ObjectStore) -> Result<()> {
         let mut batch = Batch::new();
         ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(&self.facts));
         if let Some(mark) = self.mark {
             ObjectStore::stage_meta(&mut batch, MARK, mark.to_string());
         }
-
-        let written = store.write(batch)?;
-        Ok(store.wait_fsync(written).await?)
+        save_removals(store, batch, &self.removals).await
     }
+}
+
+/// Writes the requests for removals together with `batch`, and completes when both are on disk.
+pub(crate) async fn save_removals(
+    store: &ObjectStore,
+    mut batch: Batch,
+    removals: &str,
+) -> Result<()> {
+    ObjectStore::stage_meta(&mut batch, REMOVALS, removals.to_owned());
+    let written = store.write(batch)?;
+    Ok(store.wait_fsync(written).await?)
 }

@@ -5,6 +5,7 @@
 mod cart;
 #[path = "../../shop/cluster.rs"]
 mod cluster;
+mod losses;
 mod pipes;
 #[path = "../../shop/scenes.rs"]
 mod scenes;
@@ -25,7 +26,7 @@ use tokio::time::{advance, timeout};
 use crate::cluster::{Cluster, ensure, eventually};
 use crate::pipes::Pipes;
 
-const NAMES: [&str; 4] = ["oslo", "lima", "pune", "cork"];
+const NAMES: [&str; 6] = ["oslo", "lima", "pune", "cork", "faro", "baku"];
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn in_memory(transport: Pipes) -> Cluster<Pipes> {
@@ -53,11 +54,12 @@ async fn a_join_survives_crashes_of_a_member() -> Result<()> {
 async fn crash_at_each_stage(victim: &'static str) -> Result<()> {
     let mut cluster = in_memory(Pipes::default());
     scenes::replicate(&mut cluster).await?;
+    let change = next_change(&cluster);
     cluster.start("cork").await?;
 
     for stage in Stage::ALL {
-        reach(&cluster.nodes[victim], stage).await?;
-        cluster.nodes.remove(victim);
+        reach(&cluster.nodes[victim], change, stage).await?;
+        cluster.crash(victim);
 
         for number in 0..8 {
             let key = format!("cart {number}");
@@ -69,24 +71,28 @@ async fn crash_at_each_stage(victim: &'static str) -> Result<()> {
     cluster.settle().await
 }
 
-/// Waits until the node is at this stage of cork's join, or beyond it.
-async fn reach(node: &Node, stage: Stage) -> Result<()> {
+fn next_change(cluster: &Cluster<Pipes>) -> u64 {
+    cluster.nodes["lima"].view().fence.number + 1
+}
+
+/// Waits until the node is at this stage of a change, or beyond it.
+async fn reach(node: &Node, change: u64, stage: Stage) -> Result<()> {
     // A sleep would let several stages pass at one instant of virtual time.
     let reached = async {
-        while stage_in(&node.view()) < Some(stage) {
+        while stage_in(&node.view(), change) < Some(stage) {
             advance(Duration::from_millis(1)).await;
         }
     };
     Ok(timeout(MINUTE, reached).await?)
 }
 
-fn stage_in(view: &View) -> Option<Stage> {
-    if view.current.members().len() == NAMES.len() {
+fn stage_in(view: &View, change: u64) -> Option<Stage> {
+    if view.fence.number >= change {
         return Some(Stage::Finished);
     }
 
     Stage::ALL.into_iter().find(|&stage| {
-        view.fence.change() > view.fence.number
+        view.fence.change() == change
             && view.writes == Stage::writes_to(Some(stage))
             && view.reads == Stage::reads_from(Some(stage))
             && view.next_complete == (stage >= Stage::Streamed)
@@ -103,11 +109,12 @@ async fn check_read(cluster: &Cluster<Pipes>, through: &str, key: &str) -> Resul
 async fn a_new_node_has_its_keys_before_it_is_read() -> Result<()> {
     let mut cluster = in_memory(Pipes::default());
     scenes::replicate(&mut cluster).await?;
+    let change = next_change(&cluster);
     cluster.start("cork").await?;
 
     // Later on, the cleanup of the old owners would bring the keys too.
     let cork = &cluster.nodes["cork"];
-    reach(cork, Stage::Streamed).await?;
+    reach(cork, change, Stage::Streamed).await?;
     cluster.check_disk("cork")
 }
 
@@ -115,14 +122,14 @@ async fn a_new_node_has_its_keys_before_it_is_read() -> Result<()> {
 async fn members_data_and_hints_survive_a_crash_of_all_nodes() -> Result<()> {
     let mut cluster = in_memory(Pipes::default());
     scenes::replicate(&mut cluster).await?;
-    cluster.nodes.remove("pune");
+    cluster.crash("pune");
     cluster.add("oslo", "cart 0", "salt").await?;
     eventually(async || ensure(cluster.hints()? > 0, "no hint")).await?;
 
     cluster.nodes.clear();
     cluster.start("lima").await?;
     cluster.start("oslo").await?;
-    timeout(MINUTE, cluster.nodes["lima"].ready()).await?;
+    timeout(MINUTE, cluster.nodes["lima"].ready()).await??;
     check_read(&cluster, "lima", "cart 0").await?;
 
     cluster.start("pune").await?;
@@ -136,8 +143,8 @@ async fn any_two_nodes_take_an_update() -> Result<()> {
     cluster.start("cork").await?;
     cluster.settle().await?;
 
-    cluster.nodes.remove("oslo");
-    cluster.nodes.remove("pune");
+    cluster.crash("oslo");
+    cluster.crash("pune");
     let mut degraded = 0;
     for key in cluster.carts.clone().keys() {
         degraded += usize::from(cluster.nodes["lima"].get(key).await?.is_degraded);

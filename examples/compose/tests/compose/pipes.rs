@@ -14,9 +14,8 @@ pub(crate) struct Pipes(dynamokv_testkit::Pipes);
 impl Transport for Pipes {
     type Listener = PipeListener;
 
-    /// Each listener gets a new address.
-    async fn listen(&self, _: &str) -> io::Result<(PipeListener, String)> {
-        let port = self.0.open("127.0.0.1:0").await?;
+    async fn listen(&self, at: &str) -> io::Result<(PipeListener, String)> {
+        let port = self.0.open(at).await?;
         Ok((port.listener, port.address))
     }
 
