@@ -30,3 +30,5 @@ pub use program::{Answer, Program, Stamp};
 pub use reply::{Protocol, Reply};
 pub use request::{Parser, Received};
 pub use script::{Script, check_script};
+#[doc(hidden)]
+pub use value::Kind;

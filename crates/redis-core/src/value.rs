@@ -22,7 +22,7 @@ pub(crate) use scan::Scan;
 pub(crate) use set::Set;
 pub(crate) use sorted_set::{Scored, SortedSet};
 
-use self::records::Id;
+use self::records::{Extent, Id};
 use crate::cost;
 
 /// The media type of a collection is this, and the name of its kind.
@@ -30,7 +30,8 @@ const MEDIA_TYPE_PREFIX: &str = "application/vnd.dynamokv.";
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+#[doc(hidden)]
+pub enum Kind {
     String,
     Hash,
     Set,
@@ -41,9 +42,22 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) fn of(media_type: Option<&str>) -> Self {
         let name = media_type.and_then(|name| name.strip_prefix(MEDIA_TYPE_PREFIX));
-        let mut collections = [Self::Hash, Self::Set, Self::SortedSet, Self::List].into_iter();
-        let kind = name.and_then(|name| collections.find(|kind| kind.name() == name));
+        let kind = name.and_then(|name| Self::named(name.as_bytes()));
         kind.unwrap_or(Self::String)
+    }
+
+    /// Returns the kind that a reply to `TYPE` names.
+    pub fn named(name: &[u8]) -> Option<Self> {
+        let kinds = [
+            Self::Hash,
+            Self::Set,
+            Self::SortedSet,
+            Self::List,
+            Self::String,
+        ];
+        kinds
+            .into_iter()
+            .find(|kind| kind.name().as_bytes() == name)
     }
 
     /// The reply to `TYPE`.
@@ -60,16 +74,18 @@ impl Kind {
 
 /// A decoded hash, set, sorted set or list.
 pub(crate) trait Collection: Any + Debug + Send + Sync {
-    fn len(&self) -> usize;
-
-    /// The bytes of the encoding.
-    fn size(&self) -> usize;
-
-    /// The number of added elements for which it has memory.
-    #[cfg_attr(not(feature = "scripts"), expect(dead_code))]
-    fn slots(&self) -> usize;
+    fn extent(&self) -> Extent;
 
     fn encode(&self) -> Bytes;
+
+    fn len(&self) -> usize {
+        self.extent().len
+    }
+
+    /// The bytes of the encoding.
+    fn size(&self) -> usize {
+        self.extent().size
+    }
 }
 
 /// A type of collection.
@@ -144,7 +160,7 @@ impl Value {
         const SLOT_BYTES: usize = 96;
 
         match self {
-            Self::Decoded { collection, .. } => collection.slots() * SLOT_BYTES,
+            Self::Decoded { collection, .. } => collection.extent().slots * SLOT_BYTES,
             _ => 0,
         }
     }

@@ -1,9 +1,9 @@
 //! The memory of a reply that is put together from several requests.
 
+use dynamokv_redis_core::Program;
 use dynamokv_serve::{Account, Charge, Purpose};
 
 use crate::fault::Fault;
-use crate::several::check_length;
 
 /// What a part takes beside its bytes.
 const BESIDE_BYTES: usize = 96;
@@ -42,5 +42,15 @@ impl Gathered {
         check_length(self.length)?;
         self.charge.check_size(self.length)?;
         Ok(self.charge.reserve(self.memory).await?)
+    }
+}
+
+/// Fails if a reply of so many bytes is too long.
+pub(crate) fn check_length(bytes: usize) -> Result<(), Fault> {
+    match bytes <= Program::REPLIES_BYTES_MAX {
+        true => Ok(()),
+        false => Err(Fault::new(
+            "ERR the reply exceeds 65 MiB; ask for less at once",
+        )),
     }
 }

@@ -27,8 +27,9 @@ use crate::window::Window;
 const IDLE_STEPS: usize = 4;
 /// Replies wait so long for those of the commands behind them.
 const DELAY_MAX: Duration = Duration::from_millis(20);
-/// A pipeline has ended when its client is silent for so long, or at the latest after the second.
+/// A pipeline has ended once its client has sent nothing for this time.
 const SILENCE: Duration = Duration::from_millis(50);
+/// Longest wait for the end of a pipeline whose client keeps sending.
 const PIPELINE_MAX: Duration = Duration::from_secs(1);
 
 struct Pipeline<'a, S> {

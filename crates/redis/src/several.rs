@@ -241,16 +241,6 @@ pub(crate) fn can_run(command: &Command) -> bool {
         || NEED_NON_ATOMIC.contains(&name)
 }
 
-/// Fails if a reply of so many bytes is too long.
-pub(crate) fn check_length(bytes: usize) -> Result<(), Fault> {
-    match bytes <= Program::REPLIES_BYTES_MAX {
-        true => Ok(()),
-        false => Err(Fault::new(
-            "ERR the reply exceeds 65 MiB; ask for less at once",
-        )),
-    }
-}
-
 pub(crate) fn decode(mut encoded: Bytes) -> Result<Reply, Fault> {
     match Reply::decode(&mut encoded).ok_or_else(dynamokv_api::Failure::mismatch)? {
         error @ Reply::Error(_) => Err(error.into()),

@@ -11,9 +11,10 @@ use dynamokv_serve::{Charge, Purpose};
 
 use crate::client::{Client, REQUEST_BYTES_MAX};
 use crate::fault::Fault;
+use crate::gathered::check_length;
 use crate::keyspace::Keyspace;
 use crate::order::{Order, Verb};
-use crate::several::{Named, can_run, check_length};
+use crate::several::{Named, can_run};
 use crate::{crdt, heavy, snapshot};
 
 /// The orders since `MULTI`.

@@ -5,17 +5,18 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::named::Named;
-use super::records::{Id, Record, Records};
+use super::records::{Extent, Id, Record, Records};
 use super::sequence::Sequence;
 use super::{Collection, Decode, Kind};
 
 /// Fields with values, in the order in which they were added.
 #[derive(Debug, Default)]
 pub(crate) struct Hash {
+    /// A record has no head and two elements: the field and its value.
     records: Named<0, 2>,
-    /// Sorted by place. That of a stored record is its id.
+    /// Sorted by place: a number that is higher for later fields, and survives a change of value.
     order: Sequence<Id>,
-    /// The places of the added records, by slot.
+    /// The places of the added records, by slot. The place of a stored record is its offset.
     places: Vec<u64>,
 }
 
@@ -69,16 +70,8 @@ impl Hash {
 }
 
 impl Collection for Hash {
-    fn len(&self) -> usize {
-        self.order.len()
-    }
-
-    fn size(&self) -> usize {
-        self.records.size()
-    }
-
-    fn slots(&self) -> usize {
-        self.records.slots()
+    fn extent(&self) -> Extent {
+        self.records.extent(self.order.len())
     }
 
     fn encode(&self) -> Bytes {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::records::{Id, Record, Records};
+use super::records::{Extent, Id, Record, Records};
 use super::{Collection, Decode, Kind};
 
 /// Items from left to right. The positions that its functions get must exist.
@@ -82,16 +82,8 @@ impl List {
 }
 
 impl Collection for List {
-    fn len(&self) -> usize {
-        self.order.len()
-    }
-
-    fn size(&self) -> usize {
-        self.records.size()
-    }
-
-    fn slots(&self) -> usize {
-        self.records.slots()
+    fn extent(&self) -> Extent {
+        self.records.extent(self.order.len())
     }
 
     fn encode(&self) -> Bytes {

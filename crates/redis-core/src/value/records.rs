@@ -27,6 +27,15 @@ impl Record<'_> {
     }
 }
 
+/// How large a collection is.
+pub(crate) struct Extent {
+    pub(super) len: usize,
+    pub(super) size: usize,
+    /// The number of added elements for which it has memory.
+    #[cfg_attr(not(feature = "scripts"), expect(dead_code))]
+    pub(super) slots: usize,
+}
+
 /// Each record has `HEAD` bytes and then `ELEMENTS` elements, of which the first is its name.
 #[derive(Debug, Default)]
 pub(super) struct Records<const HEAD: usize, const ELEMENTS: usize> {
@@ -56,9 +65,13 @@ impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
         }
     }
 
-    /// The bytes of all records that are not removed.
-    pub(super) fn size(&self) -> usize {
-        self.size
+    /// Returns the extent of a collection that orders `len` of these records.
+    pub(super) fn extent(&self, len: usize) -> Extent {
+        Extent {
+            len,
+            size: self.size,
+            slots: self.slots(),
+        }
     }
 
     /// The most added records that there have been at a time.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::records::{Id, Record, Records};
+use super::records::{Extent, Id, Record, Records};
 use super::sequence::Sequence;
 use super::{Collection, Decode, Kind};
 use crate::number::whole;
@@ -68,16 +68,8 @@ impl Set {
 }
 
 impl Collection for Set {
-    fn len(&self) -> usize {
-        self.order.len()
-    }
-
-    fn size(&self) -> usize {
-        self.records.size()
-    }
-
-    fn slots(&self) -> usize {
-        self.records.slots()
+    fn extent(&self) -> Extent {
+        self.records.extent(self.order.len())
     }
 
     fn encode(&self) -> Bytes {

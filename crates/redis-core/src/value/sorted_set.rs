@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::named::Named;
-use super::records::{Id, Record, Records};
+use super::records::{Extent, Id, Record, Records};
 use super::sequence::Sequence;
 use super::{Collection, Decode, Kind, element};
 
@@ -125,16 +125,8 @@ fn without_negative_zero(score: f64) -> f64 {
 }
 
 impl Collection for SortedSet {
-    fn len(&self) -> usize {
-        self.order.len()
-    }
-
-    fn size(&self) -> usize {
-        self.records.size()
-    }
-
-    fn slots(&self) -> usize {
-        self.records.slots()
+    fn extent(&self) -> Extent {
+        self.records.extent(self.order.len())
     }
 
     fn encode(&self) -> Bytes {
