@@ -8,13 +8,13 @@ use dynamokv_ring::NodeId;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::call::{Completed, Started};
+use crate::call::Started;
 use crate::conditional::refusal;
 use crate::prepare::{Prepared, versions, written};
 use crate::probe::SLOW;
 use crate::retry::{Kind, Step};
 use crate::transport::{AttemptError, Cause, Reply};
-use crate::wire::Received;
+use crate::wire::{Completed, Received};
 use crate::{Client, Context, NewValue, Result, Transport, Versions, Written};
 
 /// An operation of a batch or pipeline. Unlike [`Client::put`], it does not read the key first.

@@ -19,19 +19,12 @@ use crate::repeat::{Age, Unresolved};
 use crate::retry::{Attempt, Kind, RetryState, Step, retry};
 use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
-use crate::transport::{Answered, AttemptError, Cause, Reply, Request, Transport};
-use crate::wire::{Marks, Received, Stamped};
+use crate::transport::{Answered, AttemptError, Cause, Request, Transport};
+use crate::wire::{Completed, Marks, Received, Stamped};
 use crate::{Error, Options, QuorumMode, Result, Topology, crdt, route, whole_key};
 
 /// Time after a degraded read for which the cluster may be partitioned.
 const DEGRADED_LASTS: Duration = Duration::from_secs(60);
-
-/// A response, and how often the request was sent.
-pub(crate) struct Completed {
-    pub(crate) reply: Reply,
-    pub(crate) marks: Marks,
-    pub(crate) attempts: u32,
-}
 
 /// A request in progress.
 pub(crate) struct Started {

@@ -11,9 +11,9 @@ use tokio::sync::mpsc::{self, Receiver};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::grpc::failed;
 use crate::mutex::Mutex;
 use crate::transport::{Answered, AttemptError, Cause, Reply, Request, Transport};
+use crate::wire::failed;
 
 /// Time after which a node is asked for `Store` again, since it may have been upgraded.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);

@@ -1,7 +1,6 @@
 //! The gRPC transport.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error as _;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +8,11 @@ use std::time::Duration;
 use dynamokv_proto::pb::{
     self, items_client::ItemsClient, kv_client::KvClient, store_client::StoreClient,
 };
-use dynamokv_proto::{attach_request_id, endpoint, failure_in, topology_version};
-use dynamokv_quorum::ErrorKind;
+use dynamokv_proto::{attach_request_id, endpoint, topology_version};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use tokio::sync::mpsc::Receiver;
 use tonic::transport::Channel;
-use tonic::{Code, ConnectError, Response, Status};
+use tonic::{Response, Status};
 
 use crate::fallback::{self, Fallback};
 use crate::lone::{LoneCalls, LoneStream};
@@ -23,7 +21,7 @@ use crate::progress::{Progress, TrackedChannel};
 use crate::security::ClientSecurity;
 use crate::sharing::fits_a_stream;
 use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
-use crate::wire::{Received, is_get};
+use crate::wire::{Received, failed, is_get};
 use crate::{defaults, whole_key};
 
 /// One connection to each node, made at its first use and again after a failure.
@@ -414,31 +412,6 @@ fn answered_alone(answer: Result<pb::Replies, AttemptError>) -> Result<Answered,
     })
 }
 
-/// Distinguishes errors that a node reported from those made on the way.
-pub(crate) fn failed(status: &Status) -> AttemptError {
-    let topology = topology_version(status.metadata());
-    if let Some(failure) = failure_in(status) {
-        return AttemptError::said(failure, topology);
-    }
-    let causes = || std::iter::successors(status.source(), |error| (*error).source());
-    let cause = if causes().any(|error| error.is::<ConnectError>()) {
-        Cause::NotSent
-    } else if status.code() == Code::Unimplemented {
-        Cause::Said(ErrorKind::Internal)
-    } else {
-        Cause::Lost
-    };
-    // The errors above the last cause only repeat it.
-    let message = match causes().last().map(ToString::to_string) {
-        Some(cause) if cause != status.message() => format!("{}: {cause}", status.message()),
-        _ => status.message().to_owned(),
-    };
-    AttemptError {
-        topology,
-        ..AttemptError::new(cause, message)
-    }
-}
-
 /// The server may be behind a proxy. Many proxies close a connection with more frequent probes, or
 /// with HTTP/2 pings while no call is in progress; idle connections are therefore probed by TCP
 /// alone.
@@ -449,27 +422,10 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
-
-    #[test]
-    fn only_errors_from_nodes_count_as_reported() {
-        let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
-        let never = Status::from_error(Box::new(ConnectError(Box::new(refused))));
-        assert_eq!(failed(&never).cause, Cause::NotSent);
-        let reset = io::Error::from(io::ErrorKind::ConnectionReset);
-        let broken = Status::from_error(Box::new(reset));
-        assert_eq!(failed(&broken).cause, Cause::Lost);
-        // As a proxy would report it.
-        let unmarked = Status::unavailable("no backend");
-        assert_eq!(failed(&unmarked).cause, Cause::Lost);
-        let older = Status::unimplemented("no such method");
-        assert_eq!(failed(&older).cause, Cause::Said(ErrorKind::Internal));
-    }
 
     #[tokio::test]
     async fn an_invalid_address_is_refused() {

@@ -15,12 +15,11 @@ use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::grpc::failed;
 use crate::mutex::Mutex;
 use crate::progress::Progress;
 use crate::security::ClientSecurity;
 use crate::transport::AttemptError;
-use crate::wire::limit_timeout;
+use crate::wire::{failed, limit_timeout};
 
 /// The stream to one node, and the count of calls that decides when it is opened.
 #[derive(Debug)]

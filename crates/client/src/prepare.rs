@@ -7,9 +7,9 @@ use dynamokv_api::{Answer, Failure, QuorumMode, Values};
 use dynamokv_proto::pb;
 use dynamokv_ring::Token;
 
-use crate::call::Completed;
 use crate::retry::Kind;
 use crate::transport::{Reply, Request};
+use crate::wire::Completed;
 use crate::{
     Client, Context, Details, Error, Idempotency, NewValue, Result, Transport, Versions, Written,
 };

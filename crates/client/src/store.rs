@@ -7,11 +7,11 @@ use dynamokv_proto::KvRequest;
 use dynamokv_ring::Token;
 use futures_util::future::BoxFuture;
 
-use crate::call::Completed;
 use crate::prepare::Prepared;
 use crate::retry::Kind;
 use crate::security::on_behalf_of;
 use crate::transport::{Reply, Request, Transport};
+use crate::wire::Completed;
 use crate::{Client, Options, crdt, whole_key};
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dynamokv_api::{DataType, Deleted, Failure};
 use dynamokv_proto::{older_peers, pb};
 
-use crate::call::Completed;
 use crate::prepare::{invalid, mismatched_response, mode};
+use crate::wire::Completed;
 use crate::{AttemptError, Client, ItemRange, Reason, Reply, Request, Result, Transport};
 
 impl<T: Transport> Client<T> {

@@ -1,11 +1,22 @@
 //! Converts requests to the calls of the service `Store`, and its replies to results.
 
+use std::error::Error as _;
 use std::time::Duration;
 
 use dynamokv_api::{DataType, Method};
 use dynamokv_proto::pb::{self, call::Operation, reply::Outcome};
+use dynamokv_proto::{failure_in, topology_version};
+use dynamokv_quorum::ErrorKind;
+use tonic::{Code, ConnectError, Status};
 
 use crate::transport::{AttemptError, Cause, Reply, Request};
+
+/// A response, and how often the request was sent.
+pub(crate) struct Completed {
+    pub(crate) reply: Reply,
+    pub(crate) marks: Marks,
+    pub(crate) attempts: u32,
+}
 
 /// A request as one attempt sends it.
 pub(crate) struct Stamped {
@@ -139,5 +150,52 @@ impl Received {
         let topology = message.topology;
         let reply = message.replies.pop().unwrap_or_default();
         Self::of(reply).map_err(|error| AttemptError { topology, ..error })
+    }
+}
+
+/// Distinguishes errors that a node reported from those made on the way.
+pub(crate) fn failed(status: &Status) -> AttemptError {
+    let topology = topology_version(status.metadata());
+    if let Some(failure) = failure_in(status) {
+        return AttemptError::said(failure, topology);
+    }
+    let causes = || std::iter::successors(status.source(), |error| (*error).source());
+    let cause = if causes().any(|error| error.is::<ConnectError>()) {
+        Cause::NotSent
+    } else if status.code() == Code::Unimplemented {
+        Cause::Said(ErrorKind::Internal)
+    } else {
+        Cause::Lost
+    };
+    // The errors above the last cause only repeat it.
+    let message = match causes().last().map(ToString::to_string) {
+        Some(cause) if cause != status.message() => format!("{}: {cause}", status.message()),
+        _ => status.message().to_owned(),
+    };
+    AttemptError {
+        topology,
+        ..AttemptError::new(cause, message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_errors_from_nodes_count_as_reported() {
+        let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
+        let never = Status::from_error(Box::new(ConnectError(Box::new(refused))));
+        assert_eq!(failed(&never).cause, Cause::NotSent);
+        let reset = io::Error::from(io::ErrorKind::ConnectionReset);
+        let broken = Status::from_error(Box::new(reset));
+        assert_eq!(failed(&broken).cause, Cause::Lost);
+        // As a proxy would report it.
+        let unmarked = Status::unavailable("no backend");
+        assert_eq!(failed(&unmarked).cause, Cause::Lost);
+        let older = Status::unimplemented("no such method");
+        assert_eq!(failed(&older).cause, Cause::Said(ErrorKind::Internal));
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dynamokv_api::crdt::Action;
 
 use super::Handle;
+use super::methods::key_methods;
 use crate::{Grpc, Result, Transport, Watch};
 
 /// The sum of all additions that no delete has seen. Made by
@@ -53,34 +54,5 @@ impl<T: Transport> Counter<T> {
         Ok(self.0.delete().await? > 0)
     }
 
-    /// Lets the whole counter expire after `ttl`, 1 ms to 10 years. Returns whether it exists.
-    /// Writes keep the expiry, and of concurrent ones the latest wins.
-    ///
-    /// # Errors
-    /// As for [`Set::add`](crate::Set::add).
-    pub async fn expire(&self, ttl: Duration) -> Result<bool> {
-        self.0.expire(ttl).await
-    }
-
-    /// Removes the expiry of the counter. Returns whether the counter exists.
-    ///
-    /// # Errors
-    /// As for [`expire`](Self::expire). A keyspace with `--crdt-ttl` refuses it.
-    pub async fn persist(&self) -> Result<bool> {
-        self.0.persist().await
-    }
-
-    /// Returns the time until the counter expires; `None` if it does not expire, or does not exist.
-    ///
-    /// # Errors
-    /// As for [`Counter::get`](crate::Counter::get).
-    pub async fn ttl(&self) -> Result<Option<Duration>> {
-        self.0.ttl().await
-    }
-
-    /// Returns whether any call of this handle had a [degraded](crate::Versions::degraded) read, so
-    /// that it may have missed writes. To learn it for one call, take a new handle for that.
-    pub fn degraded(&self) -> bool {
-        self.0.degraded()
-    }
+    key_methods!();
 }

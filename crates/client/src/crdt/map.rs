@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Element, Entry};
 use futures_util::Stream;
 
+use super::methods::{collection_methods, key_methods};
 use super::{ElementPage, Handle};
 use crate::{Grpc, Result, Transport, Watch};
 
@@ -56,64 +57,6 @@ impl<T: Transport> Map<T> {
         self.0.change(fields, Action::Remove).await
     }
 
-    /// Counts the fields. O(fields).
-    ///
-    /// # Errors
-    /// As for [`Counter::get`](crate::Counter::get).
-    pub async fn size(&self) -> Result<u64> {
-        self.0.size().await
-    }
-
-    /// Returns at most `limit` fields (1 to 1,000), from the name `from` on.
-    ///
-    /// # Errors
-    /// As for [`Counter::get`](crate::Counter::get).
-    pub async fn page(&self, from: impl Into<Bytes>, limit: u32) -> Result<ElementPage> {
-        self.0.page(from.into(), Some(limit)).await
-    }
-
-    /// Follows one [`page`](Self::page). Fields beyond it are not watched. Each state sets
-    /// [`degraded`](Self::degraded) of this handle anew.
-    pub fn watch(&self, from: impl Into<Bytes>, limit: u32) -> Watch<ElementPage> {
-        self.0.watch_page(from.into(), Some(limit))
-    }
-
-    /// Removes all fields that a read finds, and returns their number. O(fields).
-    ///
-    /// # Errors
-    /// As for [`Set::add`](crate::Set::add).
-    pub async fn delete(&self) -> Result<u64> {
-        self.0.delete().await
-    }
-
-    /// Lets the whole map expire after `ttl`, 1 ms to 10 years. Returns whether it exists. Writes
-    /// keep the expiry, and of concurrent ones the latest wins.
-    ///
-    /// # Errors
-    /// As for [`Set::add`](crate::Set::add).
-    pub async fn expire(&self, ttl: Duration) -> Result<bool> {
-        self.0.expire(ttl).await
-    }
-
-    /// Removes the expiry of the map. Returns whether the map exists.
-    ///
-    /// # Errors
-    /// As for [`expire`](Self::expire). A keyspace with `--crdt-ttl` refuses it.
-    pub async fn persist(&self) -> Result<bool> {
-        self.0.persist().await
-    }
-
-    /// Returns the time until the map expires; `None` if it does not expire, or does not exist.
-    ///
-    /// # Errors
-    /// As for [`Counter::get`](crate::Counter::get).
-    pub async fn ttl(&self) -> Result<Option<Duration>> {
-        self.0.ttl().await
-    }
-
-    /// Returns whether any call of this handle had a [degraded](crate::Versions::degraded) read, so
-    /// that it may have missed writes. To learn it for one call, take a new handle for that.
-    pub fn degraded(&self) -> bool {
-        self.0.degraded()
-    }
+    collection_methods!();
+    key_methods!();
 }

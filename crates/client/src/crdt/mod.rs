@@ -3,6 +3,7 @@
 mod counter;
 mod handle;
 mod map;
+mod methods;
 mod request;
 mod set;
 

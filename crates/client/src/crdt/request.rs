@@ -8,9 +8,9 @@ use dynamokv_api::crdt::Elements;
 use dynamokv_proto::pb::{self, crdt_request::Action};
 use dynamokv_ring::Token;
 
-use crate::call::Completed;
 use crate::prepare::{Prepared, mismatched_response};
 use crate::retry::Kind;
+use crate::wire::Completed;
 use crate::{Idempotency, Options, Reply, Request, Result};
 
 /// Elements that a node writes in one round.
