@@ -15,8 +15,7 @@ use tokio::time::Instant;
 
 use crate::Limits;
 use crate::older_clients::Withheld;
-use crate::problem::{Outcome, Problem};
-use crate::repeat::Failed;
+use crate::problem::{Failed, Outcome, Problem};
 
 /// The state of the routes.
 pub(crate) struct Shared {

@@ -15,7 +15,7 @@ use crate::backend::Backend;
 use crate::context::CONTEXT_HEADER;
 use crate::etag::Tags;
 use crate::path::KeyPath;
-use crate::repeat::Failed;
+use crate::problem::Failed;
 
 /// The conditions of a request. All must hold.
 #[derive(Debug)]

@@ -22,6 +22,10 @@ pub(crate) const MORE_HEADER: &str = "dynamokv-more";
 /// nginx has 4 KiB for all headers of a response.
 const IN_HEADER_BYTES_MAX: usize = 1_536;
 
+/// A context is base64url without padding.
+#[cfg(test)]
+pub(crate) const PATTERN: &str = "^[A-Za-z0-9_-]*$";
+
 /// Returns whether the response to a request with these headers has this context only in its body.
 pub(crate) fn belongs_in_body(request: &HeaderMap, context: &[u8]) -> bool {
     if context.len() <= IN_HEADER_BYTES_MAX {

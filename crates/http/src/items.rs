@@ -1,8 +1,6 @@
 //! Reads and deletes ranges of items.
 
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -12,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
 use crate::context::{self, CONTEXT_HEADER};
-use crate::key::{Mode, query};
 use crate::notes::Notes;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
+use crate::query::{Mode, query};
 use crate::siblings::Sibling;
 use crate::{body, cursor, repeat};
 
@@ -119,12 +117,8 @@ pub(crate) struct Item {
 }
 
 /// Read the items of a partition key in the order of their sort keys.
-pub(crate) async fn range(
-    backend: Backend,
-    uri: Uri,
-    options: Result<Query<RangeOptions>, QueryRejection>,
-) -> Result<Response, Problem> {
-    let options = query(options)?;
+pub(crate) async fn range(backend: Backend, uri: Uri) -> Result<Response, Problem> {
+    let options: RangeOptions = query(&uri)?;
     let mut range = Range::default();
     let bounds = (
         path::query_bytes(&uri, "from"),
@@ -181,9 +175,8 @@ pub(crate) async fn delete_range(
     backend: Backend,
     uri: Uri,
     headers: HeaderMap,
-    options: Result<Query<DeleteOptions>, QueryRejection>,
 ) -> Result<Response, Problem> {
-    let options = query(options)?;
+    let options: DeleteOptions = query(&uri)?;
     let of_one_item = [CONTEXT_HEADER, "if-match", "if-none-match"];
     if let Some(name) = of_one_item.iter().find(|name| headers.contains_key(**name)) {
         return Err(Problem::bad_request(format!(

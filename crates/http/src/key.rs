@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::{Body, HttpBody};
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use dynamokv_api::{
-    Action, Delete, DeleteKey, Deleted, ErrorKind, Failure, Get, Mutation, Operation, Put,
-    QuorumMode, Reason, Request, Value, Values,
+    Action, Delete, DeleteKey, Deleted, ErrorKind, Failure, Get, Mutation, Operation, Put, Reason,
+    Request, Value, Values,
 };
 use dynamokv_serve::Purpose;
 use serde::de::IgnoredAny;
@@ -24,21 +22,10 @@ use crate::condition::Conditions;
 use crate::items::DeletedItems;
 use crate::notes::Notes;
 use crate::path::KeyPath;
-use crate::problem::Problem;
-use crate::repeat::{self, Failed};
+use crate::problem::{Failed, Problem};
+use crate::query::{Mode, query};
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
-use crate::{body, context, cursor, etag};
-
-/// Which replicas count towards the quorum.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Mode {
-    /// Stand-ins for unreachable replicas count too.
-    #[default]
-    Sloppy,
-    /// Only the replicas of the key.
-    Strict,
-}
+use crate::{body, context, cursor, etag, repeat};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -105,10 +92,9 @@ pub(crate) struct WriteOptions {
 pub(crate) async fn get_key(
     backend: Backend,
     uri: Uri,
-    options: Result<Query<ReadOptions>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let options = query(options)?;
+    let options: ReadOptions = query(&uri)?;
     let path = KeyPath::of_object(&uri)?;
     let conditions = Conditions::of_read(&headers)?;
     let mut get = Get::default();
@@ -182,12 +168,11 @@ async fn siblings_response(
 pub(crate) async fn put_key(
     backend: Backend,
     uri: Uri,
-    options: Result<Query<WriteOptions>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let received = Instant::now();
-    let options = query(options)?;
+    let options: WriteOptions = query(&uri)?;
     let path = KeyPath::of_object(&uri)?;
     let content_type = headers.get(CONTENT_TYPE).map(|value| {
         let text = value.to_str();
@@ -223,11 +208,10 @@ pub(crate) async fn put_key(
 pub(crate) async fn touch_key(
     backend: Backend,
     uri: Uri,
-    options: Result<Query<WriteOptions>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let options = query(options)?;
+    let options: WriteOptions = query(&uri)?;
     let path = KeyPath::of_object(&uri)?;
     if !body.is_end_stream() {
         let detail =
@@ -255,10 +239,9 @@ pub(crate) async fn touch_key(
 pub(crate) async fn delete_key(
     backend: Backend,
     uri: Uri,
-    options: Result<Query<WriteOptions>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let options = query(options)?;
+    let options: WriteOptions = query(&uri)?;
     if options.ttl_ms.is_some() {
         return Err(Problem::bad_request("ttl_ms: a delete has no TTL"));
     }
@@ -384,20 +367,4 @@ fn written(reply: &Values, request: &HeaderMap) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     context::add_to(response.headers_mut(), &reply.context);
     Notes::of(reply).add_to(response)
-}
-
-pub(crate) fn query<T>(options: Result<Query<T>, QueryRejection>) -> Result<T, Problem> {
-    match options {
-        Ok(Query(options)) => Ok(options),
-        Err(rejection) => Err(Problem::bad_request(rejection.body_text())),
-    }
-}
-
-impl From<Mode> for QuorumMode {
-    fn from(mode: Mode) -> Self {
-        match mode {
-            Mode::Sloppy => Self::Sloppy,
-            Mode::Strict => Self::Strict,
-        }
-    }
 }

@@ -1,8 +1,6 @@
 //! Lists keys and partition keys.
 
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use axum::http::Uri;
 use bytes::Bytes;
 use dynamokv_api::{DataType, Failure, Keys, ListKeys, Reason};
@@ -10,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
 use crate::cursor;
-use crate::key::query;
 use crate::path::{self, KeyPath, keyspace};
 use crate::problem::Problem;
+use crate::query::query;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,23 +56,15 @@ pub(crate) struct Page {
 ///
 /// All pages together have each key once, without deleted keys. Keys that are written or deleted
 /// during the listing may or may not be included.
-pub(crate) async fn list_keys(
-    backend: Backend,
-    uri: Uri,
-    options: Result<Query<ListOptions>, QueryRejection>,
-) -> Result<Json<Page>, Problem> {
-    page(backend, &uri, query(options)?, false).await
+pub(crate) async fn list_keys(backend: Backend, uri: Uri) -> Result<Json<Page>, Problem> {
+    page(backend, &uri, query(&uri)?, false).await
 }
 
 /// List the partition keys that have items, as [`list_keys`] lists keys.
-pub(crate) async fn list_partition_keys(
-    backend: Backend,
-    uri: Uri,
-    options: Result<Query<ListOptions>, QueryRejection>,
-) -> Result<Json<Page>, Problem> {
+pub(crate) async fn list_partition_keys(backend: Backend, uri: Uri) -> Result<Json<Page>, Problem> {
     let known = ["prefix", "limit", "cursor", "after", "r", "timeout_ms"];
     path::check_parameters(&uri, &known)?;
-    page(backend, &uri, query(options)?, true).await
+    page(backend, &uri, query(&uri)?, true).await
 }
 
 async fn page(

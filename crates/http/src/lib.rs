@@ -27,6 +27,7 @@ mod older_clients;
 mod path;
 mod post;
 mod problem;
+mod query;
 mod refusal;
 mod repeat;
 mod request_ids;

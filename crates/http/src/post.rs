@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::{Body, HttpBody};
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use axum::http::header::ORIGIN;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
@@ -15,11 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
 use crate::condition::Conditions;
-use crate::key::{Mode, query};
 use crate::path::KeyPath;
-use crate::problem::Problem;
-use crate::repeat::{self, Failed};
-use crate::{context, etag};
+use crate::problem::{Failed, Problem};
+use crate::query::{Mode, query};
+use crate::{context, etag, repeat};
 
 /// `openapi.json` explains the fields.
 #[derive(Debug, Deserialize)]
@@ -47,11 +44,10 @@ pub(crate) struct PostOptions {
 pub(crate) async fn post_key(
     backend: Backend,
     uri: Uri,
-    options: Result<Query<PostOptions>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let options = query(options)?;
+    let options: PostOptions = query(&uri)?;
     let path = KeyPath::of(&uri)?;
     let context = context::of_request(&headers)?;
     let conditions = Conditions::of_write(&headers)?.with_context(&context, &path);

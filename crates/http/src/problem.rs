@@ -7,7 +7,6 @@ use dynamokv_api::{ErrorKind as Kind, Failure, Reason};
 use serde::Serialize;
 
 use crate::etag;
-use crate::repeat::Failed;
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -123,6 +122,23 @@ impl From<Failure> for Problem {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::of(status, failure)
+    }
+}
+
+/// A write that has failed.
+#[derive(Debug)]
+pub(crate) struct Failed {
+    pub(crate) failure: Failure,
+    /// The idempotency key, if the outcome is unknown and the caller has sent none.
+    pub(crate) chosen_key: Option<Box<str>>,
+}
+
+impl From<Failure> for Failed {
+    fn from(failure: Failure) -> Self {
+        Self {
+            failure,
+            chosen_key: None,
+        }
     }
 }
 

@@ -10,23 +10,6 @@ use crate::path::query_value;
 
 pub(crate) const DEADLINE_HEADER: &str = "dynamokv-deadline-ms";
 
-/// A write that has failed.
-#[derive(Debug)]
-pub(crate) struct Failed {
-    pub(crate) failure: Failure,
-    /// The idempotency key, if the outcome is unknown and the caller has sent none.
-    pub(crate) chosen_key: Option<Box<str>>,
-}
-
-impl From<Failure> for Failed {
-    fn from(failure: Failure) -> Self {
-        Self {
-            failure,
-            chosen_key: None,
-        }
-    }
-}
-
 /// Returns an attempt at an action, with the idempotency key and the deadline of the headers.
 pub(crate) fn identify(
     action: Action,

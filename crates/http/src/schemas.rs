@@ -8,9 +8,6 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::{batch, crdt, items, key, keys, post, problem, siblings, watch};
 
-/// A context is base64url without padding.
-pub(crate) const CONTEXT_PATTERN: &str = "^[A-Za-z0-9_-]*$";
-
 /// Optional fields that were released as nullable, which is part of their type in generated clients.
 const NULLABLE: [(&str, &str); 4] = [
     ("ItemPage", "next"),

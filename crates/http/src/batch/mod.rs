@@ -8,8 +8,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use axum::http::header::{CONTENT_TYPE, ORIGIN};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -23,11 +21,10 @@ use tokio::time::Instant;
 use self::operation::{Operation, Shown};
 use self::outcome::Outcomes;
 use crate::backend::Backend;
-use crate::key::{Mode, query};
 use crate::older_clients::Withheld;
-use crate::problem::Problem;
-use crate::repeat::{self, Failed};
-use crate::{body, path};
+use crate::problem::{Failed, Problem};
+use crate::query::{Mode, query};
+use crate::{body, path, repeat};
 
 /// The options of all operations.
 #[derive(Debug, Deserialize)]
@@ -46,12 +43,11 @@ pub(crate) struct BatchOptions {
 pub(crate) async fn batch(
     mut backend: Backend,
     uri: Uri,
-    options: Result<Query<BatchOptions>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let received = Instant::now();
-    let options = query(options)?;
+    let options: BatchOptions = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
     check_origin(&headers)?;
     check_unused(&headers)?;

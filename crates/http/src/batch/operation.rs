@@ -117,7 +117,7 @@ struct Fields {
     #[cfg_attr(test, schemars(extend("contentEncoding" = "base64")))]
     sort_base64: Option<String>,
     /// For a get: the context of the last page, if that had `more`.
-    #[cfg_attr(test, schemars(pattern(crate::schemas::CONTEXT_PATTERN)))]
+    #[cfg_attr(test, schemars(pattern(crate::context::PATTERN)))]
     after: Option<String>,
     /// For a put: the value as plain text.
     text: Option<String>,
@@ -131,7 +131,7 @@ struct Fields {
     /// For a put: as the parameter `keep_ttl`.
     keep_ttl: Option<bool>,
     /// For a write: as the header `dynamokv-context`.
-    #[cfg_attr(test, schemars(pattern(crate::schemas::CONTEXT_PATTERN)))]
+    #[cfg_attr(test, schemars(pattern(crate::context::PATTERN)))]
     context: Option<String>,
     /// For a put or delete: as the parameter `replace`.
     replace: Option<bool>,

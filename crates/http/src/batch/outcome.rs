@@ -11,8 +11,7 @@ use super::operation::Shown;
 use crate::items::DeletedItems;
 use crate::notes::Notes;
 use crate::post::{Settled, number};
-use crate::problem::Problem;
-use crate::repeat::Failed;
+use crate::problem::{Failed, Problem};
 use crate::{context, etag, older_clients};
 
 /// The response to a batch.

@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::Query;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use dynamokv_api::Failure;
@@ -14,10 +13,10 @@ use tokio::time::Instant;
 use super::{Call, Op};
 use crate::backend::Backend;
 use crate::batch::operation::bytes;
-use crate::key::query;
 use crate::listed::Listed;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
+use crate::query::query;
 use crate::{batch, body, post};
 
 /// A request for the counter, set or map of a key. It needs `key` or `key_base64`.
@@ -77,7 +76,7 @@ pub(crate) async fn serve(
 ) -> Result<Response, Problem> {
     let received = Instant::now();
     path::check_parameters(&uri, &["r", "w", "mode", "timeout_ms", "repeated"])?;
-    let options = query(Query::try_from_uri(&uri))?;
+    let options = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
     batch::check_origin(&headers)?;
 

@@ -18,10 +18,10 @@ use tokio::time::Instant;
 
 use self::result::CrdtResult;
 use crate::backend::Backend;
-use crate::key::Mode;
 use crate::notes::Notes;
 use crate::path::KeyPath;
 use crate::problem::Problem;
+use crate::query::Mode;
 use crate::{CONTEXT_HEADER, body, cursor, repeat};
 
 /// What a request for a counter, set or map does.

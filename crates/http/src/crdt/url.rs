@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::{Body, HttpBody};
-use axum::extract::Query;
 use axum::http::{HeaderMap, Method, Uri};
 use axum::response::Response;
 use axum::routing::{MethodFilter, on};
@@ -15,9 +14,9 @@ use tokio::time::Instant;
 
 use super::{Call, Op, only_field};
 use crate::backend::{Backend, Shared};
-use crate::key::query;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
+use crate::query::query;
 use crate::{batch, body, post};
 
 /// A method of one type, and its parameters beside those of [`COMMON`].
@@ -85,8 +84,8 @@ async fn serve(
 ) -> Result<Response, Problem> {
     let received = Instant::now();
     path::check_parameters(&uri, &[known, COMMON].concat())?;
-    let options = query(Query::try_from_uri(&uri))?;
-    let parameters: Parameters = query(Query::try_from_uri(&uri))?;
+    let options = query(&uri)?;
+    let parameters: Parameters = query(&uri)?;
     if method == Method::POST {
         batch::check_origin(&headers)?;
     }

@@ -1,7 +1,6 @@
 //! Watches that are spelled as JSON, which has room for any key and token.
 
 use axum::body::Body;
-use axum::extract::Query;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -14,10 +13,10 @@ use super::{Call, OPTIONS, WatchType};
 use crate::backend::Backend;
 use crate::batch::operation::bytes;
 use crate::crdt::json::{CrdtEntry, entries};
-use crate::key::query;
 use crate::listed::Listed;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
+use crate::query::query;
 use crate::{batch, body};
 
 /// A read that waits for a change. It needs `key` or `key_base64`.
@@ -65,7 +64,7 @@ pub(crate) async fn serve(
     body: Body,
 ) -> Result<Response, Problem> {
     path::check_parameters(&uri, OPTIONS)?;
-    let options = query(Query::try_from_uri(&uri))?;
+    let options = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
     batch::check_origin(&headers)?;
 

@@ -18,9 +18,9 @@ use serde::Deserialize;
 
 use self::result::WatchResult;
 use crate::backend::Backend;
-use crate::key::Mode;
 use crate::path::KeyPath;
 use crate::problem::Problem;
+use crate::query::Mode;
 use crate::{body, context};
 
 /// What is watched of a key: its values or one item (the default), a page of its items, or its

@@ -1,15 +1,14 @@
 //! Watches that are spelled as a URL.
 
-use axum::extract::Query;
 use axum::http::Uri;
 use axum::response::Response;
 use serde::Deserialize;
 
 use super::{Call, OPTIONS, WatchType};
 use crate::backend::Backend;
-use crate::key::query;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
+use crate::query::query;
 
 const PARAMETERS: &[&str] = &[
     "key", "token", "wait_ms", "type", "sort", "from", "to", "reverse", "limit", "member", "field",
@@ -29,8 +28,8 @@ struct Parameters {
 
 pub(crate) async fn serve(backend: Backend, uri: Uri) -> Result<Response, Problem> {
     path::check_parameters(&uri, &[PARAMETERS, OPTIONS].concat())?;
-    let options = query(Query::try_from_uri(&uri))?;
-    let parameters: Parameters = query(Query::try_from_uri(&uri))?;
+    let options = query(&uri)?;
+    let parameters: Parameters = query(&uri)?;
 
     let mut names = Vec::from_iter(path::query_values(&uri, "member"));
     names.extend(path::query_values(&uri, "field"));
