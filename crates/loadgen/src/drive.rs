@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use crate::Schedule;
@@ -15,9 +15,8 @@ use crate::mix::Action;
 use crate::pace::Pacer;
 use crate::plan::{Contexts, Plan};
 use crate::record::{Done, Recorder, Times};
-use crate::records::{ContextCache, Records};
+use crate::records::{ContextCache, Payload, Records};
 use crate::rng::SeededRng;
-use crate::session::{Payload, joined};
 use crate::target::{Failure, Target};
 
 /// State that all tasks of a run share.
@@ -192,3 +191,14 @@ impl<T: Target> Worker<T> {
 
 /// How late actions may start after the end, if the limit of concurrent ones has delayed them.
 const DRAIN: Duration = Duration::from_secs(10);
+
+/// Returns the result of a task, or continues its panic.
+pub(crate) fn joined<R>(ended: Result<R, JoinError>) -> R {
+    match ended {
+        Ok(result) => result,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(error) => std::panic::resume_unwind(Box::new(error.to_string())),
+        },
+    }
+}

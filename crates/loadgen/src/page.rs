@@ -63,15 +63,7 @@ fn table(page: &mut String, results: &Results) {
                 result.throughput,
                 latency.mean_us / 1_000.0
             );
-            let quantiles = [
-                latency.p50_us,
-                latency.p90_us,
-                latency.p99_us,
-                latency.p99_9_us,
-                latency.p99_99_us,
-                latency.max_us,
-            ];
-            for us in quantiles {
+            for us in latency.quantiles_us() {
                 let _ = write!(page, "<td>{:.2}</td>", us as f64 / 1_000.0);
             }
             let _ = writeln!(page, "<td>{}</td><td>{}</td></tr>", run.failed, run.unsent);

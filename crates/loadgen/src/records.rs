@@ -1,9 +1,13 @@
-//! Existing records, and their last known contexts.
+//! Existing records, their values, and their last known contexts.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+
+use crate::plan::ValueSize;
+use crate::rng::{PAYLOAD_STREAM, SeededRng};
 
 /// The records of a store, while a run inserts more.
 #[derive(Debug)]
@@ -75,6 +79,34 @@ impl<C: Clone> ContextCache<C> {
 }
 
 const SHARDS: u64 = 64;
+
+/// Random bytes from which values are sliced: cheap, and not compressible.
+#[derive(Debug, Clone)]
+pub(crate) struct Payload {
+    bytes: Bytes,
+    size: ValueSize,
+}
+
+impl Payload {
+    pub(crate) fn new(size: ValueSize, seed: u64) -> Self {
+        let mut bytes = vec![0; size.max.saturating_add(PAYLOAD_SLACK)];
+        SeededRng::new(seed, PAYLOAD_STREAM).fill(&mut bytes);
+        Self {
+            bytes: bytes.into(),
+            size,
+        }
+    }
+
+    pub(crate) fn draw(&self, dice: &mut SeededRng) -> Bytes {
+        let span = self.size.max.saturating_sub(self.size.min) as u64 + 1;
+        // Both are less than a length of type `usize`.
+        let length = self.size.min + dice.below(span) as usize;
+        let start = dice.below((self.bytes.len() - length) as u64 + 1) as usize;
+        self.bytes.slice(start..start + length)
+    }
+}
+
+const PAYLOAD_SLACK: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {

@@ -206,6 +206,19 @@ impl RunResult {
 }
 
 impl Distribution {
+    /// Returns the quantiles that a table shows, from the median to the greatest value.
+    #[doc(hidden)]
+    pub fn quantiles_us(&self) -> [u64; 6] {
+        [
+            self.p50_us,
+            self.p90_us,
+            self.p99_us,
+            self.p99_9_us,
+            self.p99_99_us,
+            self.max_us,
+        ]
+    }
+
     fn of(latencies: &Latencies) -> Self {
         let histogram = &latencies.0;
         if histogram.is_empty() {

@@ -3,6 +3,11 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+/// The tasks of a run use the streams from 0.
+pub(crate) const SCHEDULE_STREAM: u64 = u64::MAX;
+pub(crate) const PAYLOAD_STREAM: u64 = u64::MAX - 1;
+pub(crate) const FILL_STREAMS: u64 = 1 << 32;
+
 /// One of many independent random sequences of a seed. The same seed and stream always return the
 /// same sequence.
 #[derive(Debug, Clone)]

@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 
 use crate::cpu::{CpuUse, Meter, metered};
-use crate::drive::{Worker, closed, open};
+use crate::drive::{Worker, closed, joined, open};
 use crate::keys::key;
 use crate::pace::ThreadPacer;
 use crate::plan::{Pace, Plan, ValueSize};
 use crate::record::{Progress, Recorder};
-use crate::records::{ContextCache, Records};
+use crate::records::{ContextCache, Payload, Records};
 use crate::results::RunResult;
-use crate::rng::SeededRng;
+use crate::rng::{FILL_STREAMS, SCHEDULE_STREAM, SeededRng};
 use crate::target::{Failure, Target};
 use crate::{Error, Result, Schedule};
 
@@ -164,32 +163,6 @@ impl<T: Target> Run<T> {
     }
 }
 
-/// Random bytes from which values are sliced: cheap, and not compressible.
-#[derive(Debug, Clone)]
-pub(crate) struct Payload {
-    bytes: Bytes,
-    size: ValueSize,
-}
-
-impl Payload {
-    pub(crate) fn new(size: ValueSize, seed: u64) -> Self {
-        let mut bytes = vec![0; size.max.saturating_add(PAYLOAD_SLACK)];
-        SeededRng::new(seed, PAYLOAD_STREAM).fill(&mut bytes);
-        Self {
-            bytes: bytes.into(),
-            size,
-        }
-    }
-
-    pub(crate) fn draw(&self, dice: &mut SeededRng) -> Bytes {
-        let span = self.size.max.saturating_sub(self.size.min) as u64 + 1;
-        // Both are less than a length of type `usize`.
-        let length = self.size.min + dice.below(span) as usize;
-        let start = dice.below((self.bytes.len() - length) as u64 + 1) as usize;
-        self.bytes.slice(start..start + length)
-    }
-}
-
 /// Writes missing records.
 struct Filler<T: Target> {
     target: T,
@@ -235,21 +208,5 @@ impl<T: Target> Filler<T> {
     }
 }
 
-/// Returns the result of a task, or continues its panic.
-pub(crate) fn joined<R>(ended: Result<R, JoinError>) -> R {
-    match ended {
-        Ok(result) => result,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            Err(error) => std::panic::resume_unwind(Box::new(error.to_string())),
-        },
-    }
-}
-
 const FILL_ATTEMPTS: u32 = 10;
 const FILL_PAUSE: Duration = Duration::from_millis(200);
-const PAYLOAD_SLACK: usize = 64 << 10;
-/// The tasks of a run use the streams from 0.
-const SCHEDULE_STREAM: u64 = u64::MAX;
-const PAYLOAD_STREAM: u64 = u64::MAX - 1;
-const FILL_STREAMS: u64 = 1 << 32;

@@ -1,9 +1,11 @@
-//! Spells bytes as a cell that a spreadsheet keeps as text.
+//! Spells bytes as a cell that a spreadsheet keeps as text, and reads such cells.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::UNIX_EPOCH};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
+
+use crate::{Expiry, split::Split};
 
 const BASE64: &str = "base64:";
 const MONTHS: [&str; 12] = [
@@ -97,4 +99,46 @@ fn stays_text(text: &str) -> bool {
         && !is_date
         && !is_boolean
         && !text.starts_with(BASE64)
+}
+
+pub(crate) fn bare(cell: &str) -> &str {
+    cell.trim().trim_start_matches('\'')
+}
+
+/// Takes the bytes of a cell; `None` if it is empty, or the file lacks its column.
+pub(crate) fn optional(
+    row: &mut Split,
+    column: Option<usize>,
+    name: &str,
+) -> Result<Option<Bytes>, String> {
+    let cell = column
+        .map(|column| row.take(column))
+        .filter(|cell| !cell.is_empty());
+    cell.map(|cell| unescape(cell, name)).transpose()
+}
+
+pub(crate) fn key(row: &mut Split, column: usize) -> Result<Bytes, String> {
+    let key = optional(row, Some(column), "key")?.filter(|key| !key.is_empty());
+    key.ok_or_else(|| "the key is empty; fill it in".into())
+}
+
+pub(crate) fn expiry(cell: &str) -> Result<Expiry, String> {
+    let text = bare(cell);
+    if text.is_empty() {
+        return Ok(Expiry::Never);
+    }
+    let date = || {
+        let time = humantime::parse_rfc3339(text).ok()?;
+        time.duration_since(UNIX_EPOCH)
+            .ok()?
+            .as_millis()
+            .try_into()
+            .ok()
+    };
+    let ms = text
+        .strip_suffix("ms")
+        .map_or_else(date, |ms| ms.parse().ok());
+    ms.map(Expiry::At).ok_or_else(|| {
+        format!("the expiry {text:?} is not a time in UTC; write it as 2030-01-31T12:00:00.000Z")
+    })
 }

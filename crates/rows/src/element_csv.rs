@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use crate::{
     Element, Expiry, Kind, Record, Value,
+    cell::{bare, expiry, key, optional},
     columns::{are_among, find},
     element::{NOT_PLAIN, Parts},
-    own_csv::{bare, expiry, key, optional},
     split::Split,
 };
 

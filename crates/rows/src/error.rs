@@ -28,3 +28,15 @@ impl Error {
         Self::File { line, cause }
     }
 }
+
+/// Describes an error without the parser's line number, which is always 1.
+pub(crate) fn describe(error: serde_json::Error) -> String {
+    let cause = error
+        .to_string()
+        .replace(" at line 1 column ", " at column ");
+    if error.is_data() {
+        cause
+    } else {
+        format!("the row is not valid JSON: {cause}")
+    }
+}

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 use crate::{
     Error, Options, Record, Row, Value,
     columns::{self, Columns, Field},
+    error::describe,
     own_json,
     source::Source,
     warning,
@@ -95,18 +96,6 @@ fn record(text: &str, options: &Options) -> Result<Record, String> {
     let Object { names, fields } = Object::parse(text, options).map_err(describe)?;
     columns::check_distinct(&names)?;
     Columns::new(&names, key, options)?.record(&names, &fields)
-}
-
-/// Describes an error without the parser's line number, which is always 1.
-pub(crate) fn describe(error: serde_json::Error) -> String {
-    let cause = error
-        .to_string()
-        .replace(" at line 1 column ", " at column ");
-    if error.is_data() {
-        cause
-    } else {
-        format!("the row is not valid JSON: {cause}")
-    }
 }
 
 /// The fields of an object in their order, each with its exact text.

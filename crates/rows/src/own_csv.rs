@@ -6,11 +6,9 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use bytes::Bytes;
-
 use crate::{
     Element, Expiry, Kind, Record, Value,
-    cell::{escape, unescape},
+    cell::{bare, escape, expiry, key, optional},
     columns::{are_among, find},
     element_csv,
     split::Split,
@@ -163,46 +161,4 @@ impl OwnColumns {
             .filter(|number| !number.is_empty())
             .unwrap_or("1")
     }
-}
-
-pub(crate) fn key(row: &mut Split, column: usize) -> Result<Bytes, String> {
-    let key = optional(row, Some(column), "key")?.filter(|key| !key.is_empty());
-    key.ok_or_else(|| "the key is empty; fill it in".into())
-}
-
-/// Takes the bytes of a cell; `None` if it is empty, or the file lacks its column.
-pub(crate) fn optional(
-    row: &mut Split,
-    column: Option<usize>,
-    name: &str,
-) -> Result<Option<Bytes>, String> {
-    let cell = column
-        .map(|column| row.take(column))
-        .filter(|cell| !cell.is_empty());
-    cell.map(|cell| unescape(cell, name)).transpose()
-}
-
-pub(crate) fn bare(cell: &str) -> &str {
-    cell.trim().trim_start_matches('\'')
-}
-
-pub(crate) fn expiry(cell: &str) -> Result<Expiry, String> {
-    let text = bare(cell);
-    if text.is_empty() {
-        return Ok(Expiry::Never);
-    }
-    let date = || {
-        let time = humantime::parse_rfc3339(text).ok()?;
-        time.duration_since(UNIX_EPOCH)
-            .ok()?
-            .as_millis()
-            .try_into()
-            .ok()
-    };
-    let ms = text
-        .strip_suffix("ms")
-        .map_or_else(date, |ms| ms.parse().ok());
-    ms.map(Expiry::At).ok_or_else(|| {
-        format!("the expiry {text:?} is not a time in UTC; write it as 2030-01-31T12:00:00.000Z")
-    })
 }

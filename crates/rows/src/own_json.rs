@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 use crate::{
     Element, Expiry, Kind, Record, Value,
     element::{NOT_PLAIN, Parts},
-    json::describe,
+    error::describe,
 };
 
 pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) -> io::Result<()> {
