@@ -1,12 +1,16 @@
-//! Formats keys and values for people and JSON.
+//! Reads keys and values, and formats them for people and JSON.
+
+use std::ffi::OsStr;
+use std::io::Read as _;
+use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::Serialize;
 
-use crate::escape;
-
 use crate::error::{Error, Result};
+use crate::escape;
+use crate::output::note;
 
 /// Bytes: text if they are UTF-8, otherwise base64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -70,6 +74,29 @@ pub(crate) fn from_base64(what: &str, text: &str) -> Result<Vec<u8>> {
     bytes
         .or_else(|_| STANDARD.decode(text.trim()))
         .map_err(invalid)
+}
+
+/// Reads the value from the argument, the file, or standard input.
+pub(crate) fn read_value(
+    argument: Option<&OsStr>,
+    file: Option<&Path>,
+    empty_input_warning: &str,
+) -> Result<Vec<u8>> {
+    match (argument, file) {
+        (Some(text), _) => Ok(text.as_encoded_bytes().to_vec()),
+        (None, Some(path)) if path != Path::new("-") => {
+            std::fs::read(path).map_err(Error::io(path.display()))
+        }
+        (None, _) => {
+            let mut bytes = Vec::new();
+            let read = std::io::stdin().lock().read_to_end(&mut bytes);
+            read.map_err(Error::io("standard input"))?;
+            if bytes.is_empty() {
+                note(empty_input_warning);
+            }
+            Ok(bytes)
+        }
+    }
 }
 
 #[cfg(test)]

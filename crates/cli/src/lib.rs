@@ -13,6 +13,7 @@ mod log;
 mod node;
 mod output;
 mod redis;
+mod security;
 mod view;
 
 use std::ffi::OsString;

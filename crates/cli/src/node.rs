@@ -24,15 +24,12 @@ use futures_util::future::join_all;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::args::SecurityArgs;
 use crate::error::{Error, Result};
 use crate::output::note;
+use crate::security::{CONNECTION_HEADING, SecurityArgs};
 
 /// The generated client.
 pub(crate) type Client = AdminClient<Channel>;
-
-/// Sets the options for the connection apart from a command's own in its help.
-pub(crate) const CONNECTION_HEADING: &str = "Connection options";
 
 /// Options for the connection.
 #[derive(Debug, Clone, Args)]

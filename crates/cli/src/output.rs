@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use clap::ValueEnum;
 use comfy_table::{Cell, Color, Table, presets};
 use serde::Serialize;
+use tokio::io::AsyncBufReadExt;
 
 use crate::error::Error;
 use crate::escape;
@@ -257,4 +258,29 @@ impl Destination {
 /// Returns JSON that ends with a line break.
 pub(crate) fn json(view: &impl Serialize) -> io::Result<String> {
     Ok(escape::json(&serde_json::to_string_pretty(view)?) + "\n")
+}
+
+/// A closed output must not stop the node.
+pub(crate) fn print_line(line: &str) {
+    let _ = writeln!(io::stdout(), "{}", escape::page(line, false));
+}
+
+/// Asks on the terminal for a confirmation.
+///
+/// # Errors
+/// [`Error::Unconfirmed`] if the answer is not yes, or there is no terminal.
+pub(crate) async fn ask(question: &str, screen: &Screen) -> Result<(), Error> {
+    if screen.format == Format::Json || !screen.interactive {
+        return Err(Error::Unconfirmed);
+    }
+    let question = escape::page(question, screen.error_ink.colours);
+    write!(io::stderr(), "{question} [y/N] ").map_err(Error::io("standard error"))?;
+    let mut line = String::new();
+    let mut input = tokio::io::BufReader::new(tokio::io::stdin());
+    let read = input.read_line(&mut line).await;
+    read.map_err(Error::io("standard input"))?;
+    match line.trim() {
+        "y" | "Y" | "yes" => Ok(()),
+        _ => Err(Error::Unconfirmed),
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, value_parser};
 use dynamokv::storage::Keyspace;
 
-use super::data::ttl;
+use super::time::ttl;
 use crate::error::Error;
 use crate::node::Connect;
 

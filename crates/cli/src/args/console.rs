@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 
-use super::data::ttl;
+use super::time::ttl;
 use crate::node::Connect;
 
 #[derive(Debug, Args)]

@@ -7,7 +7,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::KeyBytes;
-use super::data::{Quorum, ttl};
+use super::data::Quorum;
+use super::time::ttl;
 use crate::node::Connect;
 
 const UNKNOWN_ADDITION: &str = "After exit code 4 (not applied), you can safely retry. After \

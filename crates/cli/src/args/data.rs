@@ -8,7 +8,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::KeyBytes;
-use super::certs::time;
+use super::time::{age, ttl};
 use crate::node::Connect;
 
 /// The keyspace option.
@@ -236,29 +236,4 @@ pub(crate) struct KeysArgs {
     /// Stop after this number of keys
     #[arg(long, value_name = "NUMBER")]
     pub(crate) limit: Option<usize>,
-}
-
-pub(super) fn ttl(text: &str) -> Result<Duration, String> {
-    match text {
-        "never" => Ok(Duration::ZERO),
-        text => match span(text)? {
-            Duration::ZERO => Err("must be more than 0, or `never`".to_owned()),
-            ttl => Ok(ttl),
-        },
-    }
-}
-
-fn age(text: &str) -> Result<Duration, String> {
-    match text {
-        "0s" => Ok(Duration::ZERO),
-        text => span(text),
-    }
-}
-
-fn span(text: &str) -> Result<Duration, String> {
-    match text.strip_suffix("ms").map(str::parse) {
-        Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-        _ if text.ends_with(['s', 'm', 'h', 'd']) => time(text),
-        _ => Err("write a number and a unit: `90d`, `12h`, `30m`, `45s` or `300ms`".to_owned()),
-    }
 }

@@ -55,7 +55,8 @@ fn starts_with_words(line: &str, words: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::parse::{command_line, levels};
+    use crate::args::lookup::levels;
+    use crate::args::parse::command_line;
 
     /// Parses an example, and returns the names of the program, the command and its subcommand.
     fn parsed_path(program: &mut Command, line: &str) -> Vec<String> {

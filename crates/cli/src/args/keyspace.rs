@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use dynamokv::gossip::KeyspaceSettings;
 
 use super::ConfirmArgs;
-use super::certs::time;
+use super::time::time;
 use crate::error::Error;
 use crate::node::Connect;
 use crate::view::Keyspaces;

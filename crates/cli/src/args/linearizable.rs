@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::KeyBytes;
-use super::data::{Keyspace, Repeat, ttl};
+use super::data::{Keyspace, Repeat};
+use super::time::ttl;
 use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]

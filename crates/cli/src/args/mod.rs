@@ -13,11 +13,12 @@ pub(crate) mod groups;
 mod key;
 mod keyspace;
 pub(crate) mod linearizable;
+mod lookup;
 mod parse;
 mod profile;
 mod rows;
-mod security;
 mod suggest;
+mod time;
 mod token;
 mod watch;
 
@@ -42,7 +43,6 @@ pub(crate) use keyspace::{
 };
 pub(crate) use parse::{NoCommand, command_line, parse};
 pub(crate) use rows::{ExportArgs, ImportArgs, ImportSource};
-pub(crate) use security::SecurityArgs;
 pub(crate) use token::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 pub(crate) use watch::{WatchArgs, WatchType};
 

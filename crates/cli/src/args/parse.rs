@@ -11,11 +11,13 @@ use dynamokv_settings::cli::bare_variable;
 use super::examples::with_examples;
 use super::groups::with_grouped_help;
 use super::key::{decoding_if_asked, with_encoded_flag};
-use super::security::{refuse_visible_token, without_passwords};
+use super::lookup::{levels, option};
+use super::profile::Defaults;
 use super::suggest::with_suggestion;
 use super::{Cli, Keyspace, profile};
 use crate::error::Error;
 use crate::node::Connect;
+use crate::security::{refuse_visible_token, without_passwords};
 
 /// Why there is no command to run.
 #[derive(Debug, thiserror::Error)]
@@ -27,9 +29,6 @@ pub(crate) enum NoCommand {
     #[error(transparent)]
     Other(#[from] Error),
 }
-
-/// Default values of options, by their long names.
-pub(super) type Defaults = Vec<(String, Vec<OsString>)>;
 
 /// Returns all commands with their options.
 pub(crate) fn command_line() -> Command {
@@ -85,25 +84,6 @@ pub(crate) fn parse(args: &[OsString]) -> Result<Cli, NoCommand> {
     });
     let matches = second.try_get_matches_from_mut(args)?;
     Ok(Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut second))?)
-}
-
-/// Returns the program and each command that the arguments name, with their options.
-pub(super) fn levels<'a>(
-    program: &'a Command,
-    matches: &'a ArgMatches,
-) -> Vec<(&'a Command, &'a ArgMatches)> {
-    let inner = |(command, matches): &(&'a Command, &'a ArgMatches)| {
-        let (name, matches) = matches.subcommand()?;
-        Some((command.find_subcommand(name)?, matches))
-    };
-    std::iter::successors(Some((program, matches)), inner).collect()
-}
-
-/// Returns the option of a command that has this long name.
-pub(super) fn option<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
-    command
-        .get_arguments()
-        .find(|arg| arg.get_long() == Some(long))
 }
 
 /// Returns the options that precede `command`. They become its defaults, so that one after it wins.

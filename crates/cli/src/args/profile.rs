@@ -10,8 +10,11 @@ use dynamokv_client::Token;
 use dynamokv_settings::{bare, cli};
 use toml::{Spanned, Value};
 
-use super::parse::{Defaults, option};
+use super::lookup::option;
 use crate::error::{Error, Result};
+
+/// Default values of options, by their long names.
+pub(super) type Defaults = Vec<(String, Vec<OsString>)>;
 
 /// Reads the profile, if there is one. Its keys are the long names of the options of `program`.
 ///

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum, ValueHint};
 use dynamokv_rows::Format;
 
 use super::backup::{Owners, rate};
-use super::data::ttl;
+use super::time::ttl;
 use super::{KeyBytes, Keyspace};
 use crate::node::Connect;
 use crate::redis::Url;

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 
-use super::parse::{levels, option};
+use super::lookup::{levels, option};
 
 /// Words that users try, and the commands that they may mean. The first that exists is suggested.
 const COMMANDS: &[(&[&str], &[&str])] = &[

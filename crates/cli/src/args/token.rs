@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::certs::{Roles, time};
+use super::certs::Roles;
+use super::time::time;
 use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]

@@ -13,7 +13,7 @@ use dynamokv_loadgen::{
 };
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{data, printed};
+use super::{client, printed};
 use crate::args::{BenchArgs, Mode};
 use crate::error::{Error, Result};
 use crate::output::Screen;
@@ -24,7 +24,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
     let baseline = args.compare.as_deref().map(read_results).transpose()?;
     let meter = cpu_meter(&args.watch_pids)?;
 
-    let client = data::usual_client(&args.connect, &args.quorum).await?;
+    let client = client::usual_client(&args.connect, &args.quorum).await?;
     let mut results = Results::new(about(args, &client));
     let store = match args.mode {
         Mode::Unary => Store::Unary(client),

@@ -5,12 +5,12 @@ use dynamokv_rpc::pb::CancelResponse;
 use dynamokv_rpc::pb::cancel_request::Scope;
 use tonic::Code;
 
-use super::change::{CHECK_RING, ask, await_end, observer};
+use super::change::{CHECK_RING, await_end, observer};
 use super::{outcome, printed};
 use crate::args::CancelArgs;
 use crate::error::{Error, Result};
 use crate::node::{Admin, find};
-use crate::output::{Format, Screen};
+use crate::output::{Format, Screen, ask};
 use crate::view::Cancelled;
 
 pub(super) async fn cancel(args: &CancelArgs, screen: &Screen) -> Result<()> {

@@ -1,13 +1,11 @@
 //! Commands that change the cluster: preview, confirm, apply, and follow if requested.
 
 use std::fmt::Display;
-use std::io::Write;
 
 use dynamokv::StopSignal;
 use dynamokv_rpc::pb::{
     LeaveRequest, Member, PlannedNode, PreviewChangeRequest, RemoveRequest, SetPlaceRequest,
 };
-use tokio::io::AsyncBufReadExt;
 
 use super::outcome::{self, Leave, Outcome};
 use super::room::RoomCheck;
@@ -16,9 +14,8 @@ use crate::args::{
     ConfirmArgs, LeaveArgs, RemoveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs,
 };
 use crate::error::{Error, Result};
-use crate::escape;
 use crate::node::{Admin, Client, Connect, find_dead};
-use crate::output::{Format, Screen, View, note};
+use crate::output::{Format, Screen, View, ask, note};
 use crate::view::{ClusterSettings, Ordered, Preview};
 
 pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
@@ -315,26 +312,6 @@ impl Plan<'_> {
 
         ordered.ordered = true;
         Ok(Some(ordered))
-    }
-}
-
-/// Asks on the terminal for a confirmation.
-///
-/// # Errors
-/// [`Error::Unconfirmed`] if the answer is not yes, or there is no terminal.
-pub(super) async fn ask(question: &str, screen: &Screen) -> Result<()> {
-    if screen.format == Format::Json || !screen.interactive {
-        return Err(Error::Unconfirmed);
-    }
-    let question = escape::page(question, screen.error_ink.colours);
-    write!(std::io::stderr(), "{question} [y/N] ").map_err(Error::io("standard error"))?;
-    let mut line = String::new();
-    let mut input = tokio::io::BufReader::new(tokio::io::stdin());
-    let read = input.read_line(&mut line).await;
-    read.map_err(Error::io("standard input"))?;
-    match line.trim() {
-        "y" | "Y" | "yes" => Ok(()),
-        _ => Err(Error::Unconfirmed),
     }
 }
 

@@ -13,12 +13,11 @@ use dynamokv_http::{Limits, Server, key_routes};
 use dynamokv_security::Token;
 use tokio::net::TcpListener;
 
-use super::serve::print_line;
 use super::{connected, now_ms, printed};
 use crate::args::{ConsoleArgs, EventsArgs, PageArgs, TopArgs};
 use crate::error::{Error, Result};
 use crate::node::{Connect, NO_NODE};
-use crate::output::Screen;
+use crate::output::{Screen, print_line};
 use crate::view::{ShownEvents, ShownTop};
 
 const PORT: u16 = 7080;

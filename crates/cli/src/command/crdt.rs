@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::crdt::ELEMENTS_MAX;
-use dynamokv_client::{Client, CrdtKind, Element, ElementPage, Reason};
+use dynamokv_client::{Client, CrdtKind, Element, ElementPage};
 use futures_util::future::{BoxFuture, FutureExt};
 
-use super::data::{OVER_QUOTA, client, failed, read_value, with_ttl};
+use super::client::{client, with_ttl};
+use super::failure::{failed, hint_for_refusal};
 use super::printed;
 use crate::args::KeyBytes;
 use crate::args::crdt::{
     Command, CounterCommand, ExpiryCommand, ListArgs, MapCommand, SetCommand, Target,
 };
-use crate::content::Content;
+use crate::content::{Content, read_value};
 use crate::error::{Error, Result};
 use crate::output::{Format, Screen, note};
 use crate::view::crdt::{Answer, Answered, ShownElement};
@@ -304,18 +305,5 @@ impl Run<'_> {
             };
             error.with_hint(hint)
         })
-    }
-}
-
-pub(super) fn hint_for_refusal(reason: Reason) -> &'static str {
-    match reason {
-        Reason::WrongType => {
-            "use the command of that type: `dynamokv counter`, `set`, `map` or `get`"
-        }
-        Reason::NotANumber => "`dynamokv map get` shows the field, `dynamokv map set` replaces it",
-        Reason::OutOfBounds => "use an amount that keeps the number within 64 bits",
-        Reason::FeatureOff => "`dynamokv status --all` shows the release of each node",
-        Reason::KeysQuota | Reason::BytesQuota => OVER_QUOTA,
-        _ => "`dynamokv keyspace list` shows the limits of the keyspace",
     }
 }

@@ -1,25 +1,19 @@
 //! Commands that read and write keys.
 
-use std::ffi::OsStr;
-use std::io::Read as _;
-use std::path::Path;
-use std::time::Duration;
-
-use dynamokv::api::NodeNames;
-use dynamokv::ring::Placement;
-use dynamokv_client::{
-    Client, ClientConfig, Context, DataType, ItemRange, NewValue, Options, QuorumMode, Reason,
-    Seen, Versions, Written,
-};
+use dynamokv_client::{Client, Context, DataType, ItemRange, NewValue, Seen, Versions, Written};
 
 use super::attempt::Attempt;
+use super::client::{client, names, object, options, with_ttl};
+use super::failure::failed;
 use super::{crdt, delete_items, printed, whole_key};
-use crate::args::{DeleteArgs, GetArgs, Key, KeyBytes, PutArgs, Quorum, RangeArgs, TouchArgs};
-use crate::content::from_base64;
+use crate::args::{
+    DeleteArgs, GetArgs, Key, KeyBytes, PutArgs, Quorum, RangeArgs, Repeat, TouchArgs,
+};
+use crate::content::{from_base64, read_value};
 use crate::error::{Error, Result};
-use crate::node::{Connect, warn_if_exposed};
+use crate::node::Connect;
 use crate::output::{Destination, Format, Screen, View, note};
-use crate::view::{Item, Items, Read, Wrote, counted};
+use crate::view::{Item, Items, Read, Wrote};
 
 pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     let after = match &args.after {
@@ -71,14 +65,11 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
-    let attempt = Attempt::new(&args.repeat);
     let condition = args.if_version.or(args.if_absent.then_some(0));
-    let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
-    let advise = |error| attempt.advise(error, target, condition.is_some());
+    let write =
+        Write::new(&args.connect, &args.quorum, &args.key, &args.repeat).if_version(condition);
     let value = value(args)?;
-    let (client, key) = object(&args.connect, &args.quorum, &args.key)
-        .await
-        .map_err(advise)?;
+    let (client, key) = write.connect().await?;
     let mut client = with_ttl(client, args.ttl);
     if args.keep_ttl {
         client = client.keeping_ttl();
@@ -91,7 +82,7 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         None if args.blind || condition.is_some() => (Context::new(), None),
         None => {
             let seen = client.seen_for_put(key.to_owned()).await;
-            let seen = seen.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
+            let seen = seen.map_err(|error| write.failed(&client, &error))?;
             let replaced = seen.as_ref().map(|seen| seen.values);
             let seen = seen.unwrap_or_default();
             is_degraded = seen.degraded;
@@ -106,13 +97,12 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
             Some(had_ttl) => had_ttl,
             None => look().await.expiring > 0,
         };
-    let writer = attempt.through(&client, options(&args.quorum));
+    let writer = write.through(&client);
     let written = match condition {
         Some(version) => writer.replace(key.to_owned(), version, value).await,
         None => writer.put_with(key.to_owned(), value, &context).await,
     };
-    let mut written =
-        written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
+    let mut written = written.map_err(|error| write.failed(&client, &error))?;
     written.degraded |= is_degraded;
 
     // The keyspace may have given the new value a TTL.
@@ -126,19 +116,16 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
-    let attempt = Attempt::new(&args.repeat);
-    let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
-    let advise = |error| attempt.advise(error, target, args.if_version.is_some());
-    let (client, key) = object(&args.connect, &args.quorum, &args.key)
-        .await
-        .map_err(advise)?;
+    let write = Write::new(&args.connect, &args.quorum, &args.key, &args.repeat)
+        .if_version(args.if_version);
+    let (client, key) = write.connect().await?;
     let client = with_ttl(client, args.ttl);
-    let writer = attempt.through(&client, options(&args.quorum));
+    let writer = write.through(&client);
     let written = match args.if_version {
         Some(version) => writer.touch_if(key.to_owned(), version).await.map(Some),
         None => writer.touch(key.to_owned()).await,
     };
-    let written = written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
+    let written = written.map_err(|error| write.failed(&client, &error))?;
     let Some(written) = written else {
         return Err(not_found(&client, &args.key).await);
     };
@@ -156,12 +143,9 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     if args.items {
         return delete_items::run(args, screen).await;
     }
-    let attempt = Attempt::new(&args.repeat);
-    let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
-    let advise = |error| attempt.advise(error, target, args.if_version.is_some());
-    let (client, key) = object(&args.connect, &args.quorum, &args.key)
-        .await
-        .map_err(advise)?;
+    let write = Write::new(&args.connect, &args.quorum, &args.key, &args.repeat)
+        .if_version(args.if_version);
+    let (client, key) = write.connect().await?;
     let mut is_degraded = false;
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
@@ -169,32 +153,30 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         None => {
             let seen = seen_for_delete(&client, &args.quorum, key)
                 .await
-                .map_err(advise)?;
+                .map_err(|error| write.advise(error))?;
             let Some(seen) = seen else {
-                let writer = attempt.through(&client, options(&args.quorum));
+                let writer = write.through(&client);
                 let written = writer.delete(key.to_owned()).await;
-                let written =
-                    written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
+                let written = written.map_err(|error| write.failed(&client, &error))?;
                 let Some(written) = written else {
                     return Err(nothing_to_delete(&client, &args.key).await);
                 };
                 return show_write(screen, &client, ("deleted", &args.key), None, &written);
             };
             // The first attempt may have deleted the value.
-            if seen.values == 0 && !attempt.is_repeat {
+            if seen.values == 0 && !write.attempt.is_repeat {
                 return Err(nothing_to_delete(&client, &args.key).await);
             }
             is_degraded = seen.degraded;
             (seen.context.unconditional(), Some(seen.values))
         }
     };
-    let writer = attempt.through(&client, options(&args.quorum));
+    let writer = write.through(&client);
     let written = match args.if_version {
         Some(version) => writer.compare_and_set(key.to_owned(), version, None).await,
         None => writer.delete_with(key.to_owned(), &context).await,
     };
-    let mut written =
-        written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
+    let mut written = written.map_err(|error| write.failed(&client, &error))?;
     written.degraded |= is_degraded;
 
     // The node names only what its own replica has.
@@ -202,6 +184,51 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         written.remains = whole_key::remains(&client, key).await;
     }
     show_write(screen, &client, ("deleted", &args.key), replaced, &written)
+}
+
+/// An attempt to write a key. Its errors tell how to retry or settle it.
+struct Write<'a> {
+    connect: &'a Connect,
+    quorum: &'a Quorum,
+    key: &'a Key,
+    attempt: Attempt,
+    has_condition: bool,
+}
+
+impl<'a> Write<'a> {
+    fn new(connect: &'a Connect, quorum: &'a Quorum, key: &'a Key, repeat: &Repeat) -> Self {
+        Self {
+            connect,
+            quorum,
+            key,
+            attempt: Attempt::new(repeat),
+            has_condition: false,
+        }
+    }
+
+    fn if_version(mut self, version: Option<u64>) -> Self {
+        self.has_condition = version.is_some();
+        self
+    }
+
+    async fn connect(&self) -> Result<(Client, &'a KeyBytes)> {
+        let connected = object(self.connect, self.quorum, self.key).await;
+        connected.map_err(|error| self.advise(error))
+    }
+
+    fn through(&self, client: &Client) -> Client {
+        self.attempt.through(client, options(self.quorum))
+    }
+
+    fn failed(&self, client: &Client, error: &dynamokv_client::Error) -> Error {
+        let key = self.key.sort.as_ref().unwrap_or(&self.key.key);
+        self.advise(failed(client, self.quorum, key, error))
+    }
+
+    fn advise(&self, error: Error) -> Error {
+        let target = (self.connect, &*self.quorum.keyspace.name, &self.key.key);
+        self.attempt.advise(error, target, self.has_condition)
+    }
 }
 
 /// Prints what was done to a key, and how many values that has replaced.
@@ -291,123 +318,6 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
     }
 }
 
-/// Returns a client for the object, and its key there.
-pub(super) async fn object<'a>(
-    connect: &Connect,
-    quorum: &Quorum,
-    key: &'a Key,
-) -> Result<(Client, &'a KeyBytes)> {
-    let client = client(connect, quorum).await?;
-    Ok(match &key.sort {
-        Some(sort) => (client.items_of(key.key.clone()), sort),
-        None => (client, &key.key),
-    })
-}
-
-/// Returns a client with the options of the command line.
-pub(super) async fn client(connect: &Connect, quorum: &Quorum) -> Result<Client> {
-    Ok(with_quorum(&connected(connect).await?, quorum))
-}
-
-/// Applies `--ttl`, whose `never` is parsed as zero.
-pub(super) fn with_ttl(client: Client, ttl: Option<Duration>) -> Client {
-    match ttl {
-        Some(ttl) => client
-            .with_ttl(ttl)
-            .unwrap_or_else(|_| client.never_expiring()),
-        None => client,
-    }
-}
-
-fn with_quorum(client: &Client, quorum: &Quorum) -> Client {
-    let mut client = client.in_keyspace(&quorum.keyspace.name);
-    if let Some(zone) = &quorum.zone {
-        if !client.topology().has_zone(zone) {
-            let advice = "name one that `dynamokv ring` lists";
-            note(&format!(
-                "warning: no known node is in the zone {zone:?}; {advice}"
-            ));
-        }
-        client = client.with_zone(zone);
-    }
-    client.with(options(quorum))
-}
-
-fn options(quorum: &Quorum) -> Options {
-    Options {
-        r: quorum.quorum,
-        w: quorum.quorum,
-        mode: if quorum.strict {
-            QuorumMode::Strict
-        } else {
-            QuorumMode::Sloppy
-        },
-        ..Options::default()
-    }
-}
-
-/// Returns a client that gives up attempts as early as that of a program, for measurements.
-pub(super) async fn usual_client(connect: &Connect, quorum: &Quorum) -> Result<Client> {
-    let client = connected_with(connect, Duration::ZERO).await?;
-    Ok(with_quorum(&client, quorum))
-}
-
-/// Connects for a single command. An attempt gets half of the wait: far nodes need several round
-/// trips, and a silent one still leaves time for another.
-pub(crate) async fn connected(connect: &Connect) -> Result<Client> {
-    connected_with(connect, connect.timeout() / 2).await
-}
-
-async fn connected_with(connect: &Connect, attempt_min: Duration) -> Result<Client> {
-    let timeout = connect.timeout();
-    let default = ClientConfig::default();
-    let config = ClientConfig {
-        timeout,
-        attempt_timeout: default.attempt_timeout.max(attempt_min),
-        connect_timeout: default.connect_timeout.max(timeout / 10),
-        ..default
-    };
-    let security = connect.security()?;
-    match Client::connect_secured(security.clone(), config, connect.nodes().cloned()).await {
-        Ok(client) => {
-            let topology = client.topology();
-            let addresses = topology.nodes().iter().map(|node| node.address.as_str());
-            warn_if_exposed(&security, addresses.filter(|address| !address.is_empty()));
-            Ok(client)
-        }
-        Err(error) => Err(connection_error(connect, &error).await),
-    }
-}
-
-/// Explains why no node returned a topology: a node outside any cluster reports what it waits for.
-async fn connection_error(connect: &Connect, error: &dynamokv_client::Error) -> Error {
-    let mut is_reached = false;
-    for address in connect.nodes() {
-        let Ok(admin) = connect.admin_of(address).await else {
-            continue;
-        };
-        is_reached = true;
-        match admin.status().await {
-            Ok(status) if !status.ready => {
-                let problems = status.problems.into_iter();
-                let problems: Vec<String> = problems.map(|problem| problem.what).collect();
-                return Error::NotDone(format!("{address}: {}", problems.join("; ")))
-                    .with_hint("run `dynamokv status` for advice");
-            }
-            Err(error @ Error::WithHint { .. }) => return error,
-            _ => {}
-        }
-    }
-    match failure("connecting", error) {
-        error @ Error::NotDone(_) if !is_reached => error.with_hint(connect.no_node_hint()),
-        error => error,
-    }
-}
-
-pub(super) fn names(client: &Client) -> NodeNames {
-    client.topology().names().clone()
-}
-
 /// Returns `None` if the read does not tell whether the key has a value. [`Client::delete`] has the
 /// rules for that.
 async fn seen_for_delete(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Result<Option<Seen>> {
@@ -416,74 +326,6 @@ async fn seen_for_delete(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Re
         Err(dynamokv_client::Error::Damaged(_)) => Ok(None),
         Err(dynamokv_client::Error::NotApplied(_)) if !quorum.strict => Ok(None),
         Err(error) => Err(failed(client, quorum, key, &error)),
-    }
-}
-
-/// Like [`failure`], but explains a cluster with too few nodes.
-pub(super) fn failed(
-    client: &Client,
-    quorum: &Quorum,
-    key: &KeyBytes,
-    error: &dynamokv_client::Error,
-) -> Error {
-    let error = failure(&key.to_string(), error);
-    let topology = client.topology();
-    let members = topology.nodes().len();
-    let Some(ring) = topology.ring() else {
-        return error;
-    };
-    let majority = ring.replicas_wanted() / 2 + 1;
-    let needed = quorum.quorum.map_or(majority, |quorum| quorum as usize);
-    match error {
-        Error::NotDone(_) if members < needed => {
-            let nodes = counted(members as u64, "node", "nodes");
-            let message =
-                format!("{key}: {needed} replicas must answer, but the cluster has {nodes}");
-            Error::NotDone(message).with_hint("start another node with --seed, or use --quorum 1")
-        }
-        error => error,
-    }
-}
-
-/// The hint for a write that exceeds the quota of keys or bytes.
-pub(super) const OVER_QUOTA: &str =
-    "delete keys, or raise --keys-max or --bytes-max with `dynamokv keyspace update`";
-
-/// Converts an error of the client to one of the command.
-pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
-    use dynamokv_client::Error as Cause;
-    let message = format!("{what}: {error}");
-    match error {
-        Cause::Config { .. } | Cause::Invalid(_) => Error::Usage(message),
-        Cause::Precondition(details) if details.reason == Reason::NotFound => {
-            Error::NotFound(message).with_hint("add --ttl to create a key that does not exist")
-        }
-        Cause::Precondition(details) if details.reason == Reason::Settled => Error::Refused(message)
-            .with_hint("if you still need the write, send it with a new idempotency key"),
-        Cause::Precondition(details) if matches!(details.reason, Reason::NotANumber | Reason::OutOfBounds) => {
-            Error::Refused(message).with_hint("`dynamokv get` shows the value, and `dynamokv put --keep-ttl` replaces it")
-        }
-        Cause::Precondition(details)
-            if matches!(details.reason, Reason::KeysQuota | Reason::BytesQuota) =>
-        {
-            Error::Refused(message).with_hint(OVER_QUOTA)
-        }
-        Cause::Precondition(details) if details.reason == Reason::FeatureOff => {
-            Error::Refused(message).with_hint(crdt::hint_for_refusal(details.reason))
-        }
-        Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
-            "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",
-        ),
-        Cause::VersionDiffers { .. } => Error::Refused(message)
-            .with_hint("`dynamokv get` shows the current value and its version"),
-        Cause::Denied(_) => Error::denied(message),
-        Cause::Damaged(_) => Error::Failed(message)
-            .with_hint("`dynamokv status` counts the lost keys, and the node's log names them"),
-        Cause::NoSeed { .. } | Cause::NotApplied(_) | Cause::Overloaded(_) => {
-            Error::NotDone(message)
-        }
-        Cause::Unknown(_) => Error::Unknown(message),
-        _ => Error::Failed(message),
     }
 }
 
@@ -534,29 +376,6 @@ fn selected(args: &GetArgs, versions: &Versions) -> Result<bytes::Bytes> {
         })?,
     };
     Ok(value.bytes.clone())
-}
-
-/// Reads the value from the argument, the file, or standard input.
-pub(super) fn read_value(
-    argument: Option<&OsStr>,
-    file: Option<&Path>,
-    empty_input_warning: &str,
-) -> Result<Vec<u8>> {
-    match (argument, file) {
-        (Some(text), _) => Ok(text.as_encoded_bytes().to_vec()),
-        (None, Some(path)) if path != Path::new("-") => {
-            std::fs::read(path).map_err(Error::io(path.display()))
-        }
-        (None, _) => {
-            let mut bytes = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut bytes);
-            read.map_err(Error::io("standard input"))?;
-            if bytes.is_empty() {
-                note(empty_input_warning);
-            }
-            Ok(bytes)
-        }
-    }
 }
 
 fn value(args: &PutArgs) -> Result<NewValue> {

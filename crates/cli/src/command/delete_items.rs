@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use dynamokv_client::ItemRange;
 
-use super::data::{client, failed};
+use super::client::client;
+use super::failure::failed;
 use super::{crdt, printed};
 use crate::args::DeleteArgs;
 use crate::error::{Error, Result};

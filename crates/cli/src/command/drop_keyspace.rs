@@ -1,18 +1,15 @@
 //! Drops or clears a keyspace: shows its size, asks, and sends the admin command.
 
-use dynamokv::gossip::{
-    ClusterSettings, KEY_PURGED, KEY_SETTINGS, KeyspaceDrops, KeyspaceSettings,
-};
+use dynamokv::gossip::{KEY_PURGED, KeyspaceDrops, KeyspaceSettings};
 use dynamokv_rpc::pb::Member;
 
-use super::change::ask;
-use super::keyspace::{CHECK, COUNT_MAX, settings_of, size};
+use super::keyspace_state::{CHECK, COUNT_MAX, records, settings_of, size};
 use super::transfers::POLL;
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};
 use crate::node::Admin;
-use crate::output::{Screen, note};
+use crate::output::{Screen, ask, note};
 use crate::view::{Deletion, DroppedKeyspace};
 
 pub(super) async fn drop_keyspace(
@@ -76,12 +73,6 @@ pub(super) async fn drop_keyspace(
         dropped.finished = is_finished(&admin, &args.name, answer.version).await?;
     }
     printed(screen.show(&dropped))
-}
-
-/// Returns the cluster settings that the live members gossip.
-pub(super) fn records(members: &[Member]) -> impl Iterator<Item = ClusterSettings> {
-    let live = members.iter().filter(|member| member.live);
-    live.filter_map(|member| member.details.get(KEY_SETTINGS)?.parse().ok())
 }
 
 /// Returns whether the name is free again on all live nodes.

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use dynamokv_client::Client;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 
-use super::data::{connected, failure};
+use super::client::connected;
+use super::failure::failure;
 use super::printed;
 use crate::args::KeysArgs;
 use crate::error::Result;

@@ -1,14 +1,12 @@
 //! Shows and changes the settings of keyspaces.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::storage::Keyspace;
-use dynamokv_rpc::pb::{
-    KeyspaceSizeRequest, KeyspaceSizeResponse, SettingChange, SettingsResponse,
-};
+use dynamokv_rpc::pb::{SettingChange, SettingsResponse};
 
+use super::keyspace_state::{CHECK, COUNT_MAX, count_within, records, settings_of, size};
 use super::order;
 use super::transfers::POLL;
 use super::{drop_keyspace, late_keys, printed};
@@ -16,7 +14,7 @@ use crate::args::{
     KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs, UpdateKeyspaceArgs,
 };
 use crate::error::{Error, Result};
-use crate::node::{Admin, Client, Connect};
+use crate::node::{Admin, Connect};
 use crate::output::{Format, Screen, note};
 use crate::view::{Keyspaces, names_of};
 
@@ -82,39 +80,6 @@ async fn show(args: &ShowKeyspaceArgs) -> Result<Keyspaces> {
         return Err(Error::NotFound(message).with_hint("`dynamokv keyspace list --all` lists all"));
     }
     Ok(shown)
-}
-
-/// Estimates the size of a keyspace. One that is too small for the node's sample is counted, if the
-/// node and the caller's role allow it.
-pub(super) async fn size(
-    admin: &Admin,
-    keyspace: &str,
-    count_max: Duration,
-) -> Result<KeyspaceSizeResponse> {
-    let request = KeyspaceSizeRequest {
-        keyspace: keyspace.to_owned(),
-    };
-    let call = async |mut client: Client, request| client.keyspace_size(request).await;
-    let mut sampled = admin.query(request, call).await?;
-    sampled.bytes = sampled.used_bytes.unwrap_or(sampled.bytes);
-    if sampled.estimated
-        && sampled.keys == 0
-        && let Some(mut counted) = count_within(admin, count_max).await
-    {
-        let (keys, bytes) = counted.remove(keyspace).unwrap_or_default();
-        return Ok(KeyspaceSizeResponse {
-            keys,
-            bytes,
-            ..KeyspaceSizeResponse::default()
-        });
-    }
-    Ok(sampled)
-}
-
-/// Counts the keys and bytes of all keyspaces; `None` if that is refused or takes longer.
-async fn count_within(admin: &Admin, limit: Duration) -> Option<BTreeMap<String, (u64, u64)>> {
-    let counted = tokio::time::timeout(limit, admin.count_keyspaces());
-    counted.await.ok()?.ok()
 }
 
 enum Change {
@@ -297,7 +262,7 @@ async fn created(
     loop {
         let answer = only(admin.settings(true).await?, keyspace);
         let members = admin.members().await?;
-        let mut records = drop_keyspace::records(&members);
+        let mut records = records(&members);
         let is_pending = settings_of(&answer, keyspace).is_some_and(|settings| settings.pending);
         if !is_pending
             && !records.any(|record| {
@@ -361,14 +326,5 @@ fn only(mut answer: SettingsResponse, keyspace: &str) -> SettingsResponse {
     answer
 }
 
-pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<KeyspaceSettings> {
-    let name = KeyspaceSettings::name_of(keyspace);
-    let known = answer.settings.iter().find(|known| known.name == name)?;
-    known.value.parse().ok()
-}
-
 const CREATION_MAX: Duration = Duration::from_secs(60);
-/// Longest time for which a command counts keys without being asked to.
-pub(super) const COUNT_MAX: Duration = Duration::from_millis(500);
-pub(super) const CHECK: &str = "check with `dynamokv keyspace list` whether it was applied";
 const NEW_NAME: &str = "use another name, or delete the keyspace with `dynamokv keyspace drop`";

@@ -4,11 +4,10 @@
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv_rpc::pb::{ClusterSetting, KeyspaceSizeResponse, SettingsResponse};
 
-use super::change::ask;
 use super::{order, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};
-use crate::output::{Screen, note};
+use crate::output::{Screen, ask, note};
 use crate::view::{Deletion, DroppedKeyspace, names_of};
 
 const PREFIX: &str = "late-keys/";

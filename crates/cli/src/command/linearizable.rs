@@ -3,7 +3,8 @@
 use dynamokv_client::{Increment, Options};
 
 use super::attempt::Attempt;
-use super::data::{connected, failure, with_ttl};
+use super::client::{connected, with_ttl};
+use super::failure::failure;
 use super::printed;
 use crate::args::linearizable::{Command, IncrementArgs, SettleArgs};
 use crate::error::{Error, Result};

@@ -6,16 +6,19 @@ mod bench;
 mod cancel;
 mod certs;
 mod change;
+mod client;
 mod console;
 mod crdt;
 mod data;
 mod delete_items;
 mod drop_keyspace;
 mod export;
+mod failure;
 mod folder;
 mod import;
 mod keys;
 mod keyspace;
+mod keyspace_state;
 mod late_keys;
 mod linearizable;
 mod look;
@@ -33,7 +36,7 @@ mod whole_key;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub(crate) use self::data::connected;
+pub(crate) use self::client::connected;
 use crate::args::Command;
 use crate::error::{Error, Result};
 use crate::output::Screen;

@@ -1,6 +1,6 @@
 //! Commands that run a node or a gateway in this process.
 
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 
 use dynamokv::{NodeConfig, StopSignal};
 use dynamokv_gateway::{Gateway, GatewayConfig};
@@ -10,10 +10,9 @@ use super::change::Plan;
 use super::room::RoomCheck;
 use crate::args::{ConfirmArgs, Flags, JoinArgs, ReplaceArgs};
 use crate::error::{Error, Result};
-use crate::escape;
 use crate::log::Log;
 use crate::node::{Connect, find_dead};
-use crate::output::{Screen, note};
+use crate::output::{Screen, note, print_line};
 
 pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<()> {
     match flags.settings(screen, NodeConfig::grow_caches)? {
@@ -214,9 +213,4 @@ fn listen_hint(reason: &std::io::Error) -> &'static str {
             "use an address of this machine, such as 127.0.0.1:7070, or 0.0.0.0:7070 for all of them"
         }
     }
-}
-
-/// A closed output must not stop the node.
-pub(super) fn print_line(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{}", escape::page(line, false));
 }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use dynamokv_client::{Client, ElementPage, ItemPage, ItemRange, Reason, Versions, Watch};
 use tokio::time::timeout;
 
-use super::data::{DEGRADED_READ, PAGE_ITEMS, failure, names, object};
+use super::client::{names, object};
+use super::data::{DEGRADED_READ, PAGE_ITEMS};
+use super::failure::failure;
 use super::{crdt, printed};
 use crate::args::{WatchArgs, WatchType};
 use crate::content::Content;

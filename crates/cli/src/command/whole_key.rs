@@ -2,7 +2,8 @@
 
 use dynamokv_client::{Client, DataType};
 
-use super::data::{client, failed};
+use super::client::client;
+use super::failure::failed;
 use super::{crdt, printed};
 use crate::args::{DeleteArgs, KeyBytes};
 use crate::content::Content;

@@ -10,7 +10,7 @@ pub(crate) use connection::Connection;
 pub(crate) use info::Info;
 pub(crate) use reader::{Outcome, Reader};
 pub(crate) use url::Url;
-pub(crate) use value::{Form, Value, exceeded_limit};
+pub(crate) use value::{Form, Value};
 
 use bytes::Bytes;
 

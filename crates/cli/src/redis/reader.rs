@@ -8,10 +8,10 @@ use std::mem::take;
 use std::time::Instant;
 
 use bytes::Bytes;
-use dynamokv_redis_core::Reply;
+use dynamokv_redis_core::{Kind, Reply};
 
 use super::connection::{REPLY_BYTES_MAX, TOO_LONG, pair, strings};
-use super::value::{Builder, Kind};
+use super::value::{self, Builder};
 use super::{Connection, Value, Words, on_key, words};
 use crate::content::Content;
 use crate::error::Result;
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
     async fn measure(&mut self, typed: Vec<(Bytes, Kind)>) -> Result<()> {
         let mut commands = Vec::new();
         for (key, kind) in &typed {
-            commands.push(kind.read_length(key));
+            commands.push(value::read_length(*kind, key));
             commands.push(vec!["MEMORY".into(), "USAGE".into(), key.clone()]);
         }
         let replies = self.connection.exchange(commands, REPLY_BYTES_MAX).await?;
@@ -191,7 +191,8 @@ impl<'a> Reader<'a> {
 
     async fn read_whole(&mut self, group: Vec<Measured>) -> Result<()> {
         let is_alone = group.len() == 1;
-        let read = |Measured { key, kind, .. }: &Measured| with_ttl(kind.read_whole(key), key);
+        let read =
+            |Measured { key, kind, .. }: &Measured| with_ttl(value::read_whole(*kind, key), key);
         let commands = group.iter().flat_map(read).collect();
         let read_at = Instant::now();
         let replies = self.connection.exchange(commands, self.room()).await?;
@@ -250,9 +251,9 @@ impl<'a> Reader<'a> {
         let mut builder = Builder::new(*kind, self.value_bytes_max, self.as_elements);
         let mut cursor = 0;
         loop {
-            let command = kind.read_page(key, cursor, measured.elements_of_a_page());
+            let command = value::read_page(*kind, key, cursor, measured.elements_of_a_page());
             let reply = self.connection.send(command, self.room()).await?;
-            let page = kind.page(cursor, reply);
+            let page = value::page(*kind, cursor, reply);
             match page.and_then(|(next, strings)| builder.add(strings).map(|()| next)) {
                 Ok(0) => return Ok(Ok(builder)),
                 Ok(next) => cursor = next,

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dynamokv::api::crdt;
-use dynamokv_redis_core::{Change, Command, Context, Key, Reply};
+use dynamokv_redis::older_peers::exceeded_limit;
+use dynamokv_redis_core::{Change, Command, Context, Key, Kind, Reply};
 
 use super::connection::{TOO_LONG, scanned, strings};
 use super::{Words, on_key};
@@ -13,73 +14,50 @@ use super::{Words, on_key};
 /// Strings in one command that builds a value. The number is even, so that pairs stay together.
 const STRINGS_AT_ONCE: usize = 2_048;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    String,
-    Hash,
-    Set,
-    SortedSet,
-    List,
+/// Returns the command that counts the bytes of a string, or the elements of a collection.
+pub(super) fn read_length(kind: Kind, key: &Bytes) -> Words {
+    let name = match kind {
+        Kind::String => "STRLEN",
+        Kind::Hash => "HLEN",
+        Kind::Set => "SCARD",
+        Kind::SortedSet => "ZCARD",
+        Kind::List => "LLEN",
+    };
+    on_key(name, key, &[])
 }
 
-impl Kind {
-    /// Returns the kind that a reply to `TYPE` names.
-    pub(super) fn named(name: &[u8]) -> Option<Self> {
-        match name {
-            b"string" => Some(Self::String),
-            b"hash" => Some(Self::Hash),
-            b"set" => Some(Self::Set),
-            b"zset" => Some(Self::SortedSet),
-            b"list" => Some(Self::List),
-            _ => None,
-        }
+pub(super) fn read_whole(kind: Kind, key: &Bytes) -> Words {
+    match kind {
+        Kind::String => on_key("GET", key, &[]),
+        Kind::Hash => on_key("HGETALL", key, &[]),
+        Kind::Set => on_key("SMEMBERS", key, &[]),
+        Kind::SortedSet => on_key("ZRANGE", key, &["0", "-1", "WITHSCORES"]),
+        Kind::List => on_key("LRANGE", key, &["0", "-1"]),
     }
+}
 
-    /// Returns the command that counts the bytes of a string, or the elements of a collection.
-    pub(super) fn read_length(self, key: &Bytes) -> Words {
-        let name = match self {
-            Self::String => "STRLEN",
-            Self::Hash => "HLEN",
-            Self::Set => "SCARD",
-            Self::SortedSet => "ZCARD",
-            Self::List => "LLEN",
-        };
-        on_key(name, key, &[])
+/// Returns the command that reads about `count` elements. The first cursor is 0.
+pub(super) fn read_page(kind: Kind, key: &Bytes, cursor: u64, count: u64) -> Words {
+    let first = cursor.to_string();
+    let scan = |name| on_key(name, key, &[&first, "COUNT", &count.to_string()]);
+    match kind {
+        Kind::String => read_whole(kind, key),
+        Kind::Hash => scan("HSCAN"),
+        Kind::Set => scan("SSCAN"),
+        Kind::SortedSet => scan("ZSCAN"),
+        Kind::List => on_key("LRANGE", key, &[&first, &(cursor + count - 1).to_string()]),
     }
+}
 
-    pub(super) fn read_whole(self, key: &Bytes) -> Words {
-        match self {
-            Self::String => on_key("GET", key, &[]),
-            Self::Hash => on_key("HGETALL", key, &[]),
-            Self::Set => on_key("SMEMBERS", key, &[]),
-            Self::SortedSet => on_key("ZRANGE", key, &["0", "-1", "WITHSCORES"]),
-            Self::List => on_key("LRANGE", key, &["0", "-1"]),
-        }
-    }
-
-    /// Returns the command that reads about `count` elements. The first cursor is 0.
-    pub(super) fn read_page(self, key: &Bytes, cursor: u64, count: u64) -> Words {
-        let first = cursor.to_string();
-        let scan = |name| on_key(name, key, &[&first, "COUNT", &count.to_string()]);
-        match self {
-            Self::String => self.read_whole(key),
-            Self::Hash => scan("HSCAN"),
-            Self::Set => scan("SSCAN"),
-            Self::SortedSet => scan("ZSCAN"),
-            Self::List => on_key("LRANGE", key, &[&first, &(cursor + count - 1).to_string()]),
-        }
-    }
-
-    /// Returns the next cursor, which is 0 at the end, and the strings of the page at `cursor`.
-    pub(super) fn page(self, cursor: u64, reply: Reply) -> Result<(u64, Vec<Bytes>), Reply> {
-        match self {
-            Self::String => Ok((0, strings(reply)?)),
-            Self::Hash | Self::Set | Self::SortedSet => scanned(reply),
-            Self::List => match strings(reply)? {
-                items if items.is_empty() => Ok((0, items)),
-                items => Ok((cursor + items.len() as u64, items)),
-            },
-        }
+/// Returns the next cursor, which is 0 at the end, and the strings of the page at `cursor`.
+pub(super) fn page(kind: Kind, cursor: u64, reply: Reply) -> Result<(u64, Vec<Bytes>), Reply> {
+    match kind {
+        Kind::String => Ok((0, strings(reply)?)),
+        Kind::Hash | Kind::Set | Kind::SortedSet => scanned(reply),
+        Kind::List => match strings(reply)? {
+            items if items.is_empty() => Ok((0, items)),
+            items => Ok((cursor + items.len() as u64, items)),
+        },
     }
 }
 
@@ -205,13 +183,4 @@ impl Builder {
             fields: self.fields,
         }))
     }
-}
-
-/// Returns the limit in bytes that a reply of DynamoKV names, if it refuses a value as too large.
-pub(crate) fn exceeded_limit(reply: &Reply) -> Option<usize> {
-    let Reply::Error(text) = reply else {
-        return None;
-    };
-    let (_, rest) = str::from_utf8(text).ok()?.split_once("the limit is ")?;
-    rest.split_once(" bytes")?.0.parse().ok()
 }

@@ -27,14 +27,7 @@ impl View for Load {
         for run in &self.results.runs {
             for result in &run.actions {
                 let latency = &result.latency;
-                let quantiles = [
-                    latency.p50_us,
-                    latency.p90_us,
-                    latency.p99_us,
-                    latency.p99_9_us,
-                    latency.p99_99_us,
-                    latency.max_us,
-                ];
+                let quantiles = latency.quantiles_us();
                 let mut row = vec![
                     ink.cell(Tone::Plain, &run.name),
                     ink.cell(Tone::Plain, result.action.name()),

@@ -11,12 +11,14 @@ use dynamokv_rpc::RESTORE_HEADER;
 use dynamokv_rpc::pb::{self, RestoreMode};
 use tonic::{Code, Request, Response};
 
-use super::restore::REPEAT;
 use crate::bulk::{CHECKPOINT, Loader, Method, Nodes, Pace, Pages, Progress, Services, key_of};
 use crate::command::transfers::POLL;
 use crate::command::{now_ms, order};
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
+
+pub(super) const REPEAT: &str = "run the same command again to resume the restore; `dynamokv status --all` shows what is \
+     wrong";
 
 /// A node confirms them one by one, within the time of one call.
 const TOKENS_AT_ONCE: usize = 64;

@@ -2,18 +2,14 @@
 
 use dynamokv_backup::{Cluster, Mode, Outcome, Restore, RestoreOptions, Target};
 
-use super::remote::Remote;
+use super::remote::{REPEAT, Remote};
 use super::{open_chosen, random};
 use crate::args::RestoreBackupArgs;
 use crate::bulk::{Nodes, Pace, Pages};
-use crate::command::change::ask;
 use crate::command::printed;
 use crate::error::{Error, Result};
-use crate::output::{Format, Screen, note};
+use crate::output::{Format, Screen, ask, note};
 use crate::view::{Abandoned, Restoration};
-
-pub(super) const REPEAT: &str = "run the same command again to resume the restore; `dynamokv status --all` shows what is \
-     wrong";
 
 pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result<()> {
     let (repository, backup) = open_chosen(&args.chosen).await?;

@@ -10,8 +10,9 @@ use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::Format;
 use dynamokv_rpc::pb::Record;
 
-use super::input::{Input, Row};
+use super::input::Input;
 use super::rejects::Rejects;
+use super::row::Row;
 use super::target;
 use crate::args::ImportArgs;
 use crate::bulk::{Loader, Nodes, Pace, Progress};

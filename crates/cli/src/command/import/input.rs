@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use super::ROW_BYTES_MAX;
 use super::duplicates::Duplicates;
 use super::key_expiry::KeyExpiry;
+use super::row::Row;
 use crate::args::ImportArgs;
 use crate::element;
 use crate::error::{Error, Result};
@@ -34,14 +35,6 @@ pub(super) struct Input {
     pub(super) failure: Option<Error>,
     key_expiry: KeyExpiry,
     messages: mpsc::Receiver<Message>,
-}
-
-pub(super) struct Row {
-    pub(super) line: u64,
-    pub(super) text: Bytes,
-    pub(super) record: Result<pb::Record, String>,
-    /// When the whole key of an element expires, if the file says so; 0 means never.
-    pub(super) key_expires_ms: Option<u64>,
 }
 
 enum Message {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv_objects::crdt::element_of;
 
-use super::input::Row;
+use super::row::Row;
 
 const MISPLACED: &str =
     "an expiry must stand directly before the rows of its counter, set or map; move it there";

@@ -7,6 +7,7 @@ mod input;
 mod key_expiry;
 mod redis;
 mod rejects;
+mod row;
 mod target;
 
 use dynamokv::storage::Keyspace;

@@ -8,6 +8,7 @@ use dynamokv::storage::crdt::{NUMBER, parse_number};
 use dynamokv_backup::Spans;
 use dynamokv_objects::crdt::sort_key;
 use dynamokv_redis::inquiry::{Facts, Inquiry};
+use dynamokv_redis::older_peers::exceeded_limit;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol, Reply};
 use dynamokv_rpc::pb;
 use prost::Message;
@@ -16,7 +17,7 @@ use super::ROW_BYTES_MAX;
 use crate::bulk::{Nodes, Services};
 use crate::element::expiry_note;
 use crate::error::{Error, Result};
-use crate::redis::{Form, Value, exceeded_limit, on_key};
+use crate::redis::{Form, Value, on_key};
 
 /// Ends the key of the probe, so that it is no key of a user.
 const PROBE_SUFFIX: &[u8] = b"\0dynamokv import probe";

@@ -6,10 +6,9 @@ use dynamokv_rpc::pb::control_reply::Outcome;
 use dynamokv_rpc::pb::{ControlCall, FindStrandedRequest, FindStrandedResponse, SettingChange};
 use tonic::Code;
 
-use crate::command::change::ask;
 use crate::error::{Error, Result};
 use crate::node::Admin;
-use crate::output::{Screen, note};
+use crate::output::{Screen, ask, note};
 
 /// Warns of the data that the changes would strand. Fails if there is any, unless the user agrees.
 pub(crate) async fn confirm(

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::nodes::Nodes;
+use super::nodes::{CART, Nodes};
 use crate::command::console::failed;
 use crate::error::Result;
 
@@ -20,8 +20,6 @@ const IN_FLIGHT_MAX: usize = 16;
 const PRODUCTS: [&str; 6] = ["tea", "milk", "eggs", "bread", "honey", "rice"];
 /// So many that the hints for them pile up for minutes.
 const VISITORS: usize = 5_000;
-/// A map of counters in the keyspace `default`.
-pub(super) const CART: &str = "cart";
 /// A plain value there, which gets siblings.
 const NOTE: &str = "note";
 const JSON: &str = "application/json";

@@ -16,16 +16,14 @@ use dynamokv_client::{Client, ClientSecurity};
 use dynamokv_console::Cluster;
 use serde_json::{Value, json};
 
-use self::load::CART;
-use self::nodes::Nodes;
+use self::nodes::{CART, Nodes};
 use super::connected;
 use super::console::{failed, listen, of_client, open, stop_signal};
 use super::keyspace::create_linearizable;
-use super::serve::print_line;
 use crate::args::PageArgs;
 use crate::error::{Error, Result};
 use crate::node::Connect;
-use crate::output::note;
+use crate::output::{note, print_line};
 
 /// The linearizable keyspace of the examples on the front pages of the clients.
 const EXACT: &str = "exact";

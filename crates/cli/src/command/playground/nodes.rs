@@ -13,12 +13,14 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::load::CART;
 use super::network::{CutOff, Plug};
 use super::ports;
 use super::running::Running;
 use crate::command::console::failed;
 use crate::error::{Error, Result};
+
+/// A map of counters in the keyspace `default`.
+pub(super) const CART: &str = "cart";
 
 const FIRST: usize = 5;
 const NODES_MAX: usize = 12;

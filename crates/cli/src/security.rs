@@ -9,7 +9,9 @@ use clap::{ArgMatches, Args};
 use dynamokv_client::{ClientSecurity, ClientSettings, TlsMode, Token};
 
 use crate::error::{Error, Result};
-use crate::node::CONNECTION_HEADING;
+
+/// Sets the options for the connection apart from a command's own in its help.
+pub(crate) const CONNECTION_HEADING: &str = "Connection options";
 
 /// How this program identifies itself.
 #[derive(Debug, Clone, Default, Args)]
@@ -75,7 +77,7 @@ impl SecurityArgs {
 }
 
 /// Shortens a URL that an error quotes to its scheme, if it may have a password.
-pub(super) fn without_passwords(mut error: clap::Error) -> clap::Error {
+pub(crate) fn without_passwords(mut error: clap::Error) -> clap::Error {
     for kind in [
         ContextKind::InvalidArg,
         ContextKind::InvalidValue,
@@ -92,7 +94,7 @@ pub(super) fn without_passwords(mut error: clap::Error) -> clap::Error {
 }
 
 /// Refuses a token among the arguments, which other users of the machine can see.
-pub(super) fn refuse_visible_token(matches: &ArgMatches) -> Result<()> {
+pub(crate) fn refuse_visible_token(matches: &ArgMatches) -> Result<()> {
     let given = matches.try_get_one::<Secret>("token").ok().flatten();
     let is_argument = || matches.value_source("token") == Some(ValueSource::CommandLine);
     match given {

@@ -1,0 +1,12 @@
+//! A row of a file, as the record that it becomes.
+
+use bytes::Bytes;
+use dynamokv_rpc::pb;
+
+pub(super) struct Row {
+    pub(super) line: u64,
+    pub(super) text: Bytes,
+    pub(super) record: Result<pb::Record, String>,
+    /// When the whole key of an element expires, if the file says so; 0 means never.
+    pub(super) key_expires_ms: Option<u64>,
+}

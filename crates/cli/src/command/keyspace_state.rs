@@ -1,0 +1,63 @@
+//! What the nodes know of a keyspace: its settings and its size.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dynamokv::gossip::{ClusterSettings, KEY_SETTINGS, KeyspaceSettings};
+use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, Member, SettingsResponse};
+
+use crate::error::Result;
+use crate::node::{Admin, Client};
+
+pub(super) const CHECK: &str = "check with `dynamokv keyspace list` whether it was applied";
+
+/// Longest time for which a command counts keys without being asked to.
+pub(super) const COUNT_MAX: Duration = Duration::from_millis(500);
+
+pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<KeyspaceSettings> {
+    let name = KeyspaceSettings::name_of(keyspace);
+    let known = answer.settings.iter().find(|known| known.name == name)?;
+    known.value.parse().ok()
+}
+
+/// Returns the cluster settings that the live members gossip.
+pub(super) fn records(members: &[Member]) -> impl Iterator<Item = ClusterSettings> {
+    let live = members.iter().filter(|member| member.live);
+    live.filter_map(|member| member.details.get(KEY_SETTINGS)?.parse().ok())
+}
+
+/// Estimates the size of a keyspace. One that is too small for the node's sample is counted, if the
+/// node and the caller's role allow it.
+pub(super) async fn size(
+    admin: &Admin,
+    keyspace: &str,
+    count_max: Duration,
+) -> Result<KeyspaceSizeResponse> {
+    let request = KeyspaceSizeRequest {
+        keyspace: keyspace.to_owned(),
+    };
+    let call = async |mut client: Client, request| client.keyspace_size(request).await;
+    let mut sampled = admin.query(request, call).await?;
+    sampled.bytes = sampled.used_bytes.unwrap_or(sampled.bytes);
+    if sampled.estimated
+        && sampled.keys == 0
+        && let Some(mut counted) = count_within(admin, count_max).await
+    {
+        let (keys, bytes) = counted.remove(keyspace).unwrap_or_default();
+        return Ok(KeyspaceSizeResponse {
+            keys,
+            bytes,
+            ..KeyspaceSizeResponse::default()
+        });
+    }
+    Ok(sampled)
+}
+
+/// Counts the keys and bytes of all keyspaces; `None` if that is refused or takes longer.
+pub(super) async fn count_within(
+    admin: &Admin,
+    limit: Duration,
+) -> Option<BTreeMap<String, (u64, u64)>> {
+    let counted = tokio::time::timeout(limit, admin.count_keyspaces());
+    counted.await.ok()?.ok()
+}
