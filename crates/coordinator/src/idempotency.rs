@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_storage::crdt::LIFETIME;
+use dynamokv_storage::crdt::Lifetime;
 use dynamokv_storage::{Delta, Value};
 use dynamokv_vclock::{Dot, HybridTime};
 use parking_lot::{Mutex, MutexGuard};
@@ -80,7 +80,7 @@ fn content_of_value(value: &Value) -> u64 {
 
 fn content_hash(body: Option<&Bytes>, content_type: Option<&str>) -> u64 {
     // The attempts of one call count its ttl from different times.
-    let content_type = content_type.filter(|text| !text.starts_with(LIFETIME));
+    let content_type = content_type.filter(|text| !Lifetime::is_in(text));
     let seed = content_type.map_or(0, |text| xxh3_64(text.as_bytes()));
     body.map_or(0, |body| xxh3_64_with_seed(body, seed))
 }

@@ -37,13 +37,7 @@ pub fn hide_expired(state: State, now_ms: u64) -> State {
         return state;
     }
     state.map(|_, value| match value.is_expired(now_ms) {
-        true => Value {
-            // The additions that the value has replaced stay removed.
-            content_type: value
-                .content_type
-                .filter(|text| crdt::removed_in(text).is_some()),
-            ..Value::tombstone(value.time)
-        },
+        true => crdt::tombstone_of(value),
         false => value,
     })
 }

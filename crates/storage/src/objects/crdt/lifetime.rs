@@ -20,7 +20,7 @@ use crate::{ObjectKey, Result, State, Value};
 pub const LIFETIME_SORT: &[u8] = b"\xffcrdt\x01!";
 
 /// The beginning of the content type of each of its siblings.
-pub const LIFETIME: &str = "crdt/lifetime;";
+const LIFETIME: &str = "crdt/lifetime;";
 
 /// What a write has left is due without the usual wait, or a key that expires every few seconds would
 /// never be swept.
@@ -59,6 +59,13 @@ pub struct Lifetime {
 }
 
 impl Lifetime {
+    /// Returns whether a content type states a lifetime.
+    #[inline]
+    #[must_use]
+    pub fn is_in(content_type: &str) -> bool {
+        content_type.starts_with(LIFETIME)
+    }
+
     /// Merges the siblings of the item. A state without any gives a lifetime that hides nothing.
     #[must_use]
     pub fn of(state: &State) -> Self {

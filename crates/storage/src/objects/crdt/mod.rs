@@ -23,8 +23,8 @@ mod totals;
 use bytes::Bytes;
 use dynamokv_vclock::{ActorId, CausalContext};
 
-pub use self::lifetime::{End, LIFETIME, LIFETIME_SORT, Lifetime, is_lifetime};
-pub(crate) use self::sibling::removed_in;
+pub use self::lifetime::{End, LIFETIME_SORT, Lifetime, is_lifetime};
+pub(crate) use self::sibling::tombstone_of;
 pub use self::sibling::{ADDITION, NUMBER, parse_number, replacing};
 use self::sibling::{Form, TOTALS, totals_of};
 use crate::planted::{self, Bug};

@@ -67,8 +67,16 @@ pub fn replacing<'a>(
     Ok(Some(text.into()))
 }
 
+/// Returns the tombstone for an expired value. The additions that it has replaced stay removed.
+pub(crate) fn tombstone_of(value: Value) -> Value {
+    Value {
+        content_type: value.content_type.filter(|text| removed_in(text).is_some()),
+        ..Value::tombstone(value.time)
+    }
+}
+
 /// Returns the removed totals in a content type, in hexadecimal.
-pub(crate) fn removed_in(content_type: &str) -> Option<&str> {
+fn removed_in(content_type: &str) -> Option<&str> {
     let (own, removed) = content_type.split_once(REMOVED)?;
     [BYTES, NUMBER].contains(&own).then_some(removed)
 }
