@@ -1,6 +1,6 @@
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// CRC-32C of the parts in a row. For short parts, this is faster than a call of `crc32c` for each.
+/// CRC-32C of the parts in a row.
 pub(crate) fn of_parts(parts: &[&[u8]]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     parts.iter().for_each(|part| digest.update(part));

@@ -10,11 +10,11 @@ pub(super) fn encode(synced: u64) -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     let (number, sum) = bytes.split_at_mut(8);
     number.copy_from_slice(&synced.to_be_bytes());
-    sum.copy_from_slice(&crc32c::crc32c(number).to_le_bytes());
+    sum.copy_from_slice(&crc_fast::crc32_iscsi(number).to_le_bytes());
     bytes
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Option<u64> {
     let (number, sum) = bytes.split_first_chunk::<8>()?;
-    (*sum == crc32c::crc32c(number).to_le_bytes()).then(|| u64::from_be_bytes(*number))
+    (*sum == crc_fast::crc32_iscsi(number).to_le_bytes()).then(|| u64::from_be_bytes(*number))
 }

@@ -179,5 +179,5 @@ pub(super) fn read_index(files: &dyn Files, number: u32) -> io::Result<Option<Ve
 }
 
 fn index_checksum(number: u32, steps: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), steps)
+    crate::checksum::of_parts(&[&number.to_le_bytes(), steps])
 }

@@ -89,7 +89,7 @@ impl Place {
         }
         let start = self.at.offset.checked_sub(from)? as usize;
         let found = bytes.get(start..)?.get(..self.length as usize)?;
-        (crc32c::crc32c(found) == self.checksum).then_some(found)
+        (crc_fast::crc32_iscsi(found) == self.checksum).then_some(found)
     }
 }
 
@@ -221,7 +221,7 @@ impl Sink for Vec<u8> {
     }
 
     fn checksum_of(&mut self, value: &[u8]) {
-        self.bytes(&crc32c::crc32c(value).to_le_bytes());
+        self.bytes(&crc_fast::crc32_iscsi(value).to_le_bytes());
     }
 }
 

@@ -97,5 +97,5 @@ pub(super) fn entry_key(owner: Owner, name: &str) -> Bytes {
 }
 
 fn checksum(key: &[u8], value: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(key), value)
+    crate::checksum::of_parts(&[key, value])
 }
