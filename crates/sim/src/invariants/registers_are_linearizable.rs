@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+pub(crate) const NAME: &str = "registers_are_linearizable";
+
 /// A request, and when its client sent it and stopped waiting.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call {

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::{KEYSPACE, Machines};
 use crate::dice::Dice;
-use crate::invariants::Violation;
+use crate::invariants::{Violation, registers_are_linearizable};
 use crate::kv::{Kv, Unanswered};
 use crate::network::Place;
 use crate::record::Record;
@@ -158,7 +158,7 @@ impl<K: Kv> Cluster<'_, K> {
     pub(super) fn version(&self, key: &Bytes, version: Option<u64>) -> u64 {
         if version.is_none() {
             let story = "a node took it for an ordinary key";
-            self.broken(super::values::NAME, key, story);
+            self.broken(registers_are_linearizable::NAME, key, story);
         }
         version.unwrap_or_default()
     }

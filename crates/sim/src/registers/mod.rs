@@ -16,7 +16,7 @@ use self::counters::Counters;
 use self::leases::Leases;
 use self::redis::Redis;
 use self::values::Values;
-use crate::invariants::Violation;
+use crate::invariants::{Violation, registers_are_linearizable};
 use crate::kv::Kv;
 use crate::plan::Fault;
 use crate::record::Record;
@@ -58,7 +58,7 @@ impl Registers {
     ) -> Self {
         if record.plan().has(Fault::Registers) && !create(KEYSPACE, "linearizable").await {
             record.break_promise(Violation {
-                invariant: values::NAME,
+                invariant: registers_are_linearizable::NAME,
                 key: None,
                 story: "the keyspace is not created".to_owned(),
             });

@@ -11,13 +11,11 @@ use tokio::time::sleep;
 
 use super::caller::{Answer, Caller, Change, Cluster};
 use crate::invariants::leases_last::HOLD;
-use crate::invariants::registers_are_linearizable::{Call, Event, Outcome, check};
+use crate::invariants::registers_are_linearizable::{Call, Event, NAME, Outcome, check};
 use crate::kv::Kv;
 use crate::network::Place;
 use crate::plan::Fault;
 use crate::record::Record;
-
-pub(super) const NAME: &str = "registers_are_linearizable";
 
 /// The history of each key.
 #[derive(Default)]
