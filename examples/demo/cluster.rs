@@ -1,15 +1,11 @@
 //! The nodes of the demo with their disks and names.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
+use dynamokv::EngineKind;
 use dynamokv::rpc::pb;
-use dynamokv::storage::Engine;
-use dynamokv::{EngineKind, Node, NodeConfig};
-use dynamokv_testkit::{
-    RunningNode, loopback, make_patient, memory, patient_clock, reserved_address,
-};
+use dynamokv_testkit::{TestNode, loopback, make_patient, memory, reserved_address};
 use tempfile::TempDir;
 
 use crate::client::Client;
@@ -28,19 +24,9 @@ pub(crate) struct Cluster {
     folder: TempDir,
 }
 
-/// A node, and what remains of it after a kill.
 struct Machine {
-    disk: Disk,
-    address: String,
+    node: TestNode,
     client: Client,
-    process: Option<RunningNode>,
-}
-
-#[derive(Clone)]
-struct Disk {
-    folder: PathBuf,
-    /// Used by the memory engine instead of the folder.
-    memory: Option<Arc<dyn Engine>>,
 }
 
 impl Cluster {
@@ -74,33 +60,48 @@ impl Cluster {
         let seed = seed.map(|seed| self.address(seed)).transpose()?;
         let mut config = loopback(name, seed);
         config.listen = reserved_address();
-        let disk = Disk {
-            folder: self.folder.path().join(name),
-            memory: (self.engine == EngineKind::Memory).then(memory),
+        config.cluster = "demo".to_owned();
+        config.engine = self.engine;
+        // A tenth of the default, so that the demo does not have to wait for gossip.
+        config.gossip_interval_ms = 100;
+        make_patient(&mut config);
+        config.data_dir = self.folder.path().join(name);
+
+        let client = Client::new(name, &config.listen)?;
+        let plug = Plug {
+            own: config.listen.clone(),
+            cut_off: Arc::clone(&self.cut_off),
         };
-        self.boot(name, disk, config).await
+        let disk = (self.engine == EngineKind::Memory).then(memory);
+        let mut node =
+            TestNode::new(config, disk).started_by(move |node| node.start_over(plug.clone()));
+        node.threads = THREADS;
+        boot(&mut node).await?;
+
+        // From now on its disk names the cluster and the other nodes.
+        node.config.bootstrap = false;
+        node.config.seeds.clear();
+        self.names.insert(node.id(), name.to_owned());
+        self.machines
+            .insert(name.to_owned(), Machine { node, client });
+        Ok(())
     }
 
     /// Kills a running node. The other nodes are not informed, and writes that were not synced are
     /// lost.
     pub(crate) async fn kill(&mut self, name: &str) {
-        if let Some(process) = self
-            .machines
-            .get_mut(name)
-            .and_then(|machine| machine.process.take())
-        {
-            process.kill().await;
+        if let Some(machine) = self.machines.get_mut(name) {
+            machine.node.kill().await;
         }
     }
 
     /// Restarts a killed node with the same disk and address, and without seeds.
     pub(crate) async fn restart(&mut self, name: &str) -> Result<(), Failure> {
-        let machine = self.machine(name)?;
-        let mut config = loopback(name, None);
-        config.listen.clone_from(&machine.address);
-        // Its disk names the cluster and the other nodes.
-        config.bootstrap = false;
-        self.boot(name, machine.disk.clone(), config).await
+        if let Some(machine) = self.machines.get_mut(name) {
+            boot(&mut machine.node).await?;
+            machine.client = Client::new(name, machine.node.address())?;
+        }
+        Ok(())
     }
 
     /// Cuts the network between these nodes and all others. Clients reach both sides.
@@ -113,7 +114,7 @@ impl Cluster {
     }
 
     pub(crate) fn address(&self, name: &str) -> Result<&str, Failure> {
-        Ok(&self.machine(name)?.address)
+        Ok(&self.machine(name)?.node.config.listen)
     }
 
     /// The client of a node.
@@ -125,7 +126,7 @@ impl Cluster {
     pub(crate) fn running(&self) -> impl Iterator<Item = &Client> {
         self.machines
             .values()
-            .filter(|machine| machine.process.is_some())
+            .filter(|machine| machine.node.is_running())
             .map(|machine| &machine.client)
     }
 
@@ -199,59 +200,18 @@ impl Cluster {
         said.collect::<Vec<_>>().join(", ")
     }
 
-    /// Kills all nodes.
-    pub(crate) async fn stop(&mut self) {
-        for machine in self.machines.values_mut() {
-            if let Some(process) = machine.process.take() {
-                process.kill().await;
-            }
-        }
-    }
-
-    async fn boot(
-        &mut self,
-        name: &str,
-        disk: Disk,
-        mut config: NodeConfig,
-    ) -> Result<(), Failure> {
-        config.cluster = "demo".to_owned();
-        config.engine = self.engine;
-        // A tenth of the default, so that the demo does not have to wait for gossip.
-        config.gossip_interval_ms = 100;
-        make_patient(&mut config);
-        config.data_dir.clone_from(&disk.folder);
-
-        let plug = Plug {
-            own: config.listen.clone(),
-            cut_off: Arc::clone(&self.cut_off),
-        };
-        let mut node = Node::builder(config).pause_clock(patient_clock());
-        if let Some(memory) = &disk.memory {
-            node = node.engine(Arc::clone(memory));
-        }
-        let started = RunningNode::start_by(node.start_over(plug), THREADS).await;
-        let process = started
-            .map_err(|reason| Failure::new(format!("{name} starts"), "a running node", reason))?;
-        let address = process.address().to_owned();
-        let client = Client::new(name, &address)?;
-        let id = client.status().await?.node;
-        self.names.insert(id, name.to_owned());
-        let machine = Machine {
-            disk,
-            address,
-            client,
-            process: Some(process),
-        };
-        self.machines.insert(name.to_owned(), machine);
-        Ok(())
-    }
-
     fn machine(&self, name: &str) -> Result<&Machine, Failure> {
         let known = || self.machines.keys().cloned().collect::<Vec<_>>().join(", ");
         self.machines
             .get(name)
             .ok_or_else(|| Failure::new(format!("{name} was started"), name, known()))
     }
+}
+
+async fn boot(node: &mut TestNode) -> Result<(), Failure> {
+    let claim = format!("{} starts", node.config.name);
+    let started = node.restart().await;
+    started.map_err(|reason| Failure::new(claim, "a running node", reason))
 }
 
 /// The replicas of a key.

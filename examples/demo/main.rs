@@ -67,9 +67,7 @@ async fn run(engine: EngineKind, step: bool) -> std::io::Result<bool> {
     let mut cluster = Cluster::new(engine)?;
     stage.prologue(&cluster.described());
     let played = play(&mut cluster, &mut stage).await;
-    let holds = stage.epilogue(played);
-    cluster.stop().await;
-    Ok(holds)
+    Ok(stage.epilogue(played))
 }
 
 async fn asked_to_stop() -> std::io::Result<()> {

@@ -11,11 +11,12 @@ mod load;
 mod node;
 mod report;
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use dynamokv_testkit::process::Process;
+use tokio::process::Command;
 
 use crate::load::Load;
 use crate::report::Report;
@@ -45,39 +46,6 @@ struct Options {
     node: bool,
 }
 
-/// Kills the process when it is dropped.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-fn start_node(options: &Options) -> Fallible<(Node, String)> {
-    let numbers = [
-        ("--limit", options.limit as u64),
-        ("--sync-ms", options.sync_ms),
-        ("--core", options.core as u64),
-    ];
-    let mut command = Command::new(std::env::current_exe()?);
-    command.arg("--node").stdout(Stdio::piped());
-    for (flag, number) in numbers {
-        command.args([flag, &number.to_string()]);
-    }
-    let mut node = Node(command.spawn()?);
-    let said = node
-        .0
-        .stdout
-        .take()
-        .ok_or("the node did not print its address")?;
-    let mut address = String::new();
-    BufReader::new(said).read_line(&mut address)?;
-    Ok((node, address.trim().to_owned()))
-}
-
 /// Binds this process to one core. Returns `false` if that is impossible; the results are then less
 /// exact.
 fn pin(core: usize) -> bool {
@@ -98,7 +66,10 @@ fn run(options: &Options) -> Fallible<bool> {
         ))?;
         return Ok(true);
     }
-    let (_node, address) = start_node(options)?;
+
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg("--node").args(std::env::args_os().skip(1));
+    let mut node = runtime.block_on(Process::run(&mut command));
     if !pin(options.core + 1) {
         eprintln!(
             "the load could not be bound to one core: the results may include its own delays"
@@ -106,13 +77,15 @@ fn run(options: &Options) -> Fallible<bool> {
     }
     let seconds = Duration::from_secs(options.seconds);
     runtime.block_on(async {
-        let load = Load::connect(&address, options.connections).await?;
+        let load = Load::connect(&node.address, options.connections).await?;
         // Warms up connections, caches and the allocator.
         load.closed(options.limit, seconds / 4).await?;
         let peak = load.closed(options.limit, seconds).await?;
         let rate = peak.admitted_per_second();
         let most = load.open(rate * 0.8, seconds).await?;
         let over = load.open(rate * 3.0, seconds).await?;
+        node.kill().await;
+
         let report = Report { peak, most, over };
         println!("{report}");
         Ok(report.holds())

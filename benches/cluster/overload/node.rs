@@ -1,6 +1,5 @@
 //! The node: a single member with one replica, and a disk that syncs at fixed intervals.
 
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +22,8 @@ pub(crate) async fn run(limit: usize, sync_every: Duration) -> Fallible<()> {
         .sync_mode(SyncMode::Manual)
         .start()
         .await?;
-    println!("{}", node.address());
-    std::io::stdout().flush()?;
+    println!("node listens on {}", node.address());
+
     let mut beat = tokio::time::interval(sync_every);
     beat.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {

@@ -1,97 +1,66 @@
-//! Three nodes on RocksDB in this process, whose stores can be changed directly.
+//! Three nodes in this process, whose stores can be changed directly.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dynamokv::ring::TokenRange;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{ExchangesRequest, ExchangesResponse};
+use dynamokv::rpc::{AdminService, Peers};
 use dynamokv::storage::{ObjectKey, State, StateHash, Value};
 use dynamokv::vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
-use dynamokv::{Node, NodeConfig};
-use dynamokv_testkit::{PATIENCE, eventually, loopback, reserved_address};
+use dynamokv::{NodeConfig, Parts};
+use dynamokv_testkit::{TestNode, eventually, loopback, settle};
 use tempfile::TempDir;
 
 use crate::counted::Counted;
 use crate::{Fallible, fail};
 
 pub(crate) struct Cluster {
-    cells: Vec<Cell>,
+    pub(crate) nodes: Vec<TestNode>,
+    pub(crate) wire: Counted,
     pub(crate) keys: u64,
     pub(crate) bytes: usize,
     _folder: TempDir,
-}
-
-struct Cell {
-    config: NodeConfig,
-    counted: Counted,
-    node: Option<Node>,
 }
 
 impl Cluster {
     /// Creates the cluster and stores the same keys on every node.
     pub(crate) async fn start(keys: u64, bytes: usize) -> Fallible<Self> {
         let folder = tempfile::tempdir()?;
-        let mut cells = Vec::<Cell>::new();
+        let wire = Counted::default();
+        let mut nodes = Vec::new();
         for n in 0..3 {
-            let seed = cells.first().map(|first| first.config.listen.as_str());
-            let mut config = loopback(&format!("n{n}"), seed);
-            config.listen = reserved_address();
+            let mut config = loopback(&format!("n{n}"), nodes.first().map(TestNode::address));
             config.data_dir = folder.path().join(&config.name);
             config.partitions = 256;
             config.gossip_interval_ms = 200;
-            cells.push(Cell {
-                config,
-                counted: Counted::default(),
-                node: None,
-            });
+
+            let wire = wire.clone();
+            let mut node =
+                TestNode::new(config, None).started_by(move |node| node.start_over(wire.clone()));
+            node.threads = std::thread::available_parallelism()?.get();
+            node.restart().await?;
+            nodes.push(node);
         }
-        let mut cluster = Self {
-            cells,
+        settle(&nodes, 3).await;
+
+        let cluster = Self {
+            nodes,
+            wire,
             keys,
             bytes,
             _folder: folder,
         };
-        for n in 0..3 {
-            cluster.start_node(n).await?;
-        }
-        for n in 0..3 {
-            if !cluster.node(n).wait_until_stable(PATIENCE).await {
-                return fail("the nodes did not form a cluster");
-            }
-        }
         cluster.fill().await?;
         Ok(cluster)
     }
 
-    pub(crate) async fn start_node(&mut self, n: usize) -> Fallible<()> {
-        let cell = &mut self.cells[n];
-        let builder = Node::builder(cell.config.clone());
-        cell.node = Some(builder.start_over(cell.counted.clone()).await?);
-        Ok(())
-    }
-
-    pub(crate) async fn stop_node(&mut self, n: usize) -> Fallible<()> {
-        match self.cells[n].node.take() {
-            Some(node) => Ok(node.shutdown().await?),
-            None => fail("the node does not run"),
-        }
-    }
-
-    /// Changes the settings of all nodes, from their next start on.
-    pub(crate) fn configure(&mut self, change: impl Fn(&mut NodeConfig)) {
-        self.cells
-            .iter_mut()
-            .for_each(|cell| change(&mut cell.config));
-    }
-
     pub(crate) async fn restart(&mut self, change: impl Fn(&mut NodeConfig)) -> Fallible<()> {
-        for n in 0..3 {
-            self.stop_node(n).await?;
+        for node in &mut self.nodes {
+            node.stop().await;
         }
-        self.configure(change);
-        for n in 0..3 {
-            self.start_node(n).await?;
+        for node in &mut self.nodes {
+            change(&mut node.config);
+            node.restart().await?;
         }
         self.met().await;
         Ok(())
@@ -106,25 +75,16 @@ impl Cluster {
     }
 
     pub(crate) fn sees_all(&self, n: usize) -> bool {
-        self.node(n).parts().view().live.len() == 3
+        self.parts(n).view().live.len() == 3
     }
 
-    pub(crate) fn node(&self, n: usize) -> &Node {
-        match &self.cells[n].node {
-            Some(node) => node,
-            None => panic!("node {n} does not run"),
-        }
-    }
-
-    /// Bytes sent over the network so far, on all connections.
-    pub(crate) fn bytes_on_the_wire(&self) -> u64 {
-        self.cells.iter().map(|cell| cell.counted.bytes()).sum()
+    fn parts(&self, n: usize) -> &Parts<Peers> {
+        self.nodes[n].running().parts()
     }
 
     pub(crate) async fn exchanges(&self, n: usize) -> Fallible<ExchangesResponse> {
         Ok(self
-            .node(n)
-            .parts()
+            .parts(n)
             .service()
             .exchanges(ExchangesRequest {})
             .await?)
@@ -133,8 +93,7 @@ impl Cluster {
     /// Writes a version of a key directly into a node's store, over the previous one.
     pub(crate) fn plant(&self, n: usize, key: u64, version: u64) -> Fallible<()> {
         let delta = self.state(key, version);
-        self.node(n)
-            .parts()
+        self.parts(n)
             .store()
             .join(&object_key(key)?, &delta, |_| {})?;
         Ok(())
@@ -143,17 +102,14 @@ impl Cluster {
     /// Returns whether a node has this version of the key.
     pub(crate) fn has(&self, n: usize, key: u64, version: u64) -> Fallible<bool> {
         let object = object_key(key)?;
-        let found = self.node(n).parts().store().get(&object)?;
+        let found = self.parts(n).store().get(&object)?;
         let expected = StateHash::of(&object, &self.state(key, version));
         Ok(found.is_some_and(|state| StateHash::of(&object, &state) == expected))
     }
 
     /// Deletes all keys of a node.
     pub(crate) fn wipe(&self, n: usize) -> Fallible<()> {
-        self.node(n)
-            .parts()
-            .store()
-            .purge(TokenRange::ALL, |_| {})?;
+        self.parts(n).store().purge(TokenRange::ALL, |_| {})?;
         Ok(())
     }
 
@@ -206,12 +162,6 @@ impl Cluster {
             tokio::time::sleep(Duration::from_secs(2)).await;
         }
         fail("the cluster does not converge")
-    }
-
-    pub(crate) fn addresses(&self) -> BTreeMap<usize, String> {
-        (0..3)
-            .map(|n| (n, self.node(n).address().to_owned()))
-            .collect()
     }
 }
 

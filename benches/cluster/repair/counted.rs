@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use dynamokv::Network;
-use dynamokv::rpc::{Connector, Listener};
+use dynamokv::rpc::Connector;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Counts both directions of the connections that a node has opened. Each connection is opened by
-/// one node, so the sum over all nodes counts each byte once.
+/// Counts both directions of a connection at the node that has opened it, and so each byte once.
 #[derive(Clone, Default)]
 pub(crate) struct Counted(Arc<AtomicU64>);
 
@@ -41,21 +40,10 @@ impl Connector for Counted {
 }
 
 impl Network for Counted {
-    type Listener = Plain;
+    type Listener = TcpListener;
 
-    async fn listen(&self, address: &str) -> io::Result<Plain> {
-        TcpListener::bind(address).await.map(Plain)
-    }
-}
-
-/// An accepted connection, whose bytes the other side counts.
-pub(crate) struct Plain(TcpListener);
-
-impl Listener for Plain {
-    type Connection = TcpStream;
-
-    async fn accept(&mut self) -> io::Result<TcpStream> {
-        Listener::accept(&mut self.0).await
+    async fn listen(&self, address: &str) -> io::Result<TcpListener> {
+        TcpListener::bind(address).await
     }
 }
 

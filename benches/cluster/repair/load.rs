@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{GetRequest, PutRequest};
+use dynamokv_testkit::network::channel;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use crate::Fallible;
 use crate::cluster::object_key;
@@ -43,17 +44,14 @@ async fn request(mut kv: KvClient<Channel>, number: u64, keys: u64) -> Fallible<
     Ok(())
 }
 
-fn clients(addresses: &[String]) -> Fallible<Vec<KvClient<Channel>>> {
-    let connect = |address: &String| {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-        Ok(KvClient::new(endpoint.tcp_nodelay(true).connect_lazy()))
-    };
+fn clients(addresses: &[String]) -> Vec<KvClient<Channel>> {
+    let connect = |address: &String| KvClient::new(channel(address));
     addresses.iter().map(connect).collect()
 }
 
 /// Returns the requests per second if every client waits for its answer.
 pub(crate) async fn saturate(addresses: &[String], keys: u64, time: Duration) -> Fallible<f64> {
-    let clients = clients(addresses)?;
+    let clients = clients(addresses);
     let answered = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     let began = Instant::now();
@@ -80,7 +78,7 @@ impl Load {
     /// Returns the 99th percentile of the time from when a request was due to its answer, in
     /// milliseconds.
     pub(crate) async fn run(&self, time: Duration) -> Fallible<f64> {
-        let clients = clients(&self.addresses)?;
+        let clients = clients(&self.addresses);
         let mut tasks = JoinSet::new();
         let began = Instant::now();
         let every = Duration::from_secs_f64(1.0 / self.a_second);

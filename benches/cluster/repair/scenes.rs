@@ -26,10 +26,10 @@ pub(crate) async fn idle(cluster: &mut Cluster, seconds: u64) -> Fallible<()> {
 /// Returns the traffic of a node in bytes per second, both directions together.
 async fn quiet_traffic(cluster: &Cluster, seconds: u64) -> Fallible<f64> {
     cluster.calm().await?;
-    let before = cluster.bytes_on_the_wire();
+    let before = cluster.wire.bytes();
     let began = Instant::now();
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let bytes = cluster.bytes_on_the_wire() - before;
+    let bytes = cluster.wire.bytes() - before;
     // Each byte leaves one node and enters another.
     Ok(2.0 * bytes as f64 / 3.0 / began.elapsed().as_secs_f64())
 }
@@ -45,14 +45,14 @@ pub(crate) async fn differ(cluster: &mut Cluster, differing: u64) -> Fallible<()
         let keys: Vec<u64> = (0..differing).map(|n| n * step).collect();
         if nodes.contains(&2) {
             // The other nodes must not see the change before they meet the node again.
-            cluster.stop_node(0).await?;
-            cluster.stop_node(1).await?;
+            cluster.nodes[0].stop().await;
+            cluster.nodes[1].stop().await;
             plant(cluster, nodes, &keys, version)?;
-            cluster.stop_node(2).await?;
-            cluster.start_node(0).await?;
-            cluster.start_node(1).await?;
+            cluster.nodes[2].stop().await;
+            cluster.nodes[0].restart().await?;
+            cluster.nodes[1].restart().await?;
         } else {
-            cluster.stop_node(2).await?;
+            cluster.nodes[2].stop().await;
             plant(cluster, nodes, &keys, version)?;
         }
         let took = mend(cluster, &keys, version).await?;
@@ -76,10 +76,10 @@ fn plant(cluster: &Cluster, nodes: &[usize], keys: &[u64], version: u64) -> Fall
 /// Starts node 2. Returns the time from when it considers the others live until all keys are
 /// repaired.
 async fn mend(cluster: &mut Cluster, keys: &[u64], version: u64) -> Fallible<Duration> {
-    cluster.start_node(2).await?;
+    cluster.nodes[2].restart().await?;
     eventually("the node sees the others", async || cluster.sees_all(2)).await;
     let met = Instant::now();
-    let before = cluster.bytes_on_the_wire();
+    let before = cluster.wire.bytes();
     let mut lacking = None;
     let mut left: Vec<(usize, u64)> = (0..3)
         .flat_map(|n| keys.iter().map(move |key| (n, *key)))
@@ -94,7 +94,7 @@ async fn mend(cluster: &mut Cluster, keys: &[u64], version: u64) -> Fallible<Dur
         left = still;
         let lacking = *lacking.get_or_insert(left.len().max(1));
         if left.is_empty() {
-            let moved = cluster.bytes_on_the_wire() - before;
+            let moved = cluster.wire.bytes() - before;
             let objects = lacking * cluster.bytes;
             println!(
                 "| ... bytes on the wire, by those of the {lacking} copies that were old | {:.2} |",
@@ -109,10 +109,10 @@ async fn mend(cluster: &mut Cluster, keys: &[u64], version: u64) -> Fallible<Dur
 
 /// Deletes all data of a node, and measures its refill.
 pub(crate) async fn refill(cluster: &Cluster) -> Fallible<()> {
-    let before = cluster.bytes_on_the_wire();
+    let before = cluster.wire.bytes();
     let took = refill_once(cluster).await?;
     let bytes = cluster.keys as f64 * cluster.bytes as f64;
-    let moved = (cluster.bytes_on_the_wire() - before) as f64;
+    let moved = (cluster.wire.bytes() - before) as f64;
     println!(
         "| refill of a wiped replica | {:.1} MB/s |",
         bytes / 1e6 / took.as_secs_f64()
@@ -140,7 +140,8 @@ async fn refill_once(cluster: &Cluster) -> Fallible<Duration> {
 /// refill.
 pub(crate) async fn latency(cluster: &Cluster, seconds: u64, rounds: usize) -> Fallible<()> {
     let time = Duration::from_secs(seconds);
-    let addresses: Vec<String> = cluster.addresses().into_values().take(2).collect();
+    let intact = cluster.nodes[..2].iter();
+    let addresses: Vec<String> = intact.map(|node| node.address().to_owned()).collect();
     let most = load::saturate(&addresses, cluster.keys, time).await?;
     let half = Load {
         addresses,

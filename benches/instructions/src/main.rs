@@ -97,7 +97,7 @@ fn count_all() -> Result<Counted> {
 /// instructions and the allocations of 100 rounds.
 fn count(name: &str, rounds: usize, file: impl AsRef<std::path::Path>) -> Result<(u64, u64)> {
     if !cfg!(feature = "mimalloc") {
-        return Err("counting needs the feature `mimalloc`: run benches/instructions/run.sh".into());
+        return Err("counting needs `mimalloc`: run benches/instructions/run.sh".into());
     }
     let output = Command::new("valgrind")
         .env("GLIBC_TUNABLES", NO_REP)
@@ -192,7 +192,7 @@ fn check(accepted: &Counted, counted: &Counted) -> ExitCode {
         eprintln!("{line}");
     }
     eprintln!(
-        "if it must be so: `benches/instructions/run.sh accept`, in the commit that makes the change"
+        "if it must be so: `benches/instructions/run.sh accept`, in the commit of the change"
     );
     ExitCode::FAILURE
 }
@@ -215,8 +215,7 @@ fn differences(unit: &str, accepted: &Counts, counted: &Counts) -> Vec<String> {
 }
 
 const TOLERANCE_PERCENT: u64 = 5;
-const HEAD: &str =
-    "# The counts of 100 rounds of each hot path, written by `benches/instructions/run.sh accept`.\n";
+const HEAD: &str = "# The counts of 100 rounds of each hot path, written by `benches/instructions/run.sh accept`.\n";
 
 #[cfg(test)]
 mod tests {

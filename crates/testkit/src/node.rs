@@ -1,28 +1,40 @@
 //! A node of a test, which keeps its disk and address over restarts.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::gossip::ClusterSettings;
-use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey, ObjectStore};
-use dynamokv::{EngineKind, Node, NodeConfig};
+use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey, ObjectStore, SyncMode};
+use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig};
+use tokio::sync::watch;
 
 use crate::on_pipes::NodeOnPipes;
 use crate::port::{self, Port};
+use crate::running::RunningNode;
 use crate::world::{World, wall_clock};
-use crate::{Client, PATIENCE, RunningNode, loopback, make_patient, patient_clock};
+use crate::{Client, PATIENCE, make_patient, patient_clock};
+
+const SYNC_EVERY: Duration = Duration::from_millis(2);
+
+type Starting = Pin<Box<dyn Future<Output = Result<Node, Error>> + Send>>;
 
 /// A node, running or stopped, with its disk.
 pub struct TestNode {
     /// The settings of its next start.
     pub config: NodeConfig,
+    /// The number of its threads, in real time.
+    pub threads: usize,
     /// How far its wall clock is ahead when it starts.
     pub ahead: Duration,
     /// In milliseconds, while the node runs.
     ahead_ms: Arc<AtomicU64>,
-    disk: Arc<dyn Engine>,
+    /// `None` if the node opens the engine of its settings.
+    disk: Option<Arc<dyn Engine>>,
+    own_start: Option<Box<dyn Fn(NodeBuilder) -> Starting + Send + Sync>>,
+    sync_every: watch::Sender<Duration>,
     running: Option<Running>,
     /// The ports that it has had, which no other test may get while the node is down.
     ports: Vec<Port>,
@@ -32,6 +44,17 @@ pub struct TestNode {
 enum Running {
     PausedTime(NodeOnPipes),
     RealTime(RunningNode),
+}
+
+/// Returns the default settings for a node on a free port of loopback. The node joins through
+/// `seed`, or creates a cluster if there is none.
+pub fn loopback(name: &str, seed: Option<&str>) -> NodeConfig {
+    let mut config = NodeConfig::default();
+    config.name = name.to_owned();
+    config.listen = port::ANY.to_owned();
+    config.bootstrap = seed.is_none();
+    config.seeds = seed.into_iter().map(str::to_owned).collect();
+    config
 }
 
 /// Returns the settings of a node in memory that gossips fast, and sets up the log.
@@ -73,6 +96,31 @@ pub fn upgraded(disk: Arc<dyn Engine>) -> Arc<dyn Engine> {
 }
 
 impl TestNode {
+    /// Returns a stopped node. Without a disk, it opens the engine of its settings.
+    pub fn new(config: NodeConfig, disk: Option<Arc<dyn Engine>>) -> Self {
+        Self {
+            config,
+            threads: 1,
+            ahead: Duration::ZERO,
+            ahead_ms: Arc::default(),
+            disk,
+            own_start: None,
+            sync_every: watch::Sender::new(SYNC_EVERY),
+            running: None,
+            ports: Vec::new(),
+        }
+    }
+
+    /// Leaves the last step of each start to the caller, which brings a network of its own.
+    #[must_use]
+    pub fn started_by<F>(mut self, start: impl Fn(NodeBuilder) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Node, Error>> + Send + 'static,
+    {
+        self.own_start = Some(Box::new(move |builder| Box::pin(start(builder))));
+        self
+    }
+
     /// Starts a node on an empty disk.
     pub async fn start(config: NodeConfig) -> Self {
         Self::try_start(config, memory())
@@ -81,24 +129,14 @@ impl TestNode {
     }
 
     /// Starts a node on this disk, or returns why it does not start.
-    pub async fn try_start(
-        config: NodeConfig,
-        disk: Arc<dyn Engine>,
-    ) -> Result<Self, dynamokv::Error> {
-        let mut node = Self {
-            config,
-            ahead: Duration::ZERO,
-            ahead_ms: Arc::default(),
-            disk,
-            running: None,
-            ports: Vec::new(),
-        };
+    pub async fn try_start(config: NodeConfig, disk: Arc<dyn Engine>) -> Result<Self, Error> {
+        let mut node = Self::new(config, Some(disk));
         node.restart().await?;
         Ok(node)
     }
 
-    /// Starts the stopped node again, or returns why it does not start.
-    pub async fn restart(&mut self) -> Result<(), dynamokv::Error> {
+    /// Starts the stopped node, or returns why it does not start.
+    pub async fn restart(&mut self) -> Result<(), Error> {
         assert!(self.running.is_none());
         if self.config.listen == port::ANY {
             let port = Port::reserve();
@@ -110,19 +148,43 @@ impl TestNode {
         let now_ms = wall_clock();
         let ahead_ms = Arc::clone(&self.ahead_ms);
         let clock = move || now_ms() + ahead_ms.load(Ordering::Relaxed);
-        let builder = Node::builder(self.config.clone())
-            .engine(Arc::clone(&self.disk))
-            .wall_clock(Arc::new(clock));
+        let mut builder = Node::builder(self.config.clone()).wall_clock(Arc::new(clock));
+        if let Some(disk) = &self.disk {
+            builder = builder.engine(Arc::clone(disk));
+        }
 
         self.running = Some(match World::current() {
-            Some(world) => Running::PausedTime(NodeOnPipes::start(builder, &world).await?),
-            None => {
-                let builder = builder.pause_clock(patient_clock());
-                Running::RealTime(RunningNode::start(builder, 1).await?)
-            }
+            Some(world) => Running::PausedTime(self.start_paused(builder, &world).await?),
+            None => Running::RealTime(self.start_on_threads(builder).await?),
         });
         self.config.listen = self.address().to_owned();
         Ok(())
+    }
+
+    async fn start_paused(&self, node: NodeBuilder, world: &World) -> Result<NodeOnPipes, Error> {
+        let pipes = world.pipes.new_host();
+        let node = node
+            .sync_mode(SyncMode::Manual)
+            .random_seed(world.next_seed());
+        let node = match &self.own_start {
+            Some(start) => start(node).await?,
+            None => Box::pin(node.start_on(pipes.clone())).await?,
+        };
+        Ok(NodeOnPipes::new(node, pipes, self.sync_every.subscribe()))
+    }
+
+    async fn start_on_threads(&self, node: NodeBuilder) -> Result<RunningNode, Error> {
+        let node = node.pause_clock(patient_clock());
+        let starting = match &self.own_start {
+            Some(start) => start(node),
+            None => node.start(),
+        };
+        RunningNode::start(starting, self.threads).await
+    }
+
+    /// Sets the time between two syncs in paused time, from the next sync on.
+    pub fn sync_every(&self, time: Duration) {
+        self.sync_every.send_replace(time);
     }
 
     /// Sets the clock of the running node.
@@ -139,12 +201,19 @@ impl TestNode {
         }
     }
 
-    pub(crate) fn is_running(&self) -> bool {
+    /// Returns whether the running node sees so many members, and no open change.
+    pub fn sees_members(&self, count: usize) -> bool {
+        let view = self.running().parts().view();
+        view.current.members().len() == count && view.next.is_none()
+    }
+
+    /// Returns whether the node was started, and not stopped or killed since.
+    pub fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
     /// Waits until the node must stop. Returns the reason.
-    pub async fn ended(&self) -> Arc<dynamokv::Error> {
+    pub async fn ended(&self) -> Arc<Error> {
         let ended = tokio::time::timeout(PATIENCE, self.running().ended()).await;
         ended.expect("the node ends")
     }
@@ -183,13 +252,17 @@ impl TestNode {
     /// Replaces the disk of the stopped node.
     pub fn replace_disk(&mut self, disk: Arc<dyn Engine>) {
         assert!(self.running.is_none());
-        self.disk = disk;
+        self.disk = Some(disk);
     }
 
     /// The disk of the stopped node.
     pub fn disk(&self) -> Arc<dyn Engine> {
         assert!(self.running.is_none());
-        Arc::clone(&self.disk)
+        Arc::clone(self.engine())
+    }
+
+    fn engine(&self) -> &Arc<dyn Engine> {
+        self.disk.as_ref().expect("the node was given a disk")
     }
 
     /// Returns the record of the key on the node's disk.
@@ -199,7 +272,7 @@ impl TestNode {
 
     /// Returns the record of the object on the node's disk.
     pub fn record_of(&self, key: &ObjectKey) -> Option<Bytes> {
-        self.disk.get(&Family::OBJECTS, &key.encode()).unwrap()
+        self.engine().get(&Family::OBJECTS, &key.encode()).unwrap()
     }
 
     /// Changes records on the disk of the stopped node.
@@ -207,8 +280,8 @@ impl TestNode {
         assert!(self.running.is_none());
         let mut batch = Batch::new();
         change(&mut batch);
-        self.disk.write(batch).unwrap();
-        self.disk.sync().unwrap();
+        self.engine().write(batch).unwrap();
+        self.engine().sync().unwrap();
     }
 }
 

@@ -4,15 +4,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::storage::{ObjectStore, SyncMode};
-use dynamokv::{Error, Node, NodeBuilder};
+use dynamokv::storage::ObjectStore;
+use dynamokv::{Error, Node};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::world::{LATENCY, World};
+use crate::world::LATENCY;
 use crate::{Pipes, eventually};
-
-const SYNC_EVERY: Duration = Duration::from_millis(2);
 
 /// Dropping it kills the node.
 pub(crate) struct NodeOnPipes {
@@ -28,24 +27,18 @@ struct Machine {
 }
 
 impl NodeOnPipes {
-    pub(crate) async fn start(node: NodeBuilder, world: &World) -> Result<Self, Error> {
-        let pipes = world.pipes.new_host();
-        let node = node
-            .sync_mode(SyncMode::Manual)
-            .random_seed(world.next_seed());
-        let node = Box::pin(node.start_on(pipes.clone())).await?;
-
+    pub(crate) fn new(node: Node, pipes: Pipes, sync_every: watch::Receiver<Duration>) -> Self {
         let store = node.parts().store();
         let mut syncs = JoinSet::new();
         if store.engine().needs_sync() {
-            syncs.spawn(run_syncs(Arc::clone(store)));
+            syncs.spawn(run_syncs(Arc::clone(store), sync_every));
         }
 
         let machine = Machine {
             pipes,
             _syncs: syncs,
         };
-        Ok(Self { node, machine })
+        Self { node, machine }
     }
 
     /// Kills the node. Completes when none of its tasks can write to the disk any more.
@@ -69,10 +62,11 @@ impl NodeOnPipes {
     }
 }
 
-async fn run_syncs(store: Arc<ObjectStore>) {
+async fn run_syncs(store: Arc<ObjectStore>, every: watch::Receiver<Duration>) {
     loop {
         store.run_pending_syncs();
-        sleep(SYNC_EVERY).await;
+        let pause = *every.borrow();
+        sleep(pause).await;
     }
 }
 

@@ -1,12 +1,14 @@
 //! Nodes as separate processes.
 
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::port::{self, Port};
+use crate::port::Port;
 use crate::{Client, PATIENCE, eventually};
 
 /// The example program that the tests run. Cargo builds examples together with the tests.
@@ -26,54 +28,99 @@ pub fn program() -> PathBuf {
     program
 }
 
-/// Returns the command of a node whose output is piped, and which ends when it is dropped.
+/// Returns the command of a node.
 pub fn command(args: &[&str]) -> Command {
     let mut command = Command::new(program());
+    command.args(args);
     command
-        .args(args)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true);
-    command
+}
+
+/// Spawns a process whose output is piped, and which ends when it is dropped.
+pub fn spawn(command: &mut Command) -> Child {
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    command.kill_on_drop(true).spawn().unwrap()
+}
+
+/// What a node keeps over restarts.
+pub struct Machine {
+    /// The flags of each start. By default they make the node gossip fast.
+    pub flags: Vec<String>,
+    folder: PathBuf,
+    log: Option<PathBuf>,
+    /// Keeps the port from other tests while the node is down.
+    port: Port,
+}
+
+impl Machine {
+    /// Returns a machine with this data directory and a free port.
+    pub fn new(folder: &Path) -> Self {
+        Self {
+            flags: vec!["--gossip-interval-ms=100".to_owned()],
+            folder: folder.to_owned(),
+            log: None,
+            port: Port::reserve(),
+        }
+    }
+
+    /// As [`new`](Self::new), with the log in a file beside the data directory.
+    pub fn with_log(folder: &Path) -> Self {
+        Self {
+            log: Some(folder.with_extension("log")),
+            ..Self::new(folder)
+        }
+    }
+
+    /// The address that the node listens on.
+    pub fn address(&self) -> &str {
+        &self.port.address
+    }
+
+    /// Returns the command of one start, with further flags.
+    pub fn command(&self, more: &[&str]) -> Command {
+        let mut command = command(&["--listen", self.address(), "--data-dir"]);
+        command.arg(&self.folder).args(&self.flags).args(more);
+        if let Some(log) = &self.log {
+            command.stderr(File::options().create(true).append(true).open(log).unwrap());
+        }
+        command
+    }
+
+    /// Starts the node.
+    pub async fn start(self, more: &[&str]) -> Process {
+        let mut node = Process::run(&mut self.command(more)).await;
+        node.machine = Some(self);
+        node
+    }
+
+    /// Starts the node, which joins those of `nodes` that run, or creates a cluster if none does.
+    pub async fn join(self, nodes: &[Process], more: &[&str]) -> Process {
+        let role = match nodes.iter().find(|node| node.is_running()) {
+            Some(seed) => format!("--seed={}", seed.address),
+            None => "--bootstrap".to_owned(),
+        };
+        self.start(&[more, &[&role]].concat()).await
+    }
 }
 
 /// A node in a process of its own. Dropping it kills the process.
 pub struct Process {
     /// The process, for waits and its id.
     pub child: Child,
-    /// The address that the node has printed.
+    /// The address that the node has printed: the one that it advertises.
     pub address: String,
-    folder: PathBuf,
-    /// Keeps the port from other tests while the node is down.
-    port: Option<Port>,
+    /// `None` if the caller has made the command.
+    machine: Option<Machine>,
 }
 
 impl Process {
-    /// Starts a node and waits for the line with its address.
-    pub async fn start(folder: &Path, listen: &str, more: &[&str]) -> Self {
-        let port = (listen == port::ANY).then(Port::reserve);
-        let listen = port.as_ref().map_or(listen, |port| &port.address);
-        let started = Self::await_address(Self::spawn(folder, listen, more), folder).await;
-        Self { port, ..started }
+    /// Starts a node on this data directory.
+    pub async fn start(folder: &Path, more: &[&str]) -> Self {
+        Machine::new(folder).start(more).await
     }
 
-    /// Starts a node without waiting.
-    pub fn spawn(folder: &Path, listen: &str, more: &[&str]) -> Child {
-        let mut args = vec![
-            "--data-dir",
-            folder.to_str().unwrap(),
-            "--listen",
-            listen,
-            "--gossip-interval-ms",
-            "100",
-        ];
-        args.extend(more);
-        command(&args).stderr(Stdio::inherit()).spawn().unwrap()
-    }
-
-    /// Waits for the line with the address of a node that was spawned on `folder`.
-    pub async fn await_address(mut child: Child, folder: &Path) -> Self {
+    /// Runs the command of a node or gateway, and waits for the line with its address.
+    pub async fn run(command: &mut Command) -> Self {
+        let mut child = spawn(command);
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap())
             .read_line(&mut line)
@@ -90,14 +137,25 @@ impl Process {
         Self {
             child,
             address,
-            folder: folder.to_owned(),
-            port: None,
+            machine: None,
         }
     }
 
     /// Returns a client with a new connection to the node.
     pub fn client(&self) -> Client {
-        Client::new(&self.address)
+        let listens_on = self.machine.as_ref().map(Machine::address);
+        Client::new(listens_on.unwrap_or(&self.address))
+    }
+
+    /// Returns whether the process has not been seen to end.
+    pub fn is_running(&self) -> bool {
+        self.child.id().is_some()
+    }
+
+    /// Returns the log of a node that was started [with one](Machine::with_log).
+    pub fn log(&self) -> String {
+        let machine = self.machine.as_ref().unwrap();
+        std::fs::read_to_string(machine.log.as_ref().unwrap()).unwrap()
     }
 
     /// Ends the process with `kill -9`.
@@ -105,16 +163,14 @@ impl Process {
         self.child.kill().await.unwrap();
     }
 
-    /// Starts the stopped node again, with its folder and address and no other settings.
+    /// Starts the stopped node again, with only the flags of its machine.
     pub async fn restart(&mut self) {
         self.restart_with(&[]).await;
     }
 
     /// Starts the stopped node again, with other settings.
     pub async fn restart_with(&mut self, more: &[&str]) {
-        let started = Self::start(&self.folder, &self.address, more).await;
-        let port = self.port.take();
-        *self = Self { port, ..started };
+        *self = self.machine.take().unwrap().start(more).await;
     }
 
     /// Asks the node to stop cleanly.
@@ -155,6 +211,11 @@ impl Process {
     /// Asks the node to stop cleanly, and waits for its end.
     pub async fn terminate(&mut self) -> ExitStatus {
         self.ask_to_stop().await;
+        self.ended().await
+    }
+
+    /// Waits for the end of the process.
+    pub async fn ended(&mut self) -> ExitStatus {
         tokio::time::timeout(PATIENCE, self.child.wait())
             .await
             .expect("it stops")
@@ -169,45 +230,43 @@ pub async fn refusal(args: &[&str]) -> String {
 
 /// Runs a command that fails, as [`refusal`] does.
 pub async fn refused(mut command: Command) -> String {
-    let mut child = command.spawn().unwrap();
-    let mut said = String::new();
-    let status = tokio::time::timeout(PATIENCE, child.wait())
-        .await
-        .expect("it ends")
-        .unwrap();
-    child
-        .stderr
-        .take()
-        .unwrap()
-        .read_to_string(&mut said)
-        .await
-        .unwrap();
-    assert!(!status.success(), "{command:?} is refused");
-    said
+    let ended = spawn(command.stderr(Stdio::piped())).wait_with_output();
+    let ended = tokio::time::timeout(PATIENCE, ended).await;
+    let output = ended.expect("it ends").unwrap();
+    assert!(!output.status.success(), "{command:?} is refused");
+    String::from_utf8(output.stderr).unwrap()
 }
 
 /// Starts three members with their data in the folders `n1` to `n3`.
 pub async fn three(folder: &Path, more: &[&str]) -> Vec<Process> {
+    three_on(Machine::new, folder, more).await
+}
+
+/// As [`three`], on other machines.
+pub async fn three_on(machine: fn(&Path) -> Machine, folder: &Path, more: &[&str]) -> Vec<Process> {
     let mut nodes = Vec::new();
     for name in ["n1", "n2", "n3"] {
-        let seed = nodes.first().map(|first: &Process| first.address.clone());
-        let found = match &seed {
-            None => vec!["--bootstrap"],
-            Some(seed) => vec!["--seed", seed],
-        };
-        let args = [found, more.to_vec()].concat();
-        nodes.push(Process::start(&folder.join(name), port::ANY, &args).await);
+        nodes.push(machine(&folder.join(name)).join(&nodes, more).await);
     }
     await_members(&nodes).await;
     nodes
 }
 
-/// Waits until all of them are members and no change is open.
+/// Waits until the running nodes are the members, consider each other live, and no change is open.
 pub async fn await_members(nodes: &[Process]) {
-    for node in nodes {
-        eventually("all are members", async || {
-            let ring = node.client().ring(None).await;
-            ring.shares.len() == nodes.len() && ring.open.is_none()
+    let running = nodes.iter().filter(|node| node.is_running());
+    let clients: Vec<Client> = running.map(Process::client).collect();
+    let mut ids = BTreeSet::new();
+    for client in &clients {
+        ids.insert(client.status().await.node);
+    }
+
+    for client in &clients {
+        eventually("all are members and live", async || {
+            let ring = client.ring(None).await;
+            let members = BTreeSet::from_iter(ring.shares.into_iter().map(|share| share.node));
+            let live = client.status().await.nodes_live as usize;
+            members == ids && ring.open.is_none() && live == clients.len()
         })
         .await;
     }

@@ -4,40 +4,24 @@ use std::ops::Deref;
 use std::thread;
 use std::time::Duration;
 
-use dynamokv::{Error, Node, NodeBuilder, NodeConfig};
+use dynamokv::{Error, Node};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::{PATIENCE, port};
+use crate::PATIENCE;
 
 /// Longest time for which a drop waits for threads that are blocked.
 const DROP_MAX: Duration = Duration::from_secs(5);
 
-/// Returns the default settings for a node on a free port of loopback. The node joins through
-/// `seed`, or creates a cluster if there is none.
-pub fn loopback(name: &str, seed: Option<&str>) -> NodeConfig {
-    let mut config = NodeConfig::default();
-    config.name = name.to_owned();
-    config.listen = port::ANY.to_owned();
-    config.bootstrap = seed.is_none();
-    config.seeds = seed.into_iter().map(str::to_owned).collect();
-    config
-}
-
 /// A node in its own runtime. Dropping it acts as `kill -9`: all tasks, sockets and locks are gone
 /// at once, no other node is informed, and the store has no mark of a clean stop.
-pub struct RunningNode {
+pub(crate) struct RunningNode {
     runtime: Option<Runtime>,
     node: Option<Node>,
 }
 
 impl RunningNode {
     /// Starts the node on a runtime of so many threads, or returns why it does not start.
-    pub async fn start(node: NodeBuilder, threads: usize) -> Result<Self, Error> {
-        Self::start_by(node.start(), threads).await
-    }
-
-    /// As [`start`](Self::start), for another way to start a node.
-    pub async fn start_by(
+    pub(crate) async fn start(
         start: impl Future<Output = Result<Node, Error>> + Send + 'static,
         threads: usize,
     ) -> Result<Self, Error> {
@@ -57,13 +41,13 @@ impl RunningNode {
     }
 
     /// Kills the node. Completes when none of its tasks is left.
-    pub async fn kill(mut self) {
+    pub(crate) async fn kill(mut self) {
         let ended = tokio::task::spawn_blocking(move || self.end(PATIENCE));
         ended.await.unwrap();
     }
 
     /// Stops the node cleanly, or returns the failure of its store.
-    pub async fn stop(mut self) -> Result<(), Error> {
+    pub(crate) async fn stop(mut self) -> Result<(), Error> {
         let shutdown = self.node.take().unwrap().shutdown();
         let stopped = self.runtime.as_ref().unwrap().spawn(shutdown).await;
         self.kill().await;

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_node::{Node, NodeConfig};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::engine::log::Upkeep;
-use dynamokv_storage::{Family, LogEngine, LogOptions, SyncMode};
-use dynamokv_testkit::Pipes;
+use dynamokv_storage::{Family, LogEngine, LogOptions};
+use dynamokv_testkit::{Pipes, TestNode, loopback};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{ADDRESSES, idle, paused_runtime};
 use crate::Result;
@@ -18,8 +17,6 @@ use crate::Result;
 /// Paused time in which the nodes join and finish the work of their start.
 const START: Duration = Duration::from_secs(20);
 const START_STEP: Duration = Duration::from_millis(50);
-/// The time of day at the start, in milliseconds since the Unix epoch.
-const START_MS: u64 = 1_800_000_000_000;
 
 pub(super) struct Cluster {
     members: Vec<Member>,
@@ -27,7 +24,7 @@ pub(super) struct Cluster {
 }
 
 struct Member {
-    node: Node,
+    node: TestNode,
     engine: Arc<LogEngine>,
     _folder: TempDir,
 }
@@ -56,7 +53,7 @@ impl Cluster {
         while std::mem::take(&mut has_synced) {
             self.runtime.block_on(idle());
             for member in &self.members {
-                has_synced |= member.node.parts().store().run_pending_syncs();
+                has_synced |= member.node.running().parts().store().run_pending_syncs();
             }
         }
     }
@@ -72,20 +69,14 @@ impl Cluster {
 
 impl Member {
     fn has_joined(&self) -> bool {
-        let parts = self.node.parts();
-        let view = self.node.parts().view();
-        parts.is_ready() && view.next.is_none() && view.current.members().len() == ADDRESSES.len()
+        self.node.running().parts().is_ready() && self.node.sees_members(ADDRESSES.len())
     }
 }
 
 async fn start(id: u64, address: &str, pipes: &Pipes) -> Result<Member> {
-    let mut config = NodeConfig::default();
+    let mut config = loopback("", (id > 1).then_some(ADDRESSES[0]));
     config.id = Some(NodeId(id).to_string());
     config.listen = address.to_owned();
-    config.bootstrap = address == ADDRESSES[0];
-    if !config.bootstrap {
-        config.seeds = vec![ADDRESSES[0].to_owned()];
-    }
     config.replicas = 3;
     config.read_quorum = 2;
     config.write_quorum = 2;
@@ -98,15 +89,13 @@ async fn start(id: u64, address: &str, pipes: &Pipes) -> Result<Member> {
         ..LogOptions::default()
     };
     let engine = Arc::new(LogEngine::open(&folder, Family::CLUSTER, &options)?);
-    let began = Instant::now();
-    let wall_clock = move || START_MS + began.elapsed().as_millis() as u64;
-    let node = Node::builder(config)
-        .engine(Arc::clone(&engine) as _)
-        .sync_mode(SyncMode::Manual)
-        .random_seed(id)
-        .wall_clock(Arc::new(wall_clock))
-        .start_over(pipes.clone())
-        .await?;
+
+    let pipes = pipes.clone();
+    let mut node = TestNode::new(config, Some(Arc::clone(&engine) as _))
+        .started_by(move |node| node.random_seed(id).start_over(pipes.clone()));
+    // Only `Cluster::run` syncs.
+    node.sync_every(Duration::MAX);
+    node.restart().await?;
     Ok(Member {
         node,
         engine,

@@ -1,26 +1,19 @@
 //! A node whose process has a memory limit.
 
 use std::path::Path;
-use std::process::Stdio;
 
-use tokio::process::Command;
-
-use crate::program::Dynamokv;
+use crate::program::{Dynamokv, limited};
 use crate::support::process::Process;
 use crate::support::{Client, eventually};
 
 /// Starts a node with 256 MiB of `RLIMIT_DATA`.
 async fn start(folder: &Path) -> (Process, Client) {
-    let child = Command::new("sh")
-        .args(["-c", "ulimit -d 262144 && exec \"$@\"", "sh"])
-        .arg(env!("CARGO_BIN_EXE_dynamokv"))
+    let mut serve = limited("-d 262144");
+    serve
         .args(["serve", "--single", "--engine=log", "--listen=127.0.0.1:0"])
         .args(["--gossip-interval-ms=100", "--data-dir"])
-        .arg(folder)
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn();
-    let node = Process::await_address(child.unwrap(), folder).await;
+        .arg(folder);
+    let node = Process::run(&mut serve).await;
     let client = node.client();
     eventually("the node is ready", async || client.get("k").await.is_ok()).await;
     (node, client)

@@ -60,6 +60,15 @@ impl Dynamokv {
     }
 }
 
+/// Returns the command of the program under these arguments of `ulimit`.
+pub fn limited(ulimit: &str) -> Command {
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", &format!("ulimit {ulimit} && exec \"$@\""), "sh"])
+        .arg(env!("CARGO_BIN_EXE_dynamokv"));
+    command
+}
+
 /// Starts a cluster of one node, `n1`.
 pub async fn single() -> TestNode {
     let mut config = config("n1");

@@ -146,16 +146,15 @@ impl Data {
         let address = reserved_address();
         let redis_address = reserved_address();
 
-        let child = Dynamokv::through([address.as_str()])
-            .command(&["serve", "--name", name, "--data-dir", &folder])
+        let mut serve = Dynamokv::through([address.as_str()]).command(&["serve"]);
+        serve
+            .args(["--name", name, "--data-dir", &folder])
             .args(["--listen", &address, "--redis-listen", &redis_address])
             .args(["--gossip-interval-ms", "100", "--timeout-ms", "20000"])
             .args(flags)
-            .stderr(Stdio::inherit())
-            .spawn()
-            .unwrap();
+            .stderr(Stdio::inherit());
         Node {
-            process: Process::await_address(child, folder.as_ref()).await,
+            process: Process::run(&mut serve).await,
             redis_address,
         }
     }

@@ -30,7 +30,7 @@ pub async fn measure(hints: usize) {
     let away = NODES - 1;
     let others: Vec<Client> = (0..away).map(|node| cluster.client(node)).collect();
     let began = Instant::now();
-    cluster.kill(away).await;
+    cluster.kill(&[away]).await;
     for node in 0..away {
         eventually("the others consider it down", async || {
             cluster.status(node).await.nodes_live as usize == NODES - 1
@@ -46,7 +46,7 @@ pub async fn measure(hints: usize) {
     write(&others, &keys).await;
     let written = began.elapsed();
     let asked = began.elapsed();
-    cluster.restart(away).await;
+    cluster.restart(&[away]).await;
     let back = began.elapsed();
     eventually("all hints are delivered", async || {
         let mut held = 0;

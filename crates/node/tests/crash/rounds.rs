@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use dynamokv_testkit::await_count;
-use dynamokv_testkit::process::Process;
+use dynamokv_testkit::process::{Machine, Process, spawn};
 use dynamokv_testkit::seeded_rng::SeededRng;
 use tokio::task::JoinSet;
 
@@ -53,7 +53,7 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
             kill_at_start(folder.path(), &options, &mut rng).await;
             killed += 1;
         }
-        let mut node = Process::start(folder.path(), "127.0.0.1:0", &options).await;
+        let mut node = Process::start(folder.path(), &options).await;
         keys.check(&node).await;
         let ending = Arc::new(AtomicBool::new(false));
         let mut writing = JoinSet::new();
@@ -85,7 +85,7 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
             keys.take_back(done.unwrap());
         }
     }
-    let node = Process::start(folder.path(), "127.0.0.1:0", &options).await;
+    let node = Process::start(folder.path(), &options).await;
     keys.check(&node).await;
     println!(
         "{killed} kills and {clean} clean stops, {acknowledged:?} writes acknowledged, in {:?}",
@@ -114,7 +114,8 @@ async fn write<K: Keys>(
 }
 
 async fn kill_at_start(folder: &Path, options: &[&str], rng: &mut SeededRng) {
-    let mut child = Process::spawn(folder, "127.0.0.1:0", options);
+    let machine = Machine::new(folder);
+    let mut child = spawn(&mut machine.command(options));
     tokio::time::sleep(rng.moment(100)).await;
     child.kill().await.unwrap();
 }

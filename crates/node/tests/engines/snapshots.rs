@@ -40,6 +40,10 @@ async fn put(client: &Client, key: &str, value: &str) -> Dot {
     client.own(key).await.values[0].clock.parse().unwrap()
 }
 
+fn snapshot_flag(folder: &Path) -> String {
+    format!("--snapshot-dir={}", folder.join("snapshots").display())
+}
+
 fn keys() -> impl Iterator<Item = String> {
     (0..100).map(|n| format!("key-{n}"))
 }
@@ -48,13 +52,7 @@ fn keys() -> impl Iterator<Item = String> {
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refilled() {
     let folder = tempfile::tempdir().unwrap();
-    let snapshots = folder.path().join("snapshots");
-    let options = [
-        "--snapshot-dir",
-        snapshots.to_str().unwrap(),
-        "--partitions",
-        "16",
-    ];
+    let options = [&snapshot_flag(folder.path()), "--partitions=16"];
     let mut nodes = three(folder.path(), &options).await;
     let mut epochs = BTreeSet::new();
     for key in keys() {
@@ -204,13 +202,7 @@ async fn a_restored_node_is_refused_if_its_snapshot_has_expired_meanwhile() {
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
     let folder = tempfile::tempdir().unwrap();
-    let snapshots = folder.path().join("snapshots");
-    let options = [
-        "--snapshot-dir",
-        snapshots.to_str().unwrap(),
-        "--partitions",
-        "16",
-    ];
+    let options = [&snapshot_flag(folder.path()), "--partitions=16"];
     let mut nodes = three(folder.path(), &options).await;
     let mut made = Vec::new();
     for key in keys() {
@@ -237,7 +229,7 @@ async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
             .first()
             .map_or(String::new(), |first| first.address.clone());
         let join: &[&str] = if n == 0 { &[] } else { &["--seed", &seed] };
-        restored.push(Process::start(&to, "127.0.0.1:0", join).await);
+        restored.push(Process::start(&to, join).await);
     }
     await_members(&restored).await;
     for node in &restored {
@@ -268,13 +260,13 @@ async fn errors_of_snapshots_and_restores_name_the_cause() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("n1");
     let snapshots = folder.path().join("snapshots");
-    let mut node = Process::start(&data, "127.0.0.1:0", &["--bootstrap"]).await;
+    let mut node = Process::start(&data, &["--bootstrap"]).await;
     let refused = snapshot(&node.client(), "a").await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(refused.message().contains("snapshot-dir"), "{refused}");
     node.kill().await;
     let options = ["--snapshot-dir", snapshots.to_str().unwrap()];
-    let node = Process::start(&data, "127.0.0.1:0", &options).await;
+    let node = Process::start(&data, &options).await;
     let client = node.client();
     for name in ["", "..", "a/b", "/etc", "Upper", &"x".repeat(65)] {
         let refused = snapshot(&client, name).await.unwrap_err();
@@ -302,7 +294,7 @@ async fn errors_of_snapshots_and_restores_name_the_cause() {
     }
     assert!(!to.exists(), "what was refused leaves nothing");
     restore(&made, &to, None).unwrap();
-    let again = Process::start(&to, "127.0.0.1:0", &[]).await;
+    let again = Process::start(&to, &[]).await;
     eventually("there is nobody to be refilled from", async || {
         let warnings = again.client().status().await.warnings;
         !warnings.iter().any(|text| text.contains("not refilled"))

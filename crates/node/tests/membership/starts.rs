@@ -32,6 +32,23 @@ async fn three() -> (Vec<TestNode>, Vec<FaultEngine>) {
     (nodes, disks)
 }
 
+/// Returns the settings of a founder that has the only copies, and syncs them at intervals.
+fn single_copy() -> NodeConfig {
+    let mut founder = config("n1");
+    founder.bootstrap = true;
+    founder.durability = DurabilityMode::Interval;
+    founder.exchange_interval_ms = 50;
+    founder.replicas = 1;
+    founder
+}
+
+/// Makes the disk one of a machine that has started anew since the node ran.
+fn reboot(disk: &FaultEngine) {
+    let mut batch = Batch::new();
+    ObjectStore::stage_meta(&mut batch, "cluster/boot", "an earlier one");
+    disk.write(batch).unwrap();
+}
+
 /// Writes with W = 2.
 async fn put_twice(client: &Client, key: &str, value: &str) -> Result<(), Status> {
     let context = match client.get(key).await {
@@ -355,11 +372,7 @@ async fn an_old_disk_that_ran_alone_first_is_refused_by_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_loss_of_power_makes_no_disk_too_old_however_long_it_lasts() {
-    let mut founder = config("n1");
-    founder.bootstrap = true;
-    founder.durability = DurabilityMode::Interval;
-    founder.exchange_interval_ms = 50;
-    founder.replicas = 1;
+    let mut founder = single_copy();
     founder.read_quorum = 1;
     founder.write_quorum = 1;
     let disk = FaultEngine::new(Family::CLUSTER);
@@ -371,10 +384,7 @@ async fn a_loss_of_power_makes_no_disk_too_old_however_long_it_lasts() {
     for loses_power in [false, true] {
         if loses_power {
             node.kill().await;
-            // The machine has started anew since.
-            let mut batch = Batch::new();
-            ObjectStore::stage_meta(&mut batch, "cluster/boot", "an earlier one");
-            disk.write(batch).unwrap();
+            reboot(&disk);
         }
         node.ahead += 11 * DAY;
         node.restart().await.unwrap();
@@ -385,11 +395,7 @@ async fn a_loss_of_power_makes_no_disk_too_old_however_long_it_lasts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_single_copy_in_doubt_is_served_and_moved_although_a_change_is_open() {
-    let mut founder = config("n1");
-    founder.bootstrap = true;
-    founder.durability = DurabilityMode::Interval;
-    founder.exchange_interval_ms = 50;
-    founder.replicas = 1;
+    let founder = single_copy();
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut node = TestNode::try_start(founder, Arc::new(disk.clone()))
         .await
@@ -409,10 +415,7 @@ async fn a_single_copy_in_doubt_is_served_and_moved_although_a_change_is_open() 
     })
     .await;
     node.kill().await;
-    // The machine has started anew since.
-    let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, "cluster/boot", "an earlier one");
-    disk.write(batch).unwrap();
+    reboot(&disk);
     node.restart().await.unwrap();
     eventually("the change ends", async || {
         let ring = joiner.client().ring(None).await;

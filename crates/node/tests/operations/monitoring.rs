@@ -9,7 +9,7 @@ use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv_gateway::GatewayConfig;
 
 use crate::support::http::{self, sample};
-use crate::support::process::{self, Process};
+use crate::support::process::{Machine, three_on};
 use crate::support::{TestNode, config, eventually, grow, reserved_address, start_gateway};
 
 fn watched(name: &str) -> dynamokv::NodeConfig {
@@ -199,21 +199,12 @@ fn metrics_in(expression: &str) -> Vec<String> {
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_request_id_is_in_the_logs_of_every_node_involved() {
     let folder = tempfile::tempdir().unwrap();
-    let log = |name: &str| folder.path().join(name).with_extension("log");
-    let mut nodes: Vec<Process> = Vec::new();
-    for name in ["n1", "n2", "n3"] {
-        let found = match nodes.first() {
-            None => "--bootstrap".to_owned(),
-            Some(first) => format!("--seed={}", first.address),
-        };
-        let settings = "--engine=memory --listen=127.0.0.1:0 --gossip-interval-ms=100";
-        let mut args: Vec<&str> = settings.split(' ').collect();
-        args.extend(["--log=warn,dynamokv_rpc=debug", "--log-json", &found]);
-        let said = std::fs::File::create(log(name)).unwrap();
-        let child = process::command(&args).stderr(said).spawn().unwrap();
-        nodes.push(Process::await_address(child, folder.path()).await);
-    }
-    process::await_members(&nodes).await;
+    let flags = [
+        "--engine=memory",
+        "--log=warn,dynamokv_rpc=debug",
+        "--log-json",
+    ];
+    let nodes = three_on(Machine::with_log, folder.path(), &flags).await;
 
     let put = |id: Option<&'static str>| {
         let mut request = tonic::Request::new(PutRequest {
@@ -239,14 +230,16 @@ async fn a_request_id_is_in_the_logs_of_every_node_involved() {
     // An id that does not belong into logs is replaced.
     assert_ne!(put(Some("two words")).await, "two words");
     for id in ["order-66", &drawn] {
-        for name in ["n1", "n2", "n3"] {
-            eventually(&format!("{id} is in the log of {name}"), async || {
-                let said = std::fs::read_to_string(log(name)).unwrap();
-                said.lines().any(|line| {
-                    let line: serde_json::Value = serde_json::from_str(line).unwrap();
-                    line["span"]["id"] == id
-                })
-            })
+        for node in &nodes {
+            eventually(
+                &format!("{id} is in the log of {}", node.address),
+                async || {
+                    node.log().lines().any(|line| {
+                        let line: serde_json::Value = serde_json::from_str(line).unwrap();
+                        line["span"]["id"] == id
+                    })
+                },
+            )
             .await;
         }
     }

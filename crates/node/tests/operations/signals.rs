@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use crate::support::process::{Process, command, program};
+use crate::support::process::{Process, command, program, spawn};
 use crate::support::{PATIENCE, eventually};
 
 const NODE: [&str; 5] = ["--single", "--engine", "memory", "--listen", "127.0.0.1:0"];
@@ -13,13 +13,10 @@ const NODE: [&str; 5] = ["--single", "--engine", "memory", "--listen", "127.0.0.
 #[tokio::test]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn sighup_stops_a_node_cleanly() {
-    let folder = tempfile::tempdir().unwrap();
     for name in ["HUP", "TERM", "INT"] {
-        let child = command(&NODE).stderr(Stdio::inherit()).spawn().unwrap();
-        let mut node = Process::await_address(child, folder.path()).await;
+        let mut node = Process::run(&mut command(&NODE)).await;
         node.signal(name).await;
-        let ended = tokio::time::timeout(PATIENCE, node.child.wait()).await;
-        assert!(ended.expect("it ends").unwrap().success(), "{name}");
+        assert!(node.ended().await.success(), "{name}");
     }
 }
 
@@ -28,14 +25,9 @@ async fn sighup_stops_a_node_cleanly() {
 #[tokio::test]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_node_started_with_nohup_survives_its_terminal() {
-    let folder = tempfile::tempdir().unwrap();
     let mut nohup = Command::new("nohup");
-    nohup.arg(program()).args(NODE).kill_on_drop(true);
-    nohup
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null());
-    let mut node = Process::await_address(nohup.spawn().unwrap(), folder.path()).await;
+    nohup.arg(program()).args(NODE).stderr(Stdio::null());
+    let mut node = Process::run(&mut nohup).await;
     node.signal("HUP").await;
     let ended = tokio::time::timeout(Duration::from_millis(500), node.child.wait()).await;
     assert!(ended.is_err(), "{ended:?}");
@@ -47,7 +39,7 @@ async fn a_node_started_with_nohup_survives_its_terminal() {
 #[tokio::test]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_node_can_be_stopped_while_it_starts() {
-    let mut child = command(&NODE).stderr(Stdio::inherit()).spawn().unwrap();
+    let mut child = spawn(&mut command(&NODE));
     let status = format!("/proc/{}/status", child.id().unwrap());
     eventually("it listens for signals", async || {
         let status = std::fs::read_to_string(&status).unwrap();

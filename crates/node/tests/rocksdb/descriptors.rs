@@ -33,10 +33,10 @@ async fn takes_writes_again(options: &'static [&'static str]) {
 
     let folder = tempfile::tempdir().unwrap();
     let options = [options, &["--memory-mib=4", "--cache-mib=0"]].concat();
-    let mut node = Process::start(folder.path(), "127.0.0.1:0", &options).await;
+    let mut node = Process::start(folder.path(), &options).await;
     // The node has a port now, and keeps its address after a restart.
     node.terminate().await;
-    let node = Process::start(folder.path(), &node.address, &options).await;
+    node.restart_with(&options).await;
     let store = Store::of(
         &node,
         if options.contains(&"--standalone") {

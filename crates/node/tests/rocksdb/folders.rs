@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::path::Path;
-use std::process::Stdio;
 
 use dynamokv::Restore;
 use dynamokv::storage::{
@@ -122,8 +121,7 @@ async fn a_snapshot_is_restored_into_a_mount_point() {
     std::fs::create_dir(disk.outside().join("lost+found")).unwrap();
     restore(&disk.outside());
     let mut node = disk.node_on(disk.inside(), MEMBER);
-    let child = node.stderr(Stdio::inherit()).spawn().unwrap();
-    assert_node_7(&Process::await_address(child, disk.inside()).await).await;
+    assert_node_7(&Process::run(&mut node).await).await;
     assert!(disk.outside().join("lost+found").exists());
 }
 
@@ -144,7 +142,7 @@ async fn a_snapshot_is_restored_through_a_link_for_the_owner_of_the_folder() {
         let file = file.unwrap();
         assert_eq!(file.metadata().unwrap().uid(), owner, "{file:?}");
     }
-    assert_node_7(&Process::start(&link, "127.0.0.1:0", MEMBER).await).await;
+    assert_node_7(&Process::start(&link, MEMBER).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,5 +156,5 @@ async fn an_interrupted_restore_can_be_repeated() {
     // Snapshots may be on the disk of the data.
     restore_from(&folder.path().join("snapshots/monday"), folder.path());
     assert!(!draft.exists());
-    assert_node_7(&Process::start(folder.path(), "127.0.0.1:0", MEMBER).await).await;
+    assert_node_7(&Process::start(folder.path(), MEMBER).await).await;
 }

@@ -1,7 +1,5 @@
 //! Processes on a real file system that is full or read-only.
 
-use std::process::Stdio;
-
 use dynamokv::rpc::pb::raw_kv_client::RawKvClient;
 use dynamokv::rpc::pb::{RawGetRequest, RawPutRequest};
 use tonic::transport::Channel;
@@ -93,8 +91,7 @@ impl Store {
 }
 
 async fn start(disk: &Tmpfs, options: &[&str]) -> Process {
-    let child = disk.node(options).stderr(Stdio::inherit()).spawn().unwrap();
-    Process::await_address(child, disk.inside()).await
+    Process::run(&mut disk.node(options)).await
 }
 
 async fn fills_up_and_recovers(options: &'static [&'static str]) {

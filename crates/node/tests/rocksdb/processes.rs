@@ -176,7 +176,7 @@ async fn errors_name_wrong_options_files_and_folders() {
     assert!(said.contains("--no-such-option"), "{said}");
 
     let used = folder.path().join("used");
-    let node = Process::start(&used, "127.0.0.1:0", &["--bootstrap"]).await;
+    let node = Process::start(&used, &["--bootstrap"]).await;
     let said = refusal(&[
         "--data-dir",
         used.to_str().unwrap(),
@@ -200,7 +200,7 @@ async fn errors_name_wrong_options_files_and_folders() {
 async fn the_raw_service_separates_column_families_and_survives_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     let options = ["--standalone", "--families", "users,orders"];
-    let mut node = Process::start(folder.path(), "127.0.0.1:0", &options).await;
+    let mut node = Process::start(folder.path(), &options).await;
     let connect = |address: &str| {
         RawKvClient::new(
             Channel::from_shared(format!("http://{address}"))
@@ -236,7 +236,7 @@ async fn the_raw_service_separates_column_families_and_survives_a_kill() {
     .unwrap();
 
     node.kill().await;
-    let node = Process::start(folder.path(), &node.address, &options).await;
+    node.restart_with(&options).await;
     let mut raw = connect(&node.address);
     let scan = RawScanRequest {
         family: "users".into(),

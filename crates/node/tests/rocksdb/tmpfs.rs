@@ -122,12 +122,7 @@ impl Tmpfs {
         if self.unprivileged {
             command.args(["--user", "--preserve-credentials"]);
         }
-        command
-            .args(["--wd=/", "--", program])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
+        command.args(["--wd=/", "--", program]);
         command
     }
 }

@@ -1,7 +1,7 @@
 //! Bad certificates and tokens: the caller and the log of the node both say what is wrong, and
 //! neither contains a secret.
 
-use std::fs::{self, File};
+use std::fs;
 
 use dynamokv::rpc::pb::backups_client::BackupsClient;
 use dynamokv::rpc::pb::workers_client::WorkersClient;
@@ -13,41 +13,19 @@ use dynamokv_security::Token;
 use rcgen::{CertificateParams, KeyPair};
 use tonic::Request;
 
-use super::support::process::{Process, command};
+use super::support::process::{Machine, Process, command};
 use super::support::{eventually, http};
 use super::*;
 
-/// A node in a process of its own, whose log is in a file.
-struct Logged {
-    node: Process,
-    log: PathBuf,
+/// Starts a node in a process of its own, whose log is in a file.
+async fn start_logged(folder: &Path, more: &[&str]) -> Process {
+    let flags = [&["--single", "--log=debug,h2=info,hyper=info"], more].concat();
+    Machine::with_log(&folder.join("data")).start(&flags).await
 }
 
-impl Logged {
-    async fn start(folder: &Path, more: &[&str]) -> Self {
-        let log = folder.join("log");
-        let file = File::options()
-            .create(true)
-            .append(true)
-            .open(&log)
-            .unwrap();
-        let data = folder.join("data");
-        let listen = ["--listen", "127.0.0.1:0", "--single", "--data-dir"];
-        let filter = ["--log", "debug,h2=info,hyper=info"];
-        let args = [&listen[..], &[data.to_str().unwrap()], &filter, more].concat();
-        let child = command(&args).stderr(file).spawn().unwrap();
-        let node = Process::await_address(child, &data).await;
-        Self { node, log }
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap()
-    }
-
-    async fn says(&self, who: &str, reason: &str) {
-        let what = format!("{who}: the log says {reason:?}");
-        eventually(&what, async || self.log().contains(reason)).await;
-    }
+async fn says(node: &Process, who: &str, reason: &str) {
+    let what = format!("{who}: the log says {reason:?}");
+    eventually(&what, async || node.log().contains(reason)).await;
 }
 
 /// A certificate that signed itself.
@@ -82,8 +60,8 @@ async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
     let foreign = Certificates::new();
     let folder = tempfile::tempdir().unwrap();
     let own = ours.issue("n1 node");
-    let node = Logged::start(folder.path(), &["--tls-cert", own.to_str().unwrap()]).await;
-    let address = &node.node.address;
+    let node = start_logged(folder.path(), &["--tls-cert", own.to_str().unwrap()]).await;
+    let address = &node.address;
     let shop = ours.client("shop write");
     eventually("the node serves", async || {
         let client = connect(&shop, address).await;
@@ -161,13 +139,13 @@ async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
     let reason = "reader does not have the role `write`";
     let error = reader.put("cart", "tea").await.unwrap_err().to_string();
     assert!(error.contains(reason), "{error}");
-    node.says("wrong role", reason).await;
+    says(&node, "wrong role", reason).await;
 
     let folder = tempfile::tempdir().unwrap();
-    let plain = Logged::start(folder.path(), &[]).await;
-    let error = try_connect(&shop, &plain.node.address).await.unwrap_err();
+    let plain = start_logged(folder.path(), &[]).await;
+    let error = try_connect(&shop, &plain.address).await.unwrap_err();
     assert!(error.to_string().contains("does not use TLS"), "{error}");
-    plain.says("client with TLS", "client uses TLS").await;
+    says(&plain, "client with TLS", "client uses TLS").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,9 +163,9 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
         "--admin-listen",
         "127.0.0.1:0",
     ];
-    let node = Logged::start(folder.path(), &settings).await;
+    let node = start_logged(folder.path(), &settings).await;
     let operator = certificates.client("operator operate");
-    let mut admin = raw(&operator, &node.node.address).admin();
+    let mut admin = raw(&operator, &node.address).admin();
     let mut create = async |valid_for_s| {
         let request = CreateTokenRequest {
             name: "shop".to_owned(),
@@ -198,7 +176,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
         admin.create_token(request).await.unwrap().into_inner()
     };
     eventually("the node knows its cluster", async || {
-        let status = raw(&operator, &node.node.address)
+        let status = raw(&operator, &node.address)
             .admin()
             .status(StatusRequest {})
             .await;
@@ -214,13 +192,13 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
 
     let channel = certificates
         .nobody()
-        .channel(&endpoint(&node.node.address).unwrap());
+        .channel(&endpoint(&node.address).unwrap());
     let mut request = Request::new(ListWorkersRequest {});
     let header = format!("Bearer {}", revoked.token).parse().unwrap();
     request.metadata_mut().insert("authorization", header);
     let workers = WorkersClient::new(channel).list_workers(request).await;
     assert_eq!(workers.unwrap_err().code(), tonic::Code::Unauthenticated);
-    let mut nobody = raw(&certificates.nobody(), &node.node.address).admin();
+    let mut nobody = raw(&certificates.nobody(), &node.address).admin();
     let mut send = async |token: &str| {
         let mut request = Request::new(StatusRequest {});
         let header = format!("Bearer {token}").parse().unwrap();
@@ -242,7 +220,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     ] {
         let error = send(token).await.unwrap();
         assert!(error.contains(reason), "{error}");
-        node.says("token", reason).await;
+        says(&node, "token", reason).await;
         shown += &error;
     }
 
@@ -256,7 +234,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
             revoked.id
         ),
     ] {
-        node.says("order", &event).await;
+        says(&node, "order", &event).await;
     }
     let log = node.log();
     let uses = log.lines().filter(|line| line.contains("was revoked"));
@@ -274,7 +252,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     let wrong = [("authorization", "Bearer x")];
     let answer = http::send(&admin_port, "GET", &long, &wrong, "").await;
     assert_eq!(answer.status, 401);
-    node.says("long path", "... (60004 bytes)").await;
+    says(&node, "long path", "... (60004 bytes)").await;
     assert!(!node.log().contains(&long[..1_000]));
     let (status, metrics) = http::get(&admin_port, "/metrics").await;
     assert_eq!(status, 200);
@@ -284,7 +262,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     shown += &log;
     shown += &metrics;
     shown += &String::from_utf8(printed.stdout).unwrap();
-    let process = format!("/proc/{}/cmdline", node.node.child.id().unwrap());
+    let process = format!("/proc/{}/cmdline", node.child.id().unwrap());
     // This file exists on Linux only.
     shown += &fs::read_to_string(process).unwrap_or_default();
     let key = fs::read_to_string(own.with_extension("key")).unwrap();
@@ -302,8 +280,8 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Logged::start(folder.path(), &["--redis-listen", "127.0.0.1:0"]).await;
-    node.says("start", "listening for Redis").await;
+    let node = start_logged(folder.path(), &["--redis-listen", "127.0.0.1:0"]).await;
+    says(&node, "start", "listening for Redis").await;
     let log = node.log();
     let line = log
         .lines()
@@ -312,7 +290,7 @@ async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
     let mut redis = super::support::Redis::connect(Some(address.trim_matches('"'))).await;
     redis.check("SET a 1", "+OK").await;
     let event = r#"subject="keyspace/redis" change="create linearizable" outcome="proposed""#;
-    node.says("order", event).await;
+    says(&node, "order", event).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -320,14 +298,14 @@ async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
 async fn the_audit_log_says_who_restores_which_keyspace() {
     let certificates = Certificates::new();
     let own = certificates.issue("n1 node");
-    let logged = Logged::start(
+    let logged = start_logged(
         certificates.0.path(),
         &["--tls-cert", own.to_str().unwrap()],
     )
     .await;
     let channel = certificates
         .client("ada operate")
-        .channel(&endpoint(&logged.node.address).unwrap());
+        .channel(&endpoint(&logged.address).unwrap());
 
     for (text, change) in [
         ("position", "restore started (merge)"),

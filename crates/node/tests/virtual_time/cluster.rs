@@ -1,6 +1,7 @@
-//! Clusters on the pipes of the test kit, without a latency, whose calls can have faults.
+//! Nodes of the test kit, on pipes without a latency, whose calls can have faults.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
@@ -10,19 +11,28 @@ use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::register::Action;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{ChangeSettingsRequest, SettingChange, SettingsRequest, SettingsResponse};
-use dynamokv::rpc::{
-    AdminError, AdminService, KvService, Peers, PeersConfig, ServerBuilder, ServerConfig,
-};
-use dynamokv::storage::{Engine, Family, FaultEngine, MemoryEngine, ObjectKey, SyncMode};
+use dynamokv::rpc::{AdminError, AdminService, KvService, Peers};
+use dynamokv::storage::{Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
 use dynamokv::vclock::CausalContext;
-use dynamokv::{EngineKind, NodeConfig, Parts, Surroundings};
-use dynamokv_testkit::Pipes;
+use dynamokv::{EngineKind, Parts};
+use dynamokv_testkit::{Pipes, TestNode, loopback};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::faulty_peers::FaultyPeers;
 
-pub(crate) type Node = Parts<FaultyPeers>;
+/// A running node, whose services the tests call directly.
+pub(crate) struct Node(pub(crate) TestNode);
+
+impl Deref for Node {
+    type Target = Parts<Peers>;
+
+    fn deref(&self) -> &Parts<Peers> {
+        self.0.running().parts()
+    }
+}
+
+pub(crate) const SYNC_EVERY: Duration = Duration::from_millis(1);
 
 /// The settings of a cluster, the faults of its calls, and a record of some calls.
 #[derive(Clone, Default)]
@@ -36,8 +46,6 @@ pub(crate) struct Network {
     pub(crate) failing_surveys: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Calls from the first node to the second get no answer.
     pub(crate) mute_links: Arc<Mutex<BTreeSet<(NodeId, NodeId)>>>,
-    /// How long the syncs of a node take, in a cluster [with majorities](Self::with_majorities).
-    pub(crate) slow_syncs: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// Nodes that reach only each other.
     pub(crate) apart: Arc<Mutex<BTreeSet<NodeId>>>,
     /// All calls but gossip fail.
@@ -101,8 +109,9 @@ impl Network {
 
 /// Starts node `id`. The first one creates a cluster with this number of replicas, the others
 /// join it.
-pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Node {
-    let mut config = NodeConfig::default();
+pub(crate) async fn start(id: u64, replicas: usize, network: &Network) -> Node {
+    let mut config = loopback("", (id > 1).then_some("node:1"));
+    config.listen = format!("node:{id}");
     config.id = Some(NodeId(id).to_string());
     config.engine = EngineKind::Memory;
     if network.has_sites {
@@ -127,41 +136,21 @@ pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Node {
         // The test checks whether hints arrive before the owners compare their replicas.
         config.exchange_interval_ms = 60_000;
     }
-    config.bootstrap = id == 1;
-    config.seeds = (id > 1).then(|| "node:1".to_owned()).into_iter().collect();
-    let began = Instant::now();
-    let around = Surroundings {
-        engine,
-        sync_mode: SyncMode::Manual,
-        random_seed: id,
-        wall_clock: Arc::new(move || 1_000 + began.elapsed().as_millis() as u64),
-        address: format!("node:{id}"),
-    };
 
-    let listener = network.pipes.bind(&around.address).unwrap();
-    let connect = |book| FaultyPeers {
-        peers: Peers::over(
-            Arc::new(book),
-            PeersConfig::default(),
-            network.pipes.clone(),
-        ),
-        sender: NodeId(id),
-        network: network.clone(),
-    };
-    let parts = Parts::start(&config, around, connect).unwrap();
-    let server = ServerBuilder::new(ServerConfig::default()).peer(parts.service());
-    tokio::spawn(server.serve(listener, std::future::pending()));
-
-    let slow_syncs = Arc::clone(&network.slow_syncs);
-    let store = Arc::clone(parts.store());
-    tokio::spawn(async move {
-        while store.engine().needs_sync() {
-            store.run_pending_syncs();
-            let slow = slow_syncs.lock().get(&NodeId(id)).copied();
-            sleep(slow.unwrap_or(Duration::from_millis(1))).await;
-        }
+    let network = network.clone();
+    let mut node = TestNode::new(config, Some(engine)).started_by(move |node| {
+        let pipes = network.pipes.clone();
+        let network = network.clone();
+        let faulty = move |peers| FaultyPeers {
+            peers,
+            sender: NodeId(id),
+            network,
+        };
+        node.random_seed(id).wrap_peers(faulty).start_over(pipes)
     });
-    parts
+    node.sync_every(SYNC_EVERY);
+    node.restart().await.unwrap();
+    Node(node)
 }
 
 pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
@@ -178,13 +167,12 @@ pub(crate) async fn members<const COUNT: usize>(
     replicas: usize,
     network: &Network,
 ) -> [Node; COUNT] {
-    let nodes = std::array::from_fn(|index| start(index as u64 + 1, replicas, network));
-    let has_all = |parts: &Node| {
-        let view = parts.view();
-        view.current.members().len() == COUNT && view.next.is_none()
-    };
-    until(async || nodes.iter().all(has_all)).await;
-    nodes
+    let mut nodes = Vec::new();
+    for id in 1..=COUNT as u64 {
+        nodes.push(start(id, replicas, network).await);
+    }
+    until(async || nodes.iter().all(|node| node.0.sees_members(COUNT))).await;
+    nodes.try_into().ok().unwrap()
 }
 
 /// Writes through a node. A delete has no value.

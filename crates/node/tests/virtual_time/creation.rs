@@ -168,7 +168,7 @@ async fn a_keyspace_opens_at_any_moment_of_a_join() {
     for delay_ms in [0, 3, 6, 10, 20, 50, 1_000] {
         let network = Network::with_majorities();
         let nodes: [_; 4] = members(3, &network).await;
-        let joiner = start(5, 3, &network);
+        let joiner = start(5, 3, &network).await;
         while nodes[0].view().next.is_none() {
             sleep(Duration::from_millis(1)).await;
         }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::Parts;
 use dynamokv::api::{
     DeleteRange, Deleted, Failure, Get, Items, Keys, ListKeys, Operation, QuorumMode, Range,
     Reason, Request, Store, Trusted, Values, Write,
@@ -75,7 +74,7 @@ impl Shop {
     }
 
     async fn cut_off(&self, owners: usize) {
-        let ids = self.nodes[..owners].iter().map(Parts::id);
+        let ids = self.nodes[..owners].iter().map(|node| node.id());
         *self.network.apart.lock() = ids.collect();
         until(async || self.nodes[4].view().live.len() == 5 - owners).await;
     }

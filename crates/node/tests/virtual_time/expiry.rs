@@ -126,7 +126,7 @@ async fn records_go_while_a_change_is_open() {
     write_sessions(&present[0], 0).await;
 
     network.stalls_transfers.store(true, Ordering::Relaxed);
-    let joining = start(5, 3, &network);
+    let joining = start(5, 3, &network).await;
     write_sessions(&present[0], 1).await;
     network.apart.lock().insert(absent.id());
     write_sessions(&present[0], 2).await;

@@ -114,9 +114,8 @@ impl ReplicaTransport for FaultyPeers {
         request: Forwarded,
         limit: Duration,
     ) -> Answer<Result<PutReply, Error>> {
-        self.pass_link(to, limit).await?;
-        self.travel(to).await;
-        self.reach(to)?.forward(to, request, limit).await
+        self.forward_with(to, request, Terms::default(), limit)
+            .await
     }
 
     async fn forward_with(

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod cleanup;
+mod client;
 mod cluster;
 mod crdts;
 mod creation;

@@ -190,7 +190,7 @@ async fn registers_expire_and_are_repaired_while_a_change_is_open() {
     let nodes: [_; 5] = members(3, &network).await;
     set_keyspace(&nodes, "locks", "linearizable").await;
     network.stalls_transfers.store(true, Ordering::Relaxed);
-    let joining = start(6, 3, &network);
+    let joining = start(6, 3, &network).await;
     sleep(Duration::from_secs(30)).await;
 
     // One owner misses the writes and their expiry. Only its own keys wait for it.

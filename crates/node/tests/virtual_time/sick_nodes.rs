@@ -3,20 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::pb::kv_server::Kv;
-use dynamokv::rpc::{KvFrontEnd, pb};
 use dynamokv_api::{Get, Increment, Probe, Request, Response, Store, Trusted, Write};
-use dynamokv_client::{
-    self as client, Answered, AttemptError, Cause, Client, ClientConfig, Failed, Reply,
-};
 use futures_util::future::try_join_all;
-use futures_util::stream::BoxStream;
-use tokio::sync::mpsc::Receiver;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, members, set_keyspace, until};
+use crate::client::connect;
+use crate::cluster::{Network, Node, SYNC_EVERY, members, set_keyspace, until};
 
 const SICK: NodeId = NodeId(5);
 
@@ -39,7 +32,7 @@ impl Fault {
         Self::SlowDisk,
     ];
 
-    fn begin(self, network: &Network) {
+    fn begin(self, network: &Network, [.., sick]: &[Node; 5]) {
         let outward = |peer| (SICK, NodeId(peer));
         let both_ways = |peer| [outward(peer), (NodeId(peer), SICK)];
         let mut links = network.mute_links.lock();
@@ -47,71 +40,14 @@ impl Fault {
             Self::Unplugged => links.extend((1..=4).flat_map(both_ways)),
             Self::CannotCallOut => links.extend((1..=4).map(outward)),
             Self::CutFromTwo => links.extend((1..=2).flat_map(both_ways)),
-            Self::SlowDisk => {
-                network
-                    .slow_syncs
-                    .lock()
-                    .insert(SICK, Duration::from_secs(3));
-            }
+            Self::SlowDisk => sick.0.sync_every(Duration::from_secs(3)),
         }
     }
 }
 
-/// The network of a gateway, which reaches all nodes.
-struct ToNodes(Vec<KvFrontEnd>);
-
-impl client::Transport for ToNodes {
-    async fn ask(
-        &self,
-        to: &str,
-        request: client::Request,
-        limit: Duration,
-    ) -> Result<Answered, Failed> {
-        let id: usize = to.trim_start_matches("node:").parse().unwrap();
-        let node = &self.0[id - 1];
-        let served = async {
-            Ok(match request {
-                client::Request::Topology(it) => {
-                    Reply::Topology(node.topology(call(it, limit)).await?.into_inner())
-                }
-                client::Request::Get(it) => {
-                    Reply::Get(node.get(call(it, limit)).await?.into_inner())
-                }
-                client::Request::Put(it) => {
-                    Reply::Put(node.put(call(it, limit)).await?.into_inner())
-                }
-                other => panic!("{other:?}"),
-            })
-        };
-
-        let said = |status| AttemptError::said(dynamokv_proto::failure_in(&status).unwrap(), None);
-        let answer = timeout(limit, served).await;
-        let answer = answer.map_err(|_| AttemptError::new(Cause::Lost, "too slow"))?;
-        Ok(Answered {
-            reply: answer.map_err(said)?,
-            topology: None,
-        })
-    }
-
-    fn pipeline(
-        &self,
-        _: &str,
-        _: Receiver<pb::PipelineRequest>,
-    ) -> BoxStream<'static, Result<pb::PipelineResponse, Failed>> {
-        panic!("calls that need a handshake share no stream")
-    }
-
-    fn needs_handshake(&self, _: &str) -> bool {
-        true
-    }
-
-    fn keep_only(&self, _: &[&str]) {}
-}
-
-fn call<M>(message: M, limit: Duration) -> tonic::Request<M> {
-    let mut call = tonic::Request::new(message);
-    call.set_timeout(limit);
-    call
+fn heal(network: &Network, [.., sick]: &[Node; 5]) {
+    network.mute_links.lock().clear();
+    sick.0.sync_every(SYNC_EVERY);
 }
 
 async fn cluster() -> (Network, [Node; 5]) {
@@ -162,10 +98,10 @@ async fn check_load(doors: &[Arc<impl Store>], fault: Fault) {
 async fn healthy_nodes_go_around_a_sick_one() {
     for fault in Fault::ALL {
         let (network, nodes) = cluster().await;
-        let doors: Vec<_> = nodes[..4].iter().map(Parts::service).collect();
-        fault.begin(&network);
+        let doors: Vec<_> = nodes[..4].iter().map(|node| node.service()).collect();
+        fault.begin(&network, &nodes);
         check_load(&doors, fault).await;
-        assert!(nodes[..4].iter().all(Parts::is_ready), "{fault:?}");
+        assert!(nodes[..4].iter().all(|node| node.is_ready()), "{fault:?}");
     }
 }
 
@@ -174,18 +110,13 @@ async fn healthy_nodes_go_around_a_sick_one() {
 async fn a_gateway_goes_around_a_sick_node_that_it_reaches() {
     for fault in Fault::ALL {
         let (network, nodes) = cluster().await;
-        let front_ends = nodes.iter().map(|node| node.service().front_end());
-        let front_ends = front_ends.map(|it| it.local_caller(Arc::new(Trusted)));
-        let transport = ToNodes(front_ends.collect());
-        let gateway = Client::over(transport, ClientConfig::default(), ["node:1"]);
-        let gateway = Arc::new(gateway.await.unwrap());
+        let gateway = Arc::new(connect(&nodes, None).await);
 
-        fault.begin(&network);
+        fault.begin(&network, &nodes);
         check_load(&[Arc::clone(&gateway)], fault).await;
         assert_eq!(gateway.stats().nodes_avoided, 1, "{fault:?}");
 
-        network.mute_links.lock().clear();
-        network.slow_syncs.lock().clear();
+        heal(&network, &nodes);
         until(async || gateway.stats().nodes_avoided == 0).await;
     }
 }
@@ -197,7 +128,7 @@ async fn a_node_without_clients_fails_its_probes_while_it_is_sick() {
         let [healthy, .., sick] = &nodes;
         assert!(passes(sick, Probe::Health, "").await);
 
-        fault.begin(&network);
+        fault.begin(&network, &nodes);
         until(async || !passes(sick, Probe::Health, "").await).await;
         let serves = matches!(fault, Fault::CutFromTwo | Fault::SlowDisk);
         until(async || sick.is_ready() == serves).await;
@@ -211,8 +142,7 @@ async fn a_node_without_clients_fails_its_probes_while_it_is_sick() {
             sleep(Duration::from_millis(200)).await;
         }
 
-        network.mute_links.lock().clear();
-        network.slow_syncs.lock().clear();
+        heal(&network, &nodes);
         until(async || passes(sick, Probe::Health, "").await).await;
     }
 }

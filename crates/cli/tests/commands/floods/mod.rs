@@ -2,42 +2,31 @@
 
 mod requests;
 
-use std::process::Stdio;
-
 use bytes::Bytes;
 use dynamokv_rpc::pb;
 use futures_util::stream;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpSocket, TcpStream};
-use tokio::process::{Child, Command};
+use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 
 use self::requests::{MIB, VALUES, command};
-use crate::support::{Client, Redis, eventually, http, process, reserved_address};
+use crate::program::limited;
+use crate::support::process::{Process, refused};
+use crate::support::{Client, Redis, eventually, http, reserved_address};
 
 const CLIENTS: usize = 200;
 const DATA_LIMIT: &str = "-d 262144";
 
 /// A node or a gateway with all its ports.
 struct Server {
-    child: Child,
+    process: Process,
     grpc: String,
     http: String,
     redis: String,
     admin: String,
     metric_prefix: &'static str,
     _folder: TempDir,
-}
-
-fn limited(ulimit: &str) -> Command {
-    let mut command = Command::new("sh");
-    command
-        .args(["-c", &format!("ulimit {ulimit} && exec \"$@\""), "sh"])
-        .arg(env!("CARGO_BIN_EXE_dynamokv"))
-        .stdout(Stdio::null())
-        .kill_on_drop(true);
-    command
 }
 
 impl Server {
@@ -60,19 +49,14 @@ impl Server {
     async fn start(ulimit: &str, words: &str, metric_prefix: &'static str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let [grpc, http, redis, admin] = [(); 4].map(|()| reserved_address());
-        let child = limited(ulimit)
+        let mut program = limited(ulimit);
+        program
             .args(words.split(' '))
             .args([&grpc, "--http-listen", &http, "--redis-listen", &redis])
             .args(["--admin-listen", &admin, "--log=error"])
-            .current_dir(folder.path())
-            .spawn();
-
-        eventually("it listens", async || {
-            TcpStream::connect(&admin).await.is_ok()
-        })
-        .await;
+            .current_dir(folder.path());
         Self {
-            child: child.unwrap(),
+            process: Process::run(&mut program).await,
             grpc,
             http,
             redis,
@@ -117,7 +101,7 @@ impl Server {
     }
 
     fn check_alive(&mut self) {
-        assert_eq!(self.child.try_wait().unwrap(), None);
+        assert_eq!(self.process.child.try_wait().unwrap(), None);
     }
 
     /// Floods each port until stalled connections are closed.
@@ -255,6 +239,6 @@ async fn a_node_fits_into_its_address_space_or_names_that_limit() {
     node.check_alive();
 
     let mut command = limited("-v 400000");
-    command.arg("serve").stderr(Stdio::piped());
-    assert!(process::refused(command).await.contains("RLIMIT_AS"));
+    command.arg("serve");
+    assert!(refused(command).await.contains("RLIMIT_AS"));
 }

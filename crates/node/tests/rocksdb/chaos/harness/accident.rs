@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use super::cluster::Cluster;
 use super::network::Manner;
 use dynamokv_testkit::eventually;
+use dynamokv_testkit::process::await_members;
 use dynamokv_testkit::seeded_rng::SeededRng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -60,9 +61,9 @@ impl Accident {
             Self::KillOne => kill_again_and_again(cluster, lasts, rng).await,
             Self::KillTwoOfFive => {
                 let nodes = some_two(cluster, rng);
-                cluster.kill_all(&nodes).await;
+                cluster.kill(&nodes).await;
                 tokio::time::sleep(lasts).await;
-                cluster.restart_all(&nodes).await;
+                cluster.restart(&nodes).await;
             }
             Self::Pause => cluster.suspend(any(cluster, rng), lasts).await,
             Self::Partition => partition(cluster, lasts, rng).await,
@@ -70,31 +71,31 @@ impl Accident {
                 let leaver = any(cluster, rng);
                 cluster.add().await;
                 cluster.add().await;
-                cluster.settle().await;
+                await_members(&cluster.nodes).await;
                 cluster.leave(leaver).await;
-                cluster.settle().await;
+                await_members(&cluster.nodes).await;
             }
             Self::LostDisk => {
                 let node = any(cluster, rng);
-                cluster.kill(node).await;
-                cluster.lose_disk(node);
+                cluster.kill(&[node]).await;
+                std::fs::remove_dir_all(cluster.data_folder(node)).unwrap();
                 tokio::time::sleep(rng.moment(1_000)).await;
                 cluster.remove(node).await;
                 cluster.add().await;
-                cluster.settle().await;
+                await_members(&cluster.nodes).await;
             }
             Self::RollingRestart => {
                 for node in cluster.running() {
-                    cluster.stop(node).await;
-                    cluster.restart(node).await;
-                    cluster.settle().await;
+                    assert!(cluster.nodes[node].terminate().await.success());
+                    cluster.restart(&[node]).await;
+                    await_members(&cluster.nodes).await;
                 }
             }
             Self::RestartAll => {
                 let nodes = cluster.running();
-                cluster.kill_all(&nodes).await;
+                cluster.kill(&nodes).await;
                 tokio::time::sleep(rng.moment(1_000)).await;
-                cluster.restart_all(&nodes).await;
+                cluster.restart(&nodes).await;
             }
         }
     }
@@ -105,9 +106,9 @@ async fn kill_again_and_again(cluster: &mut Cluster, lasts: Duration, rng: &mut 
     let until = Instant::now() + lasts;
     loop {
         let node = any(cluster, rng);
-        cluster.kill(node).await;
+        cluster.kill(&[node]).await;
         tokio::time::sleep(rng.moment(2_000)).await;
-        cluster.restart(node).await;
+        cluster.restart(&[node]).await;
         if Instant::now() >= until {
             return;
         }

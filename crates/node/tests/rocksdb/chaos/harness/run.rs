@@ -11,6 +11,7 @@ use super::cluster::{Cluster, Setting};
 use super::history::History;
 use super::load::{Counts, Load};
 use super::rest::{Agreed, rest};
+use dynamokv_testkit::process::await_members;
 use dynamokv_testkit::seeded_rng::SeededRng;
 
 /// Writes that are acknowledged before the fault, at least.
@@ -84,7 +85,7 @@ pub async fn run(
     // Separates the writes after the fault from those before it.
     tokio::time::sleep(rng.moment(1_000)).await;
     let (history, counts) = load.stop().await;
-    cluster.settle().await;
+    await_members(&cluster.nodes).await;
     let keys: BTreeSet<String> = history.keys().keys().cloned().collect();
     let agreed = rest(&cluster, &keys, ended + rest_max).await;
     let report = Report {
