@@ -118,10 +118,14 @@ async fn a_removed_joiner_does_not_serve_what_it_has_not_copied() -> Result<()> 
     for stage in [Stage::ReadNew, Stage::Finished] {
         let mut cluster = cluster_of(3).await?;
         let change = next_change(&cluster);
+
+        // While a member is down, the joiner enters no stage.
+        cluster.crash("oslo");
         cluster.start("cork").await?;
-        reach(&cluster.nodes["cork"], change, Stage::Announced).await?;
+        reach(&cluster.nodes["lima"], change, Stage::Announced).await?;
         let dead = cluster.crash("cork");
         cluster.nodes["lima"].remove(dead).await?;
+        cluster.start("oslo").await?;
 
         // Without oslo the changes wait, with cork in a ring.
         reach(&cluster.nodes["lima"], change, stage).await?;
