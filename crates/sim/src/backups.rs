@@ -16,7 +16,6 @@ use tokio::time::sleep;
 
 use crate::admin::Admin;
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::limits::Limit;
 use crate::plan::Fault;
 use crate::world::World;
@@ -142,11 +141,11 @@ impl Backup {
                 false => ObjectKey::item(DEFAULT_KEYSPACE, record.key, record.sort),
             };
             let (Ok(key), Ok(state)) = (key, decode_state(&record.state)) else {
-                return broken(world, "a record is malformed".to_owned());
+                return world.violate(NAME, "a record is malformed".to_owned());
             };
             world.see(&key, &state);
             if self.states.insert(key.clone(), state).is_some() {
-                broken(world, format!("it has {key} twice"));
+                world.violate(NAME, format!("it has {key} twice"));
             }
         }
     }
@@ -175,20 +174,12 @@ impl Backup {
                     .get(key)
                     .is_some_and(|state| state.context().covers(dot))
                 {
-                    broken(
-                        world,
+                    world.violate(
+                        NAME,
                         format!("it lacks {dot} of {key}, which {node} had before it began"),
                     );
                 }
             }
         }
     }
-}
-
-fn broken(world: &World, story: String) {
-    world.break_promise(Violation {
-        invariant: NAME,
-        key: None,
-        story,
-    });
 }

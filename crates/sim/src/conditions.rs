@@ -74,7 +74,7 @@ impl Conditions {
         let now = world.now();
         let node = self.nodes.entry(place).or_default();
         let start = world.host(place, |host| host.start_number());
-        let parts = world.host(place, |host| host.parts().cloned());
+        let parts = world.parts(place);
         if let Some(parts) = &parts {
             node.id = Some(parts.id());
 

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 
 use crate::admin::{Admin, CREATION_MAX};
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::kv::Kv;
 use crate::limits::Limit;
 use crate::phone::Phone;
@@ -106,11 +105,8 @@ impl Creations {
         };
         for (keyspace, told) in &self.told {
             if let Err(story) = self.check(&admin, keyspace, told).await {
-                self.world.break_promise(Violation {
-                    invariant: NAME,
-                    key: None,
-                    story: format!("{keyspace}: {story}"),
-                });
+                let story = format!("{keyspace}: {story}");
+                self.world.violate(NAME, story);
             }
         }
     }

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 
 use crate::admin::{Admin, may_hold};
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::phone::Phone;
 use crate::plan::Fault;
@@ -110,7 +109,7 @@ impl Dropping {
     }
 
     async fn order(&mut self, place: usize) {
-        let Some(parts) = self.world.host(place, |host| host.parts().cloned()) else {
+        let Some(parts) = self.world.parts(place) else {
             return;
         };
         let request = ChangeSettingsRequest {
@@ -145,7 +144,7 @@ impl Dropping {
             return;
         };
         let places = self.world.occupied().into_iter();
-        let parts = places.map(|place| self.world.host(place, |host| host.parts().cloned()));
+        let parts = places.map(|place| self.world.parts(place));
         // A node that is down may be the only one that knows of the drop.
         let Some(nodes) = parts.collect::<Option<Vec<_>>>() else {
             return;
@@ -217,11 +216,8 @@ impl Dropping {
     }
 
     fn broken(&self, key: &Bytes, story: &str) {
-        self.world.break_promise(Violation {
-            invariant: NAME,
-            key: None,
-            story: format!("{} {story}", String::from_utf8_lossy(key)),
-        });
+        let story = format!("{} {story}", String::from_utf8_lossy(key));
+        self.world.violate(NAME, story);
     }
 }
 
@@ -251,7 +247,7 @@ mod tests {
             () = std::future::ready(()) => {}
         }
         sleep(CANCELLED_ORDER_MAX).await;
-        let parts = world.host(0, |host| host.parts().cloned()).unwrap();
+        let parts = world.parts(0).unwrap();
         let drops = parts.gossip().with(|gossip| gossip.settings().drops());
         assert_eq!(drops.number(KEYSPACE), dropping.open);
         assert!(dropping.open.is_some());

@@ -12,7 +12,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::dice::Dice;
 use crate::disk::EngineKind;
-use crate::invariants::Violation;
 use crate::kv::Kv;
 use crate::limits::Limit;
 use crate::network::Place;
@@ -60,14 +59,11 @@ impl Filling {
             }
         };
         if timeout(PATIENCE, refill).await.is_err() {
-            self.world.break_promise(Violation {
-                invariant: "full_disks_empty",
-                key: None,
-                story: format!(
-                    "{taken} values filled the disks and expired; {PATIENCE:?} later only {again} \
-                     further ones were taken"
-                ),
-            });
+            let story = format!(
+                "{taken} values filled the disks and expired; {PATIENCE:?} later only {again} \
+                 further ones were taken"
+            );
+            self.world.violate("full_disks_empty", story);
         }
         self.leave_room(None);
         sleep(TTL).await;

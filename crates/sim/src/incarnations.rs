@@ -13,7 +13,6 @@ use tokio::time::sleep;
 
 use crate::admin::{Admin, keyspace_in};
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::phone::Phone;
 use crate::plan::Fault;
@@ -236,11 +235,7 @@ impl Incarnations {
     }
 
     fn broken(&self, story: String) {
-        self.world.break_promise(Violation {
-            invariant: NAME,
-            key: None,
-            story,
-        });
+        self.world.violate(NAME, story);
     }
 }
 

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 
 use crate::admin::create;
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::limits::Limit;
 use crate::phone::Phone;
@@ -198,7 +197,7 @@ impl LastWriter {
     /// forwarded write only hides them.
     fn count_stored_values(&self, at: usize) {
         let stored = |place: usize| {
-            let parts = self.world.host(place, |host| host.parts().cloned())?;
+            let parts = self.world.parts(place)?;
             let key = ObjectKey::new(KEYSPACE, name(at)).ok()?;
             parts.store().get(&key).ok()?
         };
@@ -219,11 +218,8 @@ impl LastWriter {
     }
 
     fn broken(&self, at: usize, story: &str) {
-        self.world.break_promise(Violation {
-            invariant: NAME,
-            key: None,
-            story: format!("{:?}: {story}", name(at)),
-        });
+        let story = format!("{:?}: {story}", name(at));
+        self.world.violate(NAME, story);
     }
 }
 

@@ -16,7 +16,6 @@ use tokio::time::sleep;
 
 use crate::admin::{Admin, keyspace_in, may_hold};
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::kv::Kv;
 use crate::limits::Limit;
 use crate::phone::Phone;
@@ -320,11 +319,7 @@ impl Orders {
     }
 
     fn broken(&self, story: String) {
-        self.world.break_promise(Violation {
-            invariant: NAME,
-            key: None,
-            story,
-        });
+        self.world.violate(NAME, story);
     }
 }
 

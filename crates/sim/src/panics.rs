@@ -26,11 +26,7 @@ pub(crate) fn watch() {
 
 /// The first panic of this thread since it was watched.
 pub(crate) fn noticed() -> Option<Violation> {
-    FIRST.take().map(|story| Violation {
-        invariant: "nothing_panics",
-        key: None,
-        story,
-    })
+    Some(Violation::of_cluster("nothing_panics", FIRST.take()?))
 }
 
 #[cfg(test)]

@@ -17,7 +17,6 @@ use tonic::Code;
 
 use crate::deadline::Deadline;
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::limits::Limit;
 use crate::phone::Phone;
@@ -360,11 +359,7 @@ impl Ranges {
     }
 
     fn broken(&self, story: String) {
-        self.world.break_promise(Violation {
-            invariant: NAME,
-            key: None,
-            story,
-        });
+        self.world.violate(NAME, story);
     }
 }
 

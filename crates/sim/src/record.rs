@@ -172,6 +172,11 @@ impl Record {
         self.broken.lock().get_or_insert(violation);
     }
 
+    /// Notes a broken promise that concerns no key of the history.
+    pub(crate) fn violate(&self, invariant: &'static str, story: String) {
+        self.break_promise(Violation::of_cluster(invariant, story));
+    }
+
     /// The first promise that was seen broken during the run.
     pub fn broken(&self) -> Option<Violation> {
         self.broken.lock().clone()

@@ -34,9 +34,8 @@ impl World {
     }
 
     fn with_nodes<R>(&self, look: impl FnOnce(&[(usize, &Parts<Wires>)]) -> R) -> R {
-        let parts = |place| self.host(place, |host| host.parts().cloned());
         let running: Vec<(usize, Arc<Parts<Wires>>)> = (0..self.places())
-            .filter_map(|place| Some((place, parts(place)?)))
+            .filter_map(|place| Some((place, self.parts(place)?)))
             .collect();
         let nodes: Vec<(usize, &Parts<Wires>)> = running
             .iter()

@@ -186,7 +186,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         loop {
             for _ in 0..GAUGINGS {
                 sleep(GAUGING).await;
-                let parts = |place: &usize| world.host(*place, |host| host.parts().cloned());
+                let parts = |place: &usize| world.parts(*place);
                 for parts in world.running().iter().filter_map(parts) {
                     measure(world, &parts);
                 }

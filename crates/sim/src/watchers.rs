@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::dice::Dice;
-use crate::invariants::Violation;
 use crate::kv::{Kv, Store, Unanswered};
 use crate::limits::Limit;
 use crate::network::Place;
@@ -334,11 +333,8 @@ impl Watcher {
     }
 
     fn broken(&self, story: &str) {
-        self.world.break_promise(Violation {
-            invariant: NAME,
-            key: None,
-            story: format!("in keyspace {}: {story}", self.keyspace),
-        });
+        let story = format!("in keyspace {}: {story}", self.keyspace);
+        self.world.violate(NAME, story);
     }
 }
 

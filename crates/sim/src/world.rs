@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv::Parts;
 use dynamokv::coordinator::View;
 use dynamokv::gossip::{Feature, Gossip, Status};
 use dynamokv::ring::{NodeId, Placement};
@@ -29,6 +30,7 @@ use crate::record::Record;
 use crate::registers::Machines;
 use crate::rest;
 use crate::run::GAUGING;
+use crate::transport::Wires;
 
 /// Everything that one run is made of. One thread works on it; the locks are never waited for.
 pub struct World {
@@ -128,6 +130,11 @@ impl World {
     /// Works on one place. `work` must not come back to the same place.
     pub fn host<R>(&self, place: usize, work: impl FnOnce(&mut Host) -> R) -> R {
         work(&mut self.hosts[place].lock())
+    }
+
+    /// Returns the node that runs at a place.
+    pub(crate) fn parts(&self, place: usize) -> Option<Arc<Parts<Wires>>> {
+        self.host(place, |host| host.parts().cloned())
     }
 
     /// The machine that a message to this address reaches: whose it is now, or else whose it was.
@@ -342,7 +349,7 @@ impl World {
     }
 
     fn step(&self, place: usize) -> Option<(NodeId, Step)> {
-        let parts = self.host(place, |host| host.parts().cloned())?;
+        let parts = self.parts(place)?;
         parts.gossip().with(|gossip| {
             let step = Step {
                 facts: gossip.facts()?.clone(),
@@ -430,7 +437,7 @@ impl Machines for World {
     }
 
     fn stored_keys(&self) -> Vec<ObjectKey> {
-        let parts = |place| self.host(place, |host| host.parts().cloned());
+        let parts = |place| self.parts(place);
         let nodes = self.running().into_iter().filter_map(parts);
         nodes.flat_map(|parts| rest::stored_keys(&parts)).collect()
     }
@@ -441,15 +448,14 @@ impl Machines for World {
             members.any(|member| member.profile.status == Status::Leaving)
         };
 
-        let parts = |place| self.host(place, |host| host.parts().cloned());
+        let parts = |place| self.parts(place);
         let mut nodes = self.running().into_iter().filter_map(parts);
         nodes.any(|parts| parts.gossip().with(|gossip| knows_one(gossip)))
     }
 
     fn have_receipts(&self) -> bool {
         let has_them = |place| {
-            let parts = self.host(place, |host| host.parts().cloned());
-            parts.is_some_and(|parts| {
+            self.parts(place).is_some_and(|parts| {
                 let gossip = parts.gossip();
                 gossip.with(|gossip| gossip.settings().is_on(Feature::Receipts))
             })

@@ -29,7 +29,7 @@ use crate::dice::Dice;
 use crate::history::Moment;
 use crate::host::Host;
 use crate::invariants::in_order::{self, Writes};
-use crate::invariants::{Violation, available, no_acknowledged_write_lost};
+use crate::invariants::{available, no_acknowledged_write_lost};
 use crate::limits::Limit;
 use crate::network::Place;
 use crate::plan::Fault;
@@ -80,11 +80,11 @@ impl Applications {
             return Self::default();
         }
         if !create(world, SESSIONS, "last-writer").await {
-            broken(world, available::NAME, format!("{SESSIONS} is not created"));
+            world.violate(available::NAME, format!("{SESSIONS} is not created"));
         }
 
         Self::connect(world).await.unwrap_or_else(|error| {
-            broken(world, available::NAME, error.to_string());
+            world.violate(available::NAME, error.to_string());
             Self::default()
         })
     }
@@ -210,7 +210,7 @@ impl Application {
         };
         if let Err(failure) = judge(&self.world, began, outcome, excuse) {
             let story = format!("{call:?} of {key} by {route:?}, begun at {began:?}: {failure}");
-            broken(&self.world, available::NAME, story);
+            self.world.violate(available::NAME, story);
         }
     }
 
@@ -222,7 +222,7 @@ impl Application {
             Ok(read) => read.values.into_iter().map(|value| value.bytes).collect(),
             Err(failure) => {
                 let story = format!("{key} cannot be read after all faults: {failure}");
-                return broken(world, available::NAME, story);
+                return world.violate(available::NAME, story);
             }
         };
         let story = format!("{key} ends as {values:?} after {writes:?}");
@@ -230,7 +230,7 @@ impl Application {
         if key.keyspace().as_str() != SESSIONS {
             let last = writes.acknowledged.last().and_then(Option::as_ref);
             if writes.unknown.is_empty() && last.is_some_and(|last| !values.contains(last)) {
-                broken(world, no_acknowledged_write_lost::NAME, story);
+                world.violate(no_acknowledged_write_lost::NAME, story);
             }
         } else if world.judges(
             in_order::NAME,
@@ -239,7 +239,7 @@ impl Application {
             let followers = writes.acknowledged.len().saturating_sub(1);
             world.count("writes judged for order", followers as u64);
             if !writes.may_end_as(&values) {
-                broken(world, in_order::NAME, story);
+                world.violate(in_order::NAME, story);
             }
         }
     }
@@ -280,12 +280,4 @@ fn known_nodes(world: &World, topology: &Topology) -> BTreeMap<NodeId, bool> {
         .iter()
         .map(|node| (node.id, has_address(node)))
         .collect()
-}
-
-fn broken(world: &World, invariant: &'static str, story: String) {
-    world.break_promise(Violation {
-        invariant,
-        key: None,
-        story,
-    });
 }

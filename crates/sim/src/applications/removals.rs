@@ -7,7 +7,7 @@ use dynamokv_client::{Client, ItemRange, Result};
 use tokio::time::sleep;
 
 use super::line::Line;
-use super::{KEY_PREFIX, KEYS_MAX, THINK_MAX, THINK_MIN, broken};
+use super::{KEY_PREFIX, KEYS_MAX, THINK_MAX, THINK_MIN};
 use crate::dice::Dice;
 use crate::limits::Limit;
 use crate::network::Place;
@@ -107,7 +107,7 @@ impl Removals {
                 Ok(false) => format!("{key} lacks the write after {removal:?}"),
                 Err(error) => format!("{key} cannot be read after all faults: {error}"),
             };
-            broken(world, NAME, story);
+            world.violate(NAME, story);
         }
     }
 }

@@ -25,7 +25,6 @@ use self::oracle::{BASE, Oracle};
 use crate::deadline::Deadline;
 use crate::dice::Dice;
 use crate::history::Quorum;
-use crate::invariants::Violation;
 use crate::kv::Store;
 use crate::limits::Limit;
 use crate::network::Place;
@@ -345,11 +344,9 @@ impl Crdts {
             self.judge()?;
             self.await_collection().await
         };
-        self.record.keep(checked.await.map_err(|story| Violation {
-            invariant: NAME,
-            key: None,
-            story,
-        }));
+        if let Err(story) = checked.await {
+            self.record.violate(NAME, story);
+        }
     }
 
     /// Repeats some calls for each object until they succeed.

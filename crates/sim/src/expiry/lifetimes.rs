@@ -222,7 +222,7 @@ impl Lifetimes {
 
     fn has_record(&self, key: &Bytes) -> bool {
         let has_it = |place: &usize| {
-            let parts = self.world.host(*place, |host| host.parts().cloned())?;
+            let parts = self.world.parts(*place)?;
             let key = ObjectKey::new("default", key.clone()).ok()?;
             parts.store().get(&key).ok()?
         };

@@ -16,7 +16,6 @@ use tokio::time::sleep;
 use self::lifetimes::Lifetimes;
 use crate::dice::Dice;
 use crate::host::true_ms;
-use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::limits::Limit;
 use crate::phone::Phone;
@@ -194,7 +193,7 @@ impl Renewing {
     async fn is_right(&mut self, at: usize, by_ms: u64) -> Result<(), String> {
         let occupied = self.world.occupied();
         for place in &occupied {
-            let parts = self.world.host(*place, |host| host.parts().cloned());
+            let parts = self.world.parts(*place);
             let parts = parts.ok_or_else(|| format!("n{place} is down"))?;
             let object = ObjectKey::new("default", self.keys[at].name.clone());
             let state = object.and_then(|object| parts.store().get(&object));
@@ -242,11 +241,8 @@ pub(crate) fn late_max(plan: &Plan) -> Option<Duration> {
 }
 
 fn broken(world: &World, key: &[u8], story: &str) {
-    world.break_promise(Violation {
-        invariant: NAME,
-        key: None,
-        story: format!("{}: {story}", String::from_utf8_lossy(key)),
-    });
+    let story = format!("{}: {story}", String::from_utf8_lossy(key));
+    world.violate(NAME, story);
 }
 
 const NAME: &str = "values_expire";

@@ -97,7 +97,7 @@ impl Violation {
         }
     }
 
-    fn of_cluster(invariant: &'static str, story: String) -> Self {
+    pub(crate) fn of_cluster(invariant: &'static str, story: String) -> Self {
         Self {
             invariant,
             key: None,

@@ -21,7 +21,6 @@ use super::progress::Progress;
 use super::{EVERYBODY, LONG, Nemesis, SHORT, TENDING};
 use crate::dice::Dice;
 use crate::host::Away;
-use crate::invariants::Violation;
 use crate::invariants::changes_go_on::{self, Missing, members};
 use crate::limits::Limit;
 use crate::network::Place;
@@ -272,11 +271,7 @@ impl<'a> Absence<'a> {
             self.away,
             unfinished.join(", ")
         );
-        self.world.break_promise(Violation {
-            invariant: changes_go_on::NAME,
-            key: None,
-            story,
-        });
+        self.world.violate(changes_go_on::NAME, story);
     }
 
     async fn rage_for_a_while(&mut self) {

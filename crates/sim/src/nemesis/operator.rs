@@ -732,9 +732,7 @@ impl Operator {
 
     /// The node at a place, if it runs and would answer an operator.
     fn parts(&self, place: usize) -> Option<Arc<Parts<Wires>>> {
-        self.world.host(place, |host| {
-            host.parts().filter(|_| !host.is_suspended()).cloned()
-        })
+        Admin::at(&self.world, place).map(|admin| admin.parts)
     }
 
     /// Returns whether each acknowledged write is on enough disks: all nodes run, no change is

@@ -6,7 +6,6 @@ use dynamokv::ring::ReadRing;
 use super::progress::Progress;
 use super::{LONG, Nemesis, SHORT, TENDING};
 use crate::disk::EngineKind;
-use crate::invariants::Violation;
 use crate::limits::Limit;
 use crate::plan::Fault;
 use crate::run::SETTLING_MAX;
@@ -66,11 +65,8 @@ impl Nemesis {
         let deadline = self.world.now() + SETTLING_MAX / 4;
         while self.ring_with_undecided_change() == Some(ring) {
             if self.world.now() >= deadline {
-                return self.world.break_promise(Violation {
-                    invariant: NAME,
-                    key: None,
-                    story: format!("change {} stays open on full disks", ring + 1),
-                });
+                let story = format!("change {} stays open on full disks", ring + 1);
+                return self.world.violate(NAME, story);
             }
 
             // Other files take what compaction frees.

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::{KEYSPACE, Machines};
 use crate::dice::Dice;
-use crate::invariants::{Violation, registers_are_linearizable};
+use crate::invariants::registers_are_linearizable;
 use crate::kv::{Kv, Unanswered};
 use crate::network::Place;
 use crate::record::Record;
@@ -170,11 +170,8 @@ impl<K: Kv> Cluster<'_, K> {
     }
 
     pub(super) fn broken(&self, invariant: &'static str, key: &Bytes, story: &str) {
-        self.record.break_promise(Violation {
-            invariant,
-            key: None,
-            story: format!("{}: {story}", String::from_utf8_lossy(key)),
-        });
+        let story = format!("{}: {story}", String::from_utf8_lossy(key));
+        self.record.violate(invariant, story);
     }
 }
 

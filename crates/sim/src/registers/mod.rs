@@ -16,7 +16,7 @@ use self::counters::Counters;
 use self::leases::Leases;
 use self::redis::Redis;
 use self::values::Values;
-use crate::invariants::{Violation, registers_are_linearizable};
+use crate::invariants::registers_are_linearizable;
 use crate::kv::Kv;
 use crate::plan::Fault;
 use crate::record::Record;
@@ -57,11 +57,8 @@ impl Registers {
         create: impl AsyncFnOnce(&str, &str) -> bool,
     ) -> Self {
         if record.plan().has(Fault::Registers) && !create(KEYSPACE, "linearizable").await {
-            record.break_promise(Violation {
-                invariant: registers_are_linearizable::NAME,
-                key: None,
-                story: "the keyspace is not created".to_owned(),
-            });
+            let story = "the keyspace is not created".to_owned();
+            record.violate(registers_are_linearizable::NAME, story);
         }
         Self {
             record: Arc::clone(record),

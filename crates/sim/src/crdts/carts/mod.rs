@@ -22,7 +22,6 @@ use crate::admin::Admin;
 use crate::deadline::PATIENCE_MAX;
 use crate::dice::Dice;
 use crate::expiry::late_max;
-use crate::invariants::Violation;
 use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::Fault;
@@ -231,11 +230,7 @@ impl Carts {
     }
 
     fn broken(&self, story: String) {
-        self.world.break_promise(Violation {
-            invariant: NAME,
-            key: None,
-            story,
-        });
+        self.world.violate(NAME, story);
     }
 }
 
