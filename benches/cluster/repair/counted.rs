@@ -1,15 +1,13 @@
 //! A TCP network that counts its bytes.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 
 use dynamokv::Network;
 use dynamokv::rpc::Connector;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::io::{InspectReader, InspectWriter};
 
 /// Counts both directions of a connection at the node that has opened it, and so each byte once.
 #[derive(Clone, Default)]
@@ -19,23 +17,26 @@ impl Counted {
     pub(crate) fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
+
+    fn counter(&self) -> Counter {
+        let total = Arc::clone(&self.0);
+        Box::new(move |bytes: &[u8]| {
+            total.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        })
+    }
 }
 
-pub(crate) struct Stream {
-    tcp: TcpStream,
-    counted: Counted,
-}
+type Counter = Box<dyn FnMut(&[u8]) + Send>;
 
 impl Connector for Counted {
-    type Connection = Stream;
+    type Connection = InspectWriter<InspectReader<TcpStream, Counter>, Counter>;
 
-    async fn connect(&self, address: &str) -> io::Result<Stream> {
+    async fn connect(&self, address: &str) -> io::Result<Self::Connection> {
         let tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
-        Ok(Stream {
-            tcp,
-            counted: self.clone(),
-        })
+
+        let stream = InspectReader::new(tcp, self.counter());
+        Ok(InspectWriter::new(stream, self.counter()))
     }
 }
 
@@ -44,41 +45,5 @@ impl Network for Counted {
 
     async fn listen(&self, address: &str) -> io::Result<TcpListener> {
         TcpListener::bind(address).await
-    }
-}
-
-impl AsyncRead for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let polled = Pin::new(&mut self.tcp).poll_read(context, buffer);
-        let read = buffer.filled().len() - before;
-        self.counted.0.fetch_add(read as u64, Ordering::Relaxed);
-        polled
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let polled = Pin::new(&mut self.tcp).poll_write(context, bytes);
-        if let Poll::Ready(Ok(written)) = polled {
-            self.counted.0.fetch_add(written as u64, Ordering::Relaxed);
-        }
-        polled
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_shutdown(context)
     }
 }
