@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Cell, Color, Table, presets};
+use indicatif::ProgressDrawTarget;
 use serde::Serialize;
 use tokio::io::AsyncBufReadExt;
 
@@ -221,6 +222,15 @@ impl Screen {
             Format::Table => escape::page(&view.human(self.ink), self.ink.colours),
             Format::Json => json(view)?,
         })
+    }
+
+    /// Returns where progress bars are drawn.
+    pub(crate) fn progress_target(&self) -> ProgressDrawTarget {
+        if self.interactive {
+            ProgressDrawTarget::stderr()
+        } else {
+            ProgressDrawTarget::hidden()
+        }
     }
 }
 

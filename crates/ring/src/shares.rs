@@ -11,10 +11,7 @@ use alloc::vec::Vec;
 /// allow.
 pub(crate) fn shares(members: &[Member], spread: &Spread, bits: u32) -> Vec<u64> {
     let whole = 1u64 << (bits + SHARE_BITS);
-    let mut zones: Vec<Vec<usize>> = vec![Vec::new(); spread.sizes.len()];
-    for (member, &zone) in spread.zone_of.iter().enumerate() {
-        zones[zone as usize].push(member);
-    }
+    let zones = spread.members_by_zone();
 
     // Deal the replicas to the zones, and then to the members within each zone.
     let weight = |member: usize| u64::from(members[member].weight.get());

@@ -1,6 +1,7 @@
 //! Spreads the replicas of a partition over distinct zones.
 
 use alloc::collections::BTreeMap;
+use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::{Member, Zone};
@@ -52,6 +53,14 @@ impl Spread {
             even,
             extras,
         }
+    }
+
+    pub(crate) fn members_by_zone(&self) -> Vec<Vec<usize>> {
+        let mut zones = vec![Vec::new(); self.sizes.len()];
+        for (member, &zone) in self.zone_of.iter().enumerate() {
+            zones[zone as usize].push(member);
+        }
+        zones
     }
 }
 

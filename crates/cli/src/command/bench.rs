@@ -11,7 +11,7 @@ use dynamokv_client::{Client, Context, Done, Operation, Pipeline};
 use dynamokv_loadgen::{
     Failure, FailureKind, Meter, Processes, Progress, Results, Seen, Session, Target, compare, html,
 };
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{client, printed};
 use crate::args::{BenchArgs, Mode};
@@ -151,11 +151,7 @@ async fn with_progress<R>(
 }
 
 fn bar(screen: &Screen, name: &str, length: u64) -> ProgressBar {
-    let target = if screen.interactive {
-        ProgressDrawTarget::stderr()
-    } else {
-        ProgressDrawTarget::hidden()
-    };
+    let target = screen.progress_target();
     let (length, template) = match length {
         0 => (
             None,

@@ -5,7 +5,7 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use dynamokv_rpc::pb::{Member, NodeStatus, RingResponse, TransfersRequest};
-use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::outcome::Outcome;
 use super::printed;
@@ -123,12 +123,7 @@ struct Bars {
 
 impl Bars {
     fn new(screen: &Screen) -> Self {
-        let target = if screen.interactive {
-            ProgressDrawTarget::stderr()
-        } else {
-            ProgressDrawTarget::hidden()
-        };
-        let all = MultiProgress::with_draw_target(target);
+        let all = MultiProgress::with_draw_target(screen.progress_target());
         let waiting = all.add(ProgressBar::new_spinner());
         waiting.set_message("waiting for transfers");
         waiting.enable_steady_tick(POLL / 2);

@@ -5,6 +5,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::rendezvous::RendezvousNode;
+use super::step::Step;
 use crate::spread::{Picks, Spread};
 
 /// Makes every member hold exactly its quota. The lists must be complete, and the quotas must add
@@ -62,14 +63,6 @@ impl Chains {
         let hop = |to: u32| (to != self.giver).then(|| (self.from[to as usize], to));
         core::iter::successors(hop(end), move |&(from, _)| hop(from))
     }
-}
-
-/// Moves a partition from one member to another.
-#[derive(Clone, Copy)]
-struct Step {
-    partition: u32,
-    from: u32,
-    to: u32,
 }
 
 impl<'a> Table<'a> {

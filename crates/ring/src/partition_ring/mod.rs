@@ -4,6 +4,7 @@ mod primaries;
 mod quotas;
 mod rebalance;
 pub(crate) mod rendezvous;
+mod step;
 mod table_bytes;
 
 use alloc::vec::Vec;

@@ -4,6 +4,8 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::step::Step;
+
 /// Makes every member the first owner in its fair part of the lists that contain it, rounded up or
 /// down. The lists must be complete.
 ///
@@ -26,14 +28,6 @@ struct Table<'a> {
     held: Vec<u32>,
     /// The partitions of which each member is the first owner.
     firsts: Vec<Vec<u32>>,
-}
-
-/// Makes `to` the first owner of the partition instead of `from`.
-#[derive(Clone, Copy)]
-struct Step {
-    partition: u32,
-    from: u32,
-    to: u32,
 }
 
 impl<'a> Table<'a> {

@@ -10,10 +10,7 @@ use alloc::vec::Vec;
 ///
 /// Members that already have more than their share are rounded up first, since this moves nothing.
 pub(super) fn quotas(shares: &[u64], held: &[u32], spread: &Spread, bits: u32) -> Vec<u32> {
-    let mut zones: Vec<Vec<usize>> = vec![Vec::new(); spread.sizes.len()];
-    for (member, &zone) in spread.zone_of.iter().enumerate() {
-        zones[zone as usize].push(member);
-    }
+    let zones = spread.members_by_zone();
 
     // Round the shares of the zones, and then those of the members within each zone.
     let parties: Vec<Party> = zones

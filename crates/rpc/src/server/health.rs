@@ -8,7 +8,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
 /// Reports whether the node serves requests. Cheap to clone; all clones share one state.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Health {
     state: Arc<watch::Sender<State>>,
 }
@@ -23,14 +23,6 @@ struct State {
 impl State {
     fn is_serving(self) -> bool {
         self.ready && !self.stopping
-    }
-}
-
-impl Default for Health {
-    fn default() -> Self {
-        Self {
-            state: Arc::new(watch::Sender::new(State::default())),
-        }
     }
 }
 

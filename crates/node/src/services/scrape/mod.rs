@@ -17,6 +17,7 @@ use crate::services::grpc::Services;
 use crate::services::health;
 
 /// Everything that a scrape reads.
+#[derive(Clone)]
 pub(crate) struct Scrape {
     pub(crate) service: Arc<Services>,
     pub(crate) load: Load,
@@ -148,15 +149,4 @@ fn problems(page: &mut Page<'_>, report: &[Problem]) -> fmt::Result {
     page.gauges(&metric::PROBLEMS, each(|last| last.len() as f64))?;
     let oldest = |last: &[Duration]| last.iter().max().map_or(0.0, Duration::as_secs_f64);
     page.gauges(&metric::PROBLEMS_OLDEST, each(oldest))
-}
-
-impl Clone for Scrape {
-    fn clone(&self) -> Self {
-        Self {
-            service: Arc::clone(&self.service),
-            load: self.load.clone(),
-            redis_connections: self.redis_connections.clone(),
-            health: self.health.clone(),
-        }
-    }
 }
