@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_gossip_core::{
-    Ack, Delta, Error, FORMAT_OLDEST, FORMAT_VERSION, Header, Message, News, Profile, Refusal,
-    Status, Versioned,
+    Ack, Delta, Digest, Error, FORMAT_OLDEST, FORMAT_VERSION, FactsDigest, FactsPart, FactsState,
+    Header, Heartbeat, HeartbeatBlock, HeartbeatBucket, IndirectAck, KeySpan, Message, News,
+    PingRequest, Profile, Refusal, Status, Syn, SynAck, Versioned,
 };
 use dynamokv_ring::{Member, NodeId};
 use proptest::prelude::*;
@@ -132,13 +133,8 @@ fn the_encoding_of_an_ack_does_not_change() {
         wanted: vec![],
         part: None,
     });
-    let hex: String = ack
-        .encode()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
     assert_eq!(
-        hex,
+        hex(&ack.encode()),
         concat!(
             "26",
             "02",
@@ -204,4 +200,121 @@ fn header() -> Header {
         interval: Duration::from_secs(1),
         wall_clock_ms: NonZeroU64::new(6),
     }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[track_caller]
+fn check_bytes(message: Message, body: &str) {
+    let header = "26 02 0163 010200000000000000 0300000000000000 04 08 03613a31
+                  0500000000000000 c0843d 06";
+    let golden = format!("{header}{body}").replace(char::is_whitespace, "");
+
+    let bytes = message.encode();
+    assert_eq!(hex(&bytes), golden);
+    assert_eq!(Message::decode(&bytes), Ok(message));
+}
+
+#[test]
+fn exchanges_keep_their_bytes() {
+    let beats = HeartbeatBlock {
+        buckets: 2,
+        first: 1,
+        rosters: vec![HeartbeatBucket { sum: 3, nodes: 1 }],
+        beats: vec![Heartbeat { number: 4, age: 5 }],
+    };
+    let ring = FactsDigest {
+        number: 6,
+        open: Some(NodeId(7)),
+    };
+    let facts = FactsState {
+        known: Some(ring),
+        partial: Some((ring, 8)),
+    };
+    let beats_and_facts = "02 01 01 03000000 01 01 040005
+                           01 06 010700000000000000 01 06 010700000000000000 08";
+
+    let syn = Syn {
+        header: header(),
+        view: 9,
+        buckets: vec![10],
+        beats: beats.clone(),
+        facts,
+    };
+    check_bytes(
+        Message::Syn(syn),
+        &format!("01 0900000000000000 01 0a000000 {beats_and_facts}"),
+    );
+
+    let digests = vec![Digest {
+        id: NodeId(3),
+        generation: 4,
+        version: 5,
+        left: true,
+    }];
+    let digest_bytes = "01 0300000000000000 04 05 01";
+    let part = Some(FactsPart {
+        digest: ring,
+        total: 9,
+        offset: 2,
+        bytes: vec![0xff],
+    });
+    let part_bytes = "01 06 010700000000000000 09 02 01ff";
+
+    let syn_ack = SynAck {
+        header: header(),
+        spans: vec![KeySpan { first: 1, last: 2 }],
+        digests: digests.clone(),
+        beats,
+        facts,
+        part: part.clone(),
+        heard_of_receiver: Some(11),
+    };
+    let spans = "01 0100000000000000 0200000000000000";
+    check_bytes(
+        Message::SynAck(syn_ack),
+        &format!("02 {spans} {digest_bytes} {beats_and_facts} {part_bytes} 010b"),
+    );
+
+    let left = Delta {
+        id: NodeId(2),
+        generation: 3,
+        heartbeat: 4,
+        age: 5,
+        news: News::Left {
+            remember: Duration::from_millis(6),
+        },
+    };
+    let ack = Ack {
+        header: header(),
+        deltas: vec![left],
+        wanted: digests,
+        part,
+    };
+    check_bytes(
+        Message::Ack(ack),
+        &format!("03 01 0200000000000000 03 04 05 01 06 {digest_bytes} {part_bytes}"),
+    );
+}
+
+#[test]
+fn probes_keep_their_bytes() {
+    check_bytes(Message::Ping(header()), "04");
+    check_bytes(Message::Pong(header()), "05");
+
+    let request = PingRequest {
+        header: header(),
+        target: NodeId(1),
+    };
+    check_bytes(Message::Probe(request), "06 0100000000000000");
+
+    let ack = IndirectAck {
+        header: header(),
+        target: NodeId(1),
+        generation: 2,
+        heartbeat: 3,
+    };
+    check_bytes(Message::Vouch(ack), "07 0100000000000000 02 03");
 }
