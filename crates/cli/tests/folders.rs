@@ -23,10 +23,7 @@ async fn snapshot(folder: &Path) -> String {
     alone.read_quorum = 1;
     alone.write_quorum = 1;
     let node = TestNode::try_start(alone, Arc::clone(&disk)).await.unwrap();
-    for n in 0..100 {
-        let key = format!("key-{n}");
-        node.client().put(&key, "kept", b"").await.unwrap();
-    }
+    node.client().fill_with(100, "kept").await;
     let made = folder.join("monday");
     disk.checkpoint(&made).unwrap();
     made.to_str().unwrap().to_owned()

@@ -6,10 +6,10 @@ use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::rpc::pb::admin_client::AdminClient;
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, DeleteRequest, DeleteResponse, GetRequest, GetResponse, HintsRequest,
-    KeyLocator, LeaveRequest, Member, MembersRequest, PutRequest, PutResponse, QuorumMode,
-    RangeRequest, RangeResponse, ReadLocalRequest, ReadLocalResponse, RemoveRequest, RingRequest,
-    RingResponse, SettingChange, SettingsRequest, StatusRequest, StatusResponse,
+    ChangeSettingsRequest, ClusterSetting, DeleteRequest, DeleteResponse, GetRequest, GetResponse,
+    HintsRequest, KeyLocator, LeaveRequest, Member, MembersRequest, PutRequest, PutResponse,
+    QuorumMode, RangeRequest, RangeResponse, ReadLocalRequest, ReadLocalResponse, RemoveRequest,
+    RingRequest, RingResponse, SettingChange, SettingsRequest, StatusRequest, StatusResponse,
 };
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -40,6 +40,18 @@ pub fn bodies(values: &[dynamokv::rpc::pb::Value]) -> Vec<String> {
         .collect();
     bodies.sort();
     bodies
+}
+
+/// Returns the order that gives settings these values. `None` removes a setting.
+pub fn setting_changes(changes: &[(&str, Option<&str>)]) -> ChangeSettingsRequest {
+    let changes = changes.iter().map(|&(name, value)| SettingChange {
+        name: name.to_owned(),
+        value: value.map(str::to_owned),
+    });
+    ChangeSettingsRequest {
+        changes: changes.collect(),
+        ..Default::default()
+    }
 }
 
 /// Asks a node for its state, and again if the connection was lost: a node that a busy machine has
@@ -180,8 +192,13 @@ impl Client {
 
     /// Writes `v` to the keys `key-0`, `key-1`, ...
     pub async fn fill(&self, keys: usize) {
+        self.fill_with(keys, "v").await;
+    }
+
+    /// Writes `value` to the keys `key-0`, `key-1`, ...
+    pub async fn fill_with(&self, keys: usize, value: &str) {
         for n in 0..keys {
-            self.put(&format!("key-{n}"), "v", b"").await.unwrap();
+            self.put(&format!("key-{n}"), value, b"").await.unwrap();
         }
     }
 
@@ -190,11 +207,16 @@ impl Client {
         inspect(|| async { self.admin().status(StatusRequest {}).await }).await
     }
 
+    /// Returns whether the node reports a problem of this kind.
+    pub async fn has_problem(&self, kind: &str) -> bool {
+        let problems = self.status().await.problems;
+        problems.iter().any(|problem| problem.kind == kind)
+    }
+
     /// Waits until the node has left the quarantine of its start.
     pub async fn await_quarantine_end(&self) {
         eventually("the quarantine ends", async || {
-            let problems = self.status().await.problems;
-            problems.iter().all(|problem| problem.kind != "start")
+            !self.has_problem("start").await
         })
         .await;
     }
@@ -207,15 +229,20 @@ impl Client {
 
     /// Orders the settings of a keyspace, or removes them.
     pub async fn order_keyspace(&self, name: &str, value: Option<&str>) -> Result<(), Status> {
-        let changes = vec![SettingChange {
-            name: KeyspaceSettings::name_of(name),
-            value: value.map(str::to_owned),
-        }];
-        let request = ChangeSettingsRequest {
-            changes,
-            ..Default::default()
-        };
+        let request = setting_changes(&[(&KeyspaceSettings::name_of(name), value)]);
         self.admin().change_settings(request).await.map(drop)
+    }
+
+    /// Returns the cluster settings that the node has.
+    pub async fn settings(&self) -> Vec<ClusterSetting> {
+        let reply = inspect(|| async { self.admin().settings(SettingsRequest::default()).await });
+        reply.await.settings
+    }
+
+    /// Returns one of the cluster settings that the node has.
+    pub async fn setting(&self, name: &str) -> Option<ClusterSetting> {
+        let mut all = self.settings().await.into_iter();
+        all.find(|setting| setting.name == name)
     }
 
     /// Waits until the node has these settings of a keyspace.
@@ -227,10 +254,8 @@ impl Client {
     /// Waits until the node has this value of a cluster setting.
     pub async fn await_setting(&self, name: &str, expected: Option<&str>) {
         eventually(&format!("{name} is {expected:?}"), async || {
-            let all = inspect(|| async { self.admin().settings(SettingsRequest::default()).await });
-            let all = all.await.settings;
-            let found = all.iter().find(|setting| setting.name == name);
-            found.map(|setting| setting.value.as_str()) == expected
+            let found = self.setting(name).await;
+            found.map(|setting| setting.value).as_deref() == expected
         })
         .await;
     }
@@ -242,11 +267,16 @@ impl Client {
 
     /// Removes a dead member.
     pub async fn remove(&self, node: &str) {
+        self.try_remove(node, false).await.unwrap();
+    }
+
+    /// Orders the removal of a member, which the node may refuse.
+    pub async fn try_remove(&self, node: &str, without_majority: bool) -> Result<(), Status> {
         let request = RemoveRequest {
             node: node.to_owned(),
-            ..RemoveRequest::default()
+            without_majority,
         };
-        self.admin().remove(request).await.unwrap();
+        self.admin().remove(request).await.map(drop)
     }
 
     /// Returns the generated client, for all other calls of operators.

@@ -7,6 +7,15 @@ use dynamokv_serve::ports::Tcp;
 use crate::world::World;
 use crate::{network, patient_clock};
 
+/// Returns the settings of a gateway that serves HTTP and gRPC on free ports.
+pub fn gateway_config(seeds: impl IntoIterator<Item: Into<String>>) -> GatewayConfig {
+    let mut config = GatewayConfig::default();
+    config.seeds = seeds.into_iter().map(Into::into).collect();
+    config.http_listen = "127.0.0.1:0".to_owned();
+    config.grpc_listen = Some("127.0.0.1:0".to_owned());
+    config
+}
+
 /// Starts a gateway on the network of this test.
 pub async fn start_gateway(config: GatewayConfig) -> Gateway {
     let pauses = PauseDetector::default();

@@ -19,9 +19,9 @@ pub mod seeded_rng;
 mod wait;
 mod world;
 
-pub use client::{Client, bodies, on_all_replicas, read_as};
+pub use client::{Client, bodies, on_all_replicas, read_as, setting_changes};
 pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
-pub use gateway::start_gateway;
+pub use gateway::{gateway_config, start_gateway};
 pub use node::{TestNode, config, is_recovering, loopback, memory, upgraded};
 pub use pipes::{PipeListener, Pipes};
 pub use port::reserved_address;

@@ -1,10 +1,10 @@
 //! Counters, sets and maps on the command line, in files and in backups.
 
-use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_gateway::Gateway;
 
 use crate::backups::{export, fails, place, run};
 use crate::program::{Dynamokv, exit, single};
-use crate::support::{TestNode, eventually};
+use crate::support::{TestNode, eventually, gateway_config};
 
 async fn start() -> (TestNode, Dynamokv) {
     let node = single().await;
@@ -34,10 +34,7 @@ async fn import(shell: &Dynamokv, options: &[&str], file: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_types_are_used_through_a_gateway() {
     let (node, _) = start().await;
-    let mut config = GatewayConfig::default();
-    config.seeds = vec![node.address().to_owned()];
-    config.http_listen = "127.0.0.1:0".to_owned();
-    config.grpc_listen = Some("127.0.0.1:0".to_owned());
+    let config = gateway_config([node.address()]);
     let gateway = Gateway::start(config).await.unwrap();
     eventually("the gateway is connected", async || gateway.is_connected()).await;
     let shell = Dynamokv::through(gateway.grpc_address());

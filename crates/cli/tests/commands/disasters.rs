@@ -48,15 +48,10 @@ async fn lose_disks(nodes: &mut [TestNode]) {
     }
 }
 
-async fn has_problem(node: &TestNode, kind: &str) -> bool {
-    let problems = node.client().status().await.problems;
-    problems.iter().any(|problem| problem.kind == kind)
-}
-
 async fn await_report(nodes: &[TestNode]) {
     for node in nodes {
         eventually("the loss is reported", async || {
-            has_problem(node, LOSS).await
+            node.client().has_problem(LOSS).await
         })
         .await;
     }
@@ -94,7 +89,10 @@ async fn await_refusal(shell: &Dynamokv) {
 async fn accept(nodes: &[TestNode], shell: &Dynamokv) {
     shell.text(&ACCEPT).await;
     for node in nodes {
-        eventually("the report ends", async || !has_problem(node, LOSS).await).await;
+        eventually("the report ends", async || {
+            !node.client().has_problem(LOSS).await
+        })
+        .await;
     }
 }
 
@@ -176,7 +174,7 @@ async fn a_forced_removal_is_consent() {
     nodes[0].kill().await;
     lose_disks(&mut nodes[1..2]).await;
     eventually("n2 is back, and misses n1", async || {
-        has_problem(&nodes[1], "down").await
+        nodes[1].client().has_problem("down").await
     })
     .await;
 
@@ -245,7 +243,7 @@ async fn a_node_that_returns_empty_is_told_from_the_member_that_it_was() {
     nodes[1].config.id = None;
     lose_disks(&mut nodes[1..2]).await;
     eventually("it is noticed", async || {
-        has_problem(&nodes[2], "displaced").await
+        nodes[2].client().has_problem("displaced").await
     })
     .await;
 

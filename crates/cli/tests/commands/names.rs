@@ -8,10 +8,11 @@ use crate::users::node;
 async fn answers_errors_problems_and_the_log_have_names() {
     let nobody = Dynamokv::through(["127.0.0.1:1"]);
     let found = ["serve", "--bootstrap", "--name", "n1", "--log", "info"];
-    let (mut first, seed) = node(&nobody, &found).await;
+    let mut first = node(&nobody, &found).await;
+    let seed = first.address.clone();
     let id = "00000000000000a2";
     let join = ["serve", "--seed", &seed, "--name", "n2", "--id", id];
-    let (mut second, _) = node(&nobody, &join).await;
+    let mut second = node(&nobody, &join).await;
     let shell = Dynamokv::through([seed.as_str()]);
     eventually("both are members", async || {
         let ring = shell.json(&["ring"]).await;
@@ -21,7 +22,7 @@ async fn answers_errors_problems_and_the_log_have_names() {
     let written = shell.text(&["put", "k", "v"]).await;
     assert!(written.contains("coordinated by n"), "{written}");
 
-    second.kill().await.unwrap();
+    second.kill().await;
     eventually("n2 is down", async || {
         shell.text(&["status"]).await.contains("n2 is down")
     })
@@ -43,7 +44,7 @@ async fn answers_errors_problems_and_the_log_have_names() {
         .await;
     assert!(preview.contains("warning: n2 is down"), "{preview}");
 
-    first.kill().await.unwrap();
-    let log = String::from_utf8(first.wait_with_output().await.unwrap().stderr).unwrap();
+    first.kill().await;
+    let log = String::from_utf8(first.child.wait_with_output().await.unwrap().stderr).unwrap();
     assert!(log.contains("down node=n2"), "{log}");
 }

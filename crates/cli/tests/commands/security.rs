@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_gateway::Gateway;
 
-use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, config, eventually, far_link};
+use crate::program::{Dynamokv, exit, single};
+use crate::support::{TestNode, config, eventually, far_link, gateway_config};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_commands_secure_a_cluster() {
@@ -127,10 +127,7 @@ async fn commands_reach_a_far_node_and_check_the_health_of_a_gateway() {
     config.single = true;
     config.tls_cert = Some(folder.path().join("n1.crt"));
     let node = TestNode::start(config).await;
-    let mut config = GatewayConfig::default();
-    config.seeds = vec![node.address().to_owned()];
-    config.http_listen = "127.0.0.1:0".to_owned();
-    config.grpc_listen = Some("127.0.0.1:0".to_owned());
+    let mut config = gateway_config([node.address()]);
     config.tls_cert = Some(folder.path().join("gateway.crt"));
     let gateway = Gateway::start(config).await.unwrap();
 
@@ -189,9 +186,7 @@ async fn a_token_is_refused_where_others_can_see_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_in_plain_text_gets_a_warning_beyond_loopback() {
-    let mut config = config("n1");
-    config.single = true;
-    let node = TestNode::start(config).await;
+    let node = single().await;
     let token = dynamokv_security::Token::create(7).unwrap();
     // No loopback address, but it reaches the node all the same.
     let beyond = node.address().replace("127.0.0.1", "0.0.0.0");

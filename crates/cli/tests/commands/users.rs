@@ -6,6 +6,7 @@ use dynamokv_client::{
 use dynamokv_rpc::pb::PutRequest;
 
 use crate::program::{Dynamokv, exit};
+use crate::support::process::Process;
 use crate::support::{PATIENCE, TestNode, cluster, config, eventually, grow, http};
 
 fn shell(nodes: &[TestNode]) -> Dynamokv {
@@ -211,9 +212,8 @@ async fn bench_saves_compares_and_draws_results() {
     }
 }
 
-/// Starts a node in its own process, and returns its address.
-pub(crate) async fn node(shell: &Dynamokv, args: &[&str]) -> (tokio::process::Child, String) {
-    use tokio::io::{AsyncBufReadExt, BufReader};
+/// Starts a node in its own process.
+pub(crate) async fn node(shell: &Dynamokv, args: &[&str]) -> Process {
     let common = [
         "--engine",
         "memory",
@@ -224,19 +224,7 @@ pub(crate) async fn node(shell: &Dynamokv, args: &[&str]) -> (tokio::process::Ch
         "--gossip-interval-ms",
         "50",
     ];
-    let mut child = shell
-        .command(&[args, &common[..]].concat())
-        .spawn()
-        .unwrap();
-    let mut line = String::new();
-    let mut out = BufReader::new(child.stdout.take().unwrap());
-    out.read_line(&mut line).await.unwrap();
-    let address = line
-        .split_whitespace()
-        .skip_while(|word| *word != "on")
-        .nth(1);
-    let address = address.unwrap_or_else(|| panic!("the node says where it listens, not {line:?}"));
-    (child, address.to_owned())
+    Process::run(&mut shell.command(&[args, &common[..]].concat())).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -245,7 +233,8 @@ async fn serve_join_and_replace_run_nodes() {
     // Of two members the one with the lower id may replace the other without being told to.
     let lowest = ["--id", "0000000000000001"];
     let found = ["serve", "--bootstrap", "--name", "n1"];
-    let (_first, seed) = node(&nobody, &[&found[..], &lowest].concat()).await;
+    let first = node(&nobody, &[&found[..], &lowest].concat()).await;
+    let seed = first.address.clone();
     let shell = Dynamokv::through([seed.as_str()]);
     let members = async |count: usize| {
         let ring = shell.json(&["ring"]).await;
@@ -263,9 +252,9 @@ async fn serve_join_and_replace_run_nodes() {
         (&false.into(), &64.into())
     );
     let join = ["join", "--yes", "--seed", &seed, "--name"];
-    let (mut second, _) = node(&nobody, &[&join[..], &["n2"]].concat()).await;
+    let mut second = node(&nobody, &[&join[..], &["n2"]].concat()).await;
     eventually("the second is a member", async || members(2).await).await;
-    second.kill().await.unwrap();
+    second.kill().await;
 
     let moved = ["replace", "n2", "--dry-run", "--zone=east", "--seed", &seed];
     let notes = String::from_utf8(nobody.run(&moved).await.stderr).unwrap();
@@ -276,7 +265,7 @@ async fn serve_join_and_replace_run_nodes() {
     );
 
     let replace = ["replace", "n2", "--yes", "--seed", &seed, "--name", "n3"];
-    let (_third, _) = node(&nobody, &replace).await;
+    let _third = node(&nobody, &replace).await;
     eventually("the third is in the second's place", async || {
         let ring = shell.json(&["ring"]).await;
         let shares = ring["members"].as_array().unwrap();
@@ -444,15 +433,11 @@ async fn a_node_continues_when_its_log_is_not_read() {
     ];
     let serve = ["serve", "--bootstrap", "--log", "trace"];
     // Its standard error is a pipe that is never read, and far more than that holds is logged.
-    let (mut child, address) = node(&nobody, &[&serve[..], &alone].concat()).await;
-    let shell = Dynamokv::through([address.as_str()]);
+    let mut process = node(&nobody, &[&serve[..], &alone].concat()).await;
+    let shell = Dynamokv::through([process.address.as_str()]);
     for number in 0..30 {
         shell.text(&["put", "k", &number.to_string()]).await;
     }
     assert_eq!(shell.text(&["get", "k", "--raw"]).await, "29");
-    let pid = child.id().unwrap().to_string();
-    let kill = tokio::process::Command::new("kill").arg(pid).status().await;
-    assert!(kill.unwrap().success());
-    let ended = tokio::time::timeout(PATIENCE, child.wait()).await;
-    assert!(ended.unwrap().unwrap().success());
+    assert!(process.terminate().await.success());
 }

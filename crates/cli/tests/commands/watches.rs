@@ -1,11 +1,11 @@
 //! `watch`, at a node and through a gateway.
 
-use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_gateway::Gateway;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::program::{Dynamokv, exit, single};
-use crate::support::{PATIENCE, eventually};
+use crate::support::{PATIENCE, eventually, gateway_config};
 
 /// Returns what a watch prints before and after a command.
 async fn around(shell: &Dynamokv, watch: &str, change: &str) -> String {
@@ -68,10 +68,7 @@ async fn each_kind_of_watch_prints_the_present_state_and_the_next() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_passes_a_watch_on_and_json_has_a_line_for_each_state() {
     let node = single().await;
-    let mut config = GatewayConfig::default();
-    config.seeds = vec![node.address().to_owned()];
-    config.http_listen = "127.0.0.1:0".to_owned();
-    config.grpc_listen = Some("127.0.0.1:0".to_owned());
+    let config = gateway_config([node.address()]);
     let gateway = Gateway::start(config).await.unwrap();
     let shell = Dynamokv::through(gateway.grpc_address());
 

@@ -1,10 +1,10 @@
 //! Commands and gateways that name their zone.
 
 use dynamokv_client::{Client, Context};
-use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_gateway::Gateway;
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, cluster_with, eventually, memory};
+use crate::support::{TestNode, cluster_with, eventually, gateway_config, memory};
 
 /// Starts three nodes in the zones `z1` to `z3`.
 async fn cluster() -> Vec<TestNode> {
@@ -34,11 +34,8 @@ async fn a_command_asks_its_zone_and_warns_of_an_unknown_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_asks_its_zone_while_that_answers() {
     let mut nodes = cluster().await;
-    let mut config = GatewayConfig::default();
-    config.seeds = vec![nodes[0].address().to_owned()];
+    let mut config = gateway_config([nodes[0].address()]);
     config.zone = Some("z2".to_owned());
-    config.http_listen = "127.0.0.1:0".to_owned();
-    config.grpc_listen = Some("127.0.0.1:0".to_owned());
     let gateway = Gateway::start(config).await.unwrap();
     eventually("the gateway is connected", async || gateway.is_connected()).await;
     let client = Client::connect(gateway.grpc_address()).await.unwrap();

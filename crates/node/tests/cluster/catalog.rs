@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, ClusterSetting, CreateTokenRequest, GetRequest, ItemKey,
-    ListKeysRequest, PutRequest, RangeRequest, RemoveRequest, SettingChange, SettingsRequest,
+    CreateTokenRequest, GetRequest, ItemKey, ListKeysRequest, PutRequest, RangeRequest,
     SettingsResponse, TokensRequest, kv_client::KvClient,
 };
 use dynamokv::storage::{Batch, Engine, Family, FaultEngine};
@@ -14,7 +13,7 @@ use tonic::{Code, Status};
 
 use crate::support::{
     Client, TestNode, bodies, cluster, cluster_with, eventually, grow, memory, network,
-    set_keyspace, settle, upgraded,
+    set_keyspace, setting_changes, settle, upgraded,
 };
 
 fn request(keyspace: &str, key: &str) -> PutRequest {
@@ -36,33 +35,14 @@ async fn get(client: &Client, keyspace: &str, key: &str) -> Result<Vec<String>, 
 }
 
 async fn set(node: &TestNode, name: &str, value: &str) -> Result<SettingsResponse, Status> {
-    let changes = vec![SettingChange {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-    }];
-    let request = ChangeSettingsRequest {
-        changes,
-        ..ChangeSettingsRequest::default()
-    };
-    Ok(node
-        .client()
-        .admin()
-        .change_settings(request)
-        .await?
-        .into_inner())
-}
-
-async fn settings(node: &TestNode) -> impl Iterator<Item = ClusterSetting> {
-    let mut admin = node.client().admin();
-    let all = admin.settings(SettingsRequest::default()).await.unwrap();
-    all.into_inner().settings.into_iter()
+    let request = setting_changes(&[(name, Some(value))]);
+    let answer = node.client().admin().change_settings(request).await?;
+    Ok(answer.into_inner())
 }
 
 async fn value(node: &TestNode, name: &str) -> Option<String> {
-    settings(node)
-        .await
-        .find(|setting| setting.name == name)
-        .map(|setting| setting.value)
+    let setting = node.client().setting(name).await;
+    setting.map(|setting| setting.value)
 }
 
 async fn await_ready(node: &TestNode) {
@@ -380,7 +360,8 @@ async fn usage_reports_that_exceed_a_gossip_value_arrive() {
     }
     for node in &nodes {
         eventually("the node knows the usage", async || {
-            settings(node).await.any(|setting| setting.keys == Some(7))
+            let settings = node.client().settings().await;
+            settings.iter().any(|setting| setting.keys == Some(7))
                 && node.client().members().await.iter().all(|member| {
                     member
                         .details
@@ -499,18 +480,11 @@ async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
                     == is_emptied
         })
         .await;
-        let remove = async |without_majority| {
-            let request = RemoveRequest {
-                node: dead.clone(),
-                without_majority,
-            };
-            nodes[0].client().admin().remove(request).await
-        };
-        let answer = remove(false).await;
+        let answer = nodes[0].client().try_remove(&dead, false).await;
         assert_eq!(answer.is_err(), is_emptied, "{answer:?}");
         if is_emptied {
             // The catalog has no majority of voters either, which the removal does not need.
-            remove(true).await.unwrap();
+            nodes[0].client().try_remove(&dead, true).await.unwrap();
         }
         settle(&nodes, 2).await;
         set(&nodes[1], "keyspace/carts", "create").await.unwrap();
@@ -521,14 +495,7 @@ async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
 async fn changes_of_one_request_are_checked_together_and_switches_still_guard() {
     let nodes = cluster(1).await;
     let change = async |changes: [(&str, &str); 2]| {
-        let changes = changes.map(|(name, value)| SettingChange {
-            name: name.to_owned(),
-            value: Some(value.to_owned()),
-        });
-        let request = ChangeSettingsRequest {
-            changes: changes.into(),
-            ..ChangeSettingsRequest::default()
-        };
+        let request = setting_changes(&changes.map(|(name, value)| (name, Some(value))));
         nodes[0]
             .client()
             .admin()

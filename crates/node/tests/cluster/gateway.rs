@@ -10,15 +10,12 @@ use futures_util::TryStreamExt;
 
 use crate::support::http::{self, Answer, sample};
 use crate::support::{
-    TestNode, bodies, cluster, config, eventually, grow, network, reserved_address, set_keyspace,
-    start_gateway,
+    TestNode, bodies, cluster, config, eventually, gateway_config, grow, network, reserved_address,
+    set_keyspace, start_gateway,
 };
 
 pub(crate) async fn gateway(nodes: &[TestNode]) -> Gateway {
-    let mut config = GatewayConfig::default();
-    config.seeds = nodes.iter().map(|node| node.address().to_owned()).collect();
-    config.http_listen = "127.0.0.1:0".to_owned();
-    config.grpc_listen = Some("127.0.0.1:0".to_owned());
+    let mut config = gateway_config(nodes.iter().map(TestNode::address));
     config.admin_listen = Some("127.0.0.1:0".to_owned());
     config.redis_listen = Some("127.0.0.1:0".to_owned());
     let gateway = start_gateway(config).await;

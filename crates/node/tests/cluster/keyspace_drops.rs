@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dynamokv::Error;
 use dynamokv::rpc::pb::{
     ClusterSetting, ExchangesRequest, GetRequest, KeyspaceSizeRequest, ListKeysRequest, PutRequest,
-    RangeRequest, SettingsRequest,
+    RangeRequest,
 };
 use dynamokv::storage::{Family, FaultEngine};
 use tonic::{Code, Status};
@@ -44,13 +44,7 @@ async fn order_drop(client: &Client) -> Result<(), Status> {
 
 /// Returns the setting of the keyspace that the node knows.
 async fn setting(node: &TestNode) -> Option<ClusterSetting> {
-    let settings = node
-        .client()
-        .admin()
-        .settings(SettingsRequest::default())
-        .await;
-    let mut settings = settings.unwrap().into_inner().settings.into_iter();
-    settings.find(|setting| setting.name == "keyspace/sessions")
+    node.client().setting("keyspace/sessions").await
 }
 
 /// Starts three members with data. Also returns the disk of the third.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::rpc::pb::{ReadLocalRequest, RemoveRequest};
+use dynamokv::rpc::pb::ReadLocalRequest;
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv::storage::{Engine, Family, FaultEngine};
 use dynamokv_client::{Change, Client, Error, NewValue, Value};
@@ -261,14 +261,10 @@ async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident(
 
     nodes[1].kill().await;
     nodes[2].client().remove(&first).await;
-    let mut admin = nodes[2].client().admin();
-    let request = |without_majority| RemoveRequest {
-        node: second.clone(),
-        without_majority,
-    };
-    let refused = admin.remove(request(false)).await.unwrap_err();
+    let operator = nodes[2].client();
+    let refused = operator.try_remove(&second, false).await.unwrap_err();
     assert!(refused.message().contains("linearizable"), "{refused}");
-    admin.remove(request(true)).await.unwrap();
+    operator.try_remove(&second, true).await.unwrap();
     support::settle(&nodes, 3).await;
 }
 

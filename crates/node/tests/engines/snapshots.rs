@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::rpc::pb::{PutRequest, QuorumMode, SnapshotRequest};
+use dynamokv::rpc::pb::{QuorumMode, SnapshotRequest};
 use dynamokv::storage::{Engine, Family};
 use dynamokv::vclock::Dot;
 use dynamokv::{Error, Restore};
@@ -30,13 +30,7 @@ fn restore(from: &Path, to: &Path, new_cluster: Option<u64>) -> Result<(), Error
 /// Replaces the values of the key. Returns the dot of the write.
 async fn put(client: &Client, key: &str, value: &str) -> Dot {
     let context = client.get(key).await.unwrap().context;
-    let request = PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        context,
-        ..PutRequest::default()
-    };
-    client.put_request(request).await.unwrap();
+    client.put(key, value, &context).await.unwrap();
     client.own(key).await.values[0].clock.parse().unwrap()
 }
 

@@ -9,7 +9,7 @@ use dynamokv::rpc::pb::{CancelResponse, RingResponse};
 use dynamokv::rpc::{AdminError, AdminService};
 use dynamokv::{Error, NodeConfig};
 
-use crate::changes::{fill, joiner, order, order_replicas, transfers};
+use crate::changes::{joiner, order, order_replicas, transfers};
 use crate::support::{TestNode, cluster_with, eventually, memory, settle};
 
 const KEYS: usize = 64;
@@ -21,7 +21,8 @@ async fn loaded(size: usize) -> Vec<TestNode> {
         memory()
     })
     .await;
-    fill(&nodes[0].client(), KEYS, &"v".repeat(100_000)).await;
+    let value = "v".repeat(100_000);
+    nodes[0].client().fill_with(KEYS, &value).await;
     nodes
 }
 

@@ -5,21 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, GetRequest, PlannedNode, PreviewChangeRequest, PreviewChangeResponse,
-    QuorumMode, RemoveRequest, RingResponse, SetPlaceRequest, SettingChange, TransfersRequest,
-    TransfersResponse,
+    GetRequest, PlannedNode, PreviewChangeRequest, PreviewChangeResponse, QuorumMode, RingResponse,
+    SetPlaceRequest, TransfersRequest, TransfersResponse,
 };
 use tonic::Code;
 
 use crate::support::{
-    Client, TestNode, bodies, cluster, config, eventually, on_all_replicas, read_as, settle,
+    Client, TestNode, bodies, cluster, config, eventually, on_all_replicas, read_as,
+    setting_changes, settle,
 };
-
-pub(crate) async fn fill(client: &Client, keys: usize, value: &str) {
-    for n in 0..keys {
-        client.put(&format!("key-{n}"), value, b"").await.unwrap();
-    }
-}
 
 async fn preview(client: &Client, request: PreviewChangeRequest) -> PreviewChangeResponse {
     let answer = client.admin().preview_change(request).await;
@@ -49,14 +43,7 @@ pub(crate) fn joiner(name: &str, nodes: &[TestNode]) -> dynamokv::NodeConfig {
 }
 
 pub(crate) async fn order_replicas(client: &Client, replicas: usize) -> Result<(), tonic::Status> {
-    let change = SettingChange {
-        name: "replicas".to_owned(),
-        value: Some(replicas.to_string()),
-    };
-    let request = ChangeSettingsRequest {
-        changes: vec![change],
-        ..Default::default()
-    };
+    let request = setting_changes(&[("replicas", Some(&replicas.to_string()))]);
     client.admin().change_settings(request).await.map(drop)
 }
 
@@ -86,7 +73,7 @@ async fn a_single_copy_becomes_three_under_load_once_there_are_three_nodes() {
     founder.replicas = 1;
     let mut nodes = vec![TestNode::start(founder).await];
     let client = nodes[0].client();
-    fill(&client, 200, "v").await;
+    client.fill(200).await;
     let refused = order_replicas(&client, 17).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
     order_replicas(&client, 3).await.unwrap();
@@ -126,7 +113,7 @@ async fn a_single_copy_becomes_three_under_load_once_there_are_three_nodes() {
 async fn four_copies_become_two_under_load_and_nothing_is_lost() {
     let nodes = cluster(4).await;
     let client = nodes[0].client();
-    fill(&client, 200, "v").await;
+    client.fill(200).await;
     let refused = order_replicas(&client, 1).await.unwrap_err();
     assert!(refused.message().contains("at least 2"), "{refused}");
     let stop = Arc::new(AtomicBool::new(false));
@@ -156,7 +143,7 @@ async fn four_copies_become_two_under_load_and_nothing_is_lost() {
 async fn a_new_node_replaces_a_dead_one_in_one_change() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
-    fill(&client, 200, "v").await;
+    client.fill(200).await;
     let before = client.ring(None).await;
     let dead = nodes[3].id();
     let mut heir = joiner("heir", &nodes);
@@ -216,7 +203,7 @@ async fn replacing_an_unknown_member_waits_and_is_reported() {
 async fn a_new_weight_and_zone_move_data_and_survive_a_restart() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
-    fill(&client, 200, "v").await;
+    client.fill(200).await;
     let light = nodes[2].id();
     let before = client.ring(None).await;
     order(&nodes[2].client(), Some(50), None).await;
@@ -285,7 +272,7 @@ async fn an_invalid_weight_or_zone_names_its_field() {
 async fn a_preview_matches_the_change() {
     let mut servers = cluster(4).await;
     let client = servers[0].client();
-    fill(&client, 400, &"v".repeat(500)).await;
+    client.fill_with(400, &"v".repeat(500)).await;
     let before = client.ring(None).await;
     let id = "00000000000000a1".to_owned();
     let request = PreviewChangeRequest {
@@ -450,7 +437,7 @@ async fn a_transfer_resumes_after_a_restart_of_either_side() {
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
     // Three copies each: the new node gets about three quarters of 2.3 MiB.
-    fill(&client, 600, &"v".repeat(4_000)).await;
+    client.fill_with(600, &"v".repeat(4_000)).await;
     let mut slow = joiner("n4", &nodes);
     slow.transfer_mib_per_second = 1;
     slow.transfer_page_kib = 16;
@@ -500,7 +487,7 @@ async fn a_transfer_resumes_after_a_restart_of_either_side() {
 async fn a_join_a_leave_and_a_removal_are_one_change() {
     let mut nodes = cluster(5).await;
     let client = nodes[0].client();
-    fill(&client, 200, "v").await;
+    client.fill(200).await;
     let dead = nodes[4].id();
     nodes[4].kill().await;
     nodes.pop();
@@ -514,15 +501,7 @@ async fn a_join_a_leave_and_a_removal_are_one_change() {
                 .leave(dynamokv::rpc::pb::LeaveRequest {})
                 .await
         },
-        async {
-            client
-                .admin()
-                .remove(RemoveRequest {
-                    node: dead.clone(),
-                    ..RemoveRequest::default()
-                })
-                .await
-        },
+        client.try_remove(&dead, false),
     );
     nodes.push(joins);
     leaves.unwrap();

@@ -4,23 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::rpc::pb::{RemoveRequest, SetPlaceRequest};
+use dynamokv::rpc::pb::SetPlaceRequest;
 use dynamokv::storage::{Family, FaultEngine};
 use dynamokv::{Error, Rejoin, Restore};
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::support::{
-    Client, TestNode, bodies, cluster, config, eventually, is_recovering, memory, now_ms,
-    on_all_replicas, settle,
+    TestNode, bodies, cluster, config, eventually, is_recovering, memory, now_ms, on_all_replicas,
+    settle,
 };
-
-async fn remove(client: &Client, node: &str, without_majority: bool) -> Result<(), Status> {
-    let request = RemoveRequest {
-        node: node.to_owned(),
-        without_majority,
-    };
-    client.admin().remove(request).await.map(|_| ())
-}
 
 /// All members stop, and all but the last restart.
 async fn all_restart_and_the_last_never_returns(nodes: &mut Vec<TestNode>) -> String {
@@ -48,7 +40,7 @@ async fn a_member_missing_after_a_restart_of_all_is_listed_and_can_be_removed() 
     assert_eq!(member.name, "n4");
     assert!(known.is_sorted_by(|one, other| one.node < other.node));
     eventually("it is removed", async || {
-        remove(&client, &dead, false).await.is_ok()
+        client.try_remove(&dead, false).await.is_ok()
     })
     .await;
     settle(&nodes, 3).await;
@@ -80,8 +72,8 @@ async fn a_removal_without_a_majority_needs_an_explicit_order() {
     let client = nodes[0].client();
     nodes[1].kill().await;
     nodes[2].kill().await;
-    remove(&client, &dead[0], false).await.unwrap();
-    let refused = remove(&client, &dead[1], false).await.unwrap_err();
+    client.try_remove(&dead[0], false).await.unwrap();
+    let refused = client.try_remove(&dead[1], false).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     let said = refused.message();
     for part in [
@@ -99,7 +91,7 @@ async fn a_removal_without_a_majority_needs_an_explicit_order() {
         3,
         "the other one is waited for: {ring:?}"
     );
-    remove(&client, &dead[1], true).await.unwrap();
+    client.try_remove(&dead[1], true).await.unwrap();
     nodes.truncate(1);
     settle(&nodes, 1).await;
 }
@@ -128,7 +120,7 @@ async fn a_node_removed_by_mistake_rejoins_with_its_writes() {
     servers[1].restart().await.unwrap();
     let client = servers[0].client();
     eventually("it is removed", async || {
-        remove(&client, &removed, false).await.is_ok()
+        client.try_remove(&removed, false).await.is_ok()
     })
     .await;
     settle(&servers, 2).await;

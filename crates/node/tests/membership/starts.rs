@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::rpc::PeerService;
-use dynamokv::rpc::pb::{HintsRequest, MembersRequest, PutRequest, QuorumMode, StatusRequest};
+use dynamokv::rpc::pb::{HintsRequest, PutRequest, QuorumMode};
 use dynamokv::storage::{Batch, Engine, Family, FaultEngine, ObjectStore};
 use dynamokv::{DurabilityMode, Error, NodeConfig};
 use tonic::{Code, Status};
@@ -274,8 +274,8 @@ async fn hints_are_delivered_after_a_long_downtime_of_their_holder() {
     .await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_disk_older_than_the_grace_time_is_refused_permanently() {
+/// Returns three members that have been down beyond the grace time. The last has a stale disk.
+async fn down_with_an_old_disk() -> Vec<TestNode> {
     let (mut nodes, disks) = three().await;
     fill(&nodes[2].client(), "v").await;
     let copy = copied_at_a_stop(&mut nodes[2], &disks[2]).await;
@@ -285,6 +285,12 @@ async fn a_disk_older_than_the_grace_time_is_refused_permanently() {
         node.ahead = 11 * DAY;
     }
     nodes[2].replace_disk(copy);
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_older_than_the_grace_time_is_refused_permanently() {
+    let mut nodes = down_with_an_old_disk().await;
     for node in &mut nodes {
         node.restart().await.unwrap();
     }
@@ -346,15 +352,7 @@ async fn a_disk_with_a_spent_ticket_serves_nothing_until_the_clocks_tell_its_age
 
 #[tokio::test(start_paused = true)]
 async fn an_old_disk_that_ran_alone_first_is_refused_by_the_others() {
-    let (mut nodes, disks) = three().await;
-    fill(&nodes[2].client(), "v").await;
-    let copy = copied_at_a_stop(&mut nodes[2], &disks[2]).await;
-    fill(&nodes[2].client(), "w").await;
-    for node in &mut nodes {
-        node.kill().await;
-        node.ahead = 11 * DAY;
-    }
-    nodes[2].replace_disk(copy);
+    let mut nodes = down_with_an_old_disk().await;
     nodes[2].restart().await.unwrap();
     eventually("it is accepted, since no other node runs", async || {
         let client = nodes[2].client();
@@ -439,9 +437,7 @@ async fn a_copy_that_only_a_wrong_clock_makes_old_is_refilled_once_the_clock_is_
     nodes[2].ahead = 365 * DAY;
     nodes[2].restart().await.unwrap();
     eventually("it hears that its clock is wrong", async || {
-        let status = nodes[2].client().admin().status(StatusRequest {}).await;
-        let problems = status.unwrap().into_inner().problems;
-        problems.iter().any(|problem| problem.kind == "clock")
+        nodes[2].client().has_problem("clock").await
     })
     .await;
     nodes[2].adjust_clock(Duration::ZERO);
@@ -532,8 +528,7 @@ async fn expired_hints_for_a_live_node_go_to_the_other_owners() {
         held == 0 && delivered > 0
     })
     .await;
-    let full = nodes[0].client().admin().members(MembersRequest {}).await;
-    let members = full.unwrap().into_inner().members;
+    let members = nodes[0].client().members().await;
     assert!(members.iter().all(|member| member.live), "{members:?}");
 }
 

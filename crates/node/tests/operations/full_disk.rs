@@ -107,8 +107,7 @@ impl World {
     async fn recovers(&self) {
         for node in &self.nodes {
             eventually("the disk has room again", async || {
-                let problems = node.client().status().await.problems;
-                problems.iter().all(|problem| problem.kind != "disk-full")
+                !node.client().has_problem("disk-full").await
             })
             .await;
         }
@@ -224,12 +223,7 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             leaver.put(key, "refused", b"").await.unwrap_err();
         }
         eventually("the hints are refused", async || {
-            leaver
-                .status()
-                .await
-                .problems
-                .iter()
-                .any(|of| of.kind == "hints")
+            leaver.has_problem("hints").await
         })
         .await;
 

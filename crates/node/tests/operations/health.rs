@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, MembersRequest, Problem, SettingChange, StatusResponse,
-};
+use dynamokv::rpc::pb::{Problem, StatusResponse};
 use dynamokv::storage::{Failing, Family, FaultEngine, FaultPoint, ObjectKey};
 use tokio::time::Instant;
 
-use crate::support::{PATIENCE, TestNode, config, eventually, holds_within, http, settle};
+use crate::support::{
+    PATIENCE, TestNode, config, eventually, holds_within, http, setting_changes, settle,
+};
 
 const WITHIN: Duration = Duration::from_secs(10);
 const KEYS: usize = 8;
@@ -146,10 +146,7 @@ impl World {
     }
 
     async fn write(&self, value: &str) {
-        let client = self.nodes[0].client();
-        for n in 0..KEYS {
-            client.put(&format!("key-{n}"), value, b"").await.unwrap();
-        }
+        self.nodes[0].client().fill_with(KEYS, value).await;
     }
 
     async fn make(&mut self, accident: Accident) {
@@ -185,13 +182,7 @@ impl World {
             Accident::BlockedChange => {
                 self.nodes[1].kill().await;
                 // Another number of copies needs all members.
-                let request = ChangeSettingsRequest {
-                    changes: vec![SettingChange {
-                        name: "replicas".to_owned(),
-                        value: Some("2".to_owned()),
-                    }],
-                    ..Default::default()
-                };
+                let request = setting_changes(&[("replicas", Some("2"))]);
                 let mut admin = self.nodes[0].client().admin();
                 admin.change_settings(request).await.unwrap();
             }
@@ -289,9 +280,7 @@ async fn members_show_the_problems_of_each_other() {
     let mut world = World::new().await;
     let id = world.nodes[1].id();
     let shown = async |world: &World| {
-        let admin = world.nodes[0].client().admin();
-        let members = admin.clone().members(MembersRequest {}).await;
-        let members = members.unwrap().into_inner().members;
+        let members = world.nodes[0].client().members().await;
         let member = members.into_iter().find(|member| member.node == id);
         member.unwrap().problems
     };

@@ -5,7 +5,7 @@ use dynamokv_client::{Client, Error, Token};
 use dynamokv_gateway::{Gateway, GatewayConfig};
 use futures_util::future::join_all;
 
-use super::support::{eventually, http, start_gateway};
+use super::support::{eventually, gateway_config, http, start_gateway};
 use super::*;
 
 async fn gateway(certificates: &Certificates, nodes: &[TestNode]) -> Gateway {
@@ -18,10 +18,7 @@ pub(super) async fn gateway_with(
     seeds: Vec<String>,
     change: impl FnOnce(&mut GatewayConfig),
 ) -> Gateway {
-    let mut config = GatewayConfig::default();
-    config.seeds = seeds;
-    config.http_listen = "127.0.0.1:0".to_owned();
-    config.grpc_listen = Some("127.0.0.1:0".to_owned());
+    let mut config = gateway_config(seeds);
     config.admin_listen = Some("127.0.0.1:0".to_owned());
     config.tls_cert = Some(certificates.issue("gw gateway"));
     config.timeout_ms = 60_000;

@@ -2,23 +2,13 @@
 
 use dynamokv::rpc::pb::keyspaces_client::KeyspacesClient;
 use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, CountKeyspacesRequest, CreateTokenRequest, ReadLocalRequest,
-    RevokeTokenRequest, SetPlaceRequest, SettingChange, TokensRequest,
+    CountKeyspacesRequest, CreateTokenRequest, ReadLocalRequest, RevokeTokenRequest,
+    SetPlaceRequest, TokensRequest,
 };
 use tonic::Code;
 
+use super::support::setting_changes;
 use super::*;
-
-fn settings(changes: &[(&str, Option<&str>)]) -> ChangeSettingsRequest {
-    let changes = changes.iter().map(|(name, value)| SettingChange {
-        name: (*name).to_owned(),
-        value: value.map(str::to_owned),
-    });
-    ChangeSettingsRequest {
-        changes: changes.collect(),
-        ..Default::default()
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn maintain_runs_the_cluster_and_reaches_no_data() {
@@ -36,7 +26,10 @@ async fn maintain_runs_the_cluster_and_reaches_no_data() {
     let created = operator.create_token(token.clone()).await.unwrap();
 
     let harmless = ("feature-delay-s", Some("60"));
-    admin.change_settings(settings(&[harmless])).await.unwrap();
+    admin
+        .change_settings(setting_changes(&[harmless]))
+        .await
+        .unwrap();
     admin.tokens(TokensRequest::default()).await.unwrap();
     let id = created.into_inner().id;
     admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
@@ -45,7 +38,7 @@ async fn maintain_runs_the_cluster_and_reaches_no_data() {
         ..SetPlaceRequest::default()
     };
     admin.set_place(place).await.unwrap();
-    let denial = admin.change_settings(settings(&[("certificate/a1", Some("denied"))]));
+    let denial = admin.change_settings(setting_changes(&[("certificate/a1", Some("denied"))]));
     let code = denial.await.err().map(|status| status.code());
     assert_ne!(code, Some(Code::PermissionDenied));
 
@@ -65,7 +58,9 @@ async fn maintain_runs_the_cluster_and_reaches_no_data() {
         ("keyspace/carts", Some("discard")),
         ("certificate/a1", None),
     ] {
-        let answer = admin.change_settings(settings(&[harmless, change])).await;
+        let answer = admin
+            .change_settings(setting_changes(&[harmless, change]))
+            .await;
         refused.push(answer.unwrap_err());
     }
     for status in refused {

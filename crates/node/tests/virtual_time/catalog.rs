@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use dynamokv::coordinator::{Error, GetRequest, Options};
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, CreateTokenRequest, RevokeTokenRequest, SettingChange, SettingsRequest,
-    TokensRequest,
-};
+use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest, SettingsRequest, TokensRequest};
 use dynamokv::rpc::{AdminError, AdminService, KvService};
 use dynamokv::storage::{ObjectKey, visible_values};
 use dynamokv::vclock::CausalContext;
+use dynamokv_testkit::setting_changes;
 use tokio::time::sleep;
 
 use crate::cluster::{Network, Node, keyspace, members, order, put, until};
@@ -186,15 +184,8 @@ async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one(
     let network = Network::default();
     let nodes: [_; 3] = members(3, &network).await;
     let deny = async |node: &Node, value: Option<&str>| {
-        let name = "certificate/0A".to_owned();
-        let value = value.map(str::to_owned);
-        let changes = vec![SettingChange { name, value }];
-        node.service()
-            .change_settings(ChangeSettingsRequest {
-                changes,
-                ..Default::default()
-            })
-            .await
+        let request = setting_changes(&[("certificate/0A", value)]);
+        node.service().change_settings(request).await
     };
     let is_denied = async |node: &Node| {
         let all = node
@@ -221,14 +212,8 @@ async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one(
 }
 
 async fn change_all(through: &Node, changes: &[(&str, &str)]) -> Result<(), AdminError> {
-    let changes = changes.iter().map(|&(name, value)| SettingChange {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-    });
-    let request = ChangeSettingsRequest {
-        changes: changes.collect(),
-        ..Default::default()
-    };
+    let changes = changes.iter().map(|&(name, value)| (name, Some(value)));
+    let request = setting_changes(&Vec::from_iter(changes));
     through.service().change_settings(request).await.map(drop)
 }
 

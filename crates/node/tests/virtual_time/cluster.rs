@@ -10,12 +10,12 @@ use dynamokv::coordinator::{Options, PutReply, PutRequest};
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::register::Action;
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::pb::{ChangeSettingsRequest, SettingChange, SettingsRequest, SettingsResponse};
+use dynamokv::rpc::pb::{SettingsRequest, SettingsResponse};
 use dynamokv::rpc::{AdminError, AdminService, KvService, Peers};
 use dynamokv::storage::{Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
 use dynamokv::vclock::CausalContext;
 use dynamokv::{EngineKind, Parts};
-use dynamokv_testkit::{Pipes, TestNode, loopback};
+use dynamokv_testkit::{Pipes, TestNode, loopback, setting_changes};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -200,14 +200,7 @@ pub(crate) async fn order(
     name: &str,
     value: &str,
 ) -> Result<SettingsResponse, AdminError> {
-    let changes = vec![SettingChange {
-        name: KeyspaceSettings::name_of(name),
-        value: Some(value.to_owned()),
-    }];
-    let request = ChangeSettingsRequest {
-        changes,
-        ..ChangeSettingsRequest::default()
-    };
+    let request = setting_changes(&[(&KeyspaceSettings::name_of(name), Some(value))]);
     through.service().change_settings(request).await
 }
 

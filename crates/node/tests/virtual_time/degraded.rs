@@ -9,10 +9,10 @@ use dynamokv::api::{
 };
 use dynamokv::coordinator::{GetRequest, Options};
 use dynamokv::rpc::KvService;
-use dynamokv::storage::ObjectKey;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, members, set_keyspace, until};
+use crate::cluster::{Network, Node, until};
+use crate::shop::{self, key};
 
 const FOR_EVER: Duration = Duration::from_secs(600);
 
@@ -21,10 +21,6 @@ struct Shop {
     network: Network,
     /// The three owners, then the two stand-ins. The last one takes the requests.
     nodes: [Node; 5],
-}
-
-fn key() -> ObjectKey {
-    ObjectKey::new("shop", "cart").unwrap()
 }
 
 fn request(operation: impl Into<Operation>) -> Request {
@@ -61,12 +57,7 @@ fn assert_unreadable<T: std::fmt::Debug>(outcome: Result<T, Failure>) {
 
 impl Shop {
     async fn open() -> Self {
-        let network = Network::default();
-        let mut nodes = members(3, &network).await;
-        set_keyspace(&nodes, "shop", "read-quorum=2 write-quorum=2").await;
-
-        let view = nodes[0].view();
-        nodes.sort_by_key(|node| !view.stores(node.id(), key().token()));
+        let shop::Shop { network, nodes } = shop::Shop::open().await;
 
         // The cluster switches its features on.
         sleep(Duration::from_secs(30)).await;

@@ -33,7 +33,7 @@ fn put(key: &str, value: &str, context: &Bytes) -> pb::PutRequest {
     }
 }
 
-fn get(key: &str) -> pb::GetRequest {
+pub(crate) fn get(key: &str) -> pb::GetRequest {
     pb::GetRequest {
         key: key.to_owned().into(),
         ..Default::default()

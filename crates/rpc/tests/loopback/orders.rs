@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dynamokv_rpc::pb::{self, admin_client::AdminClient};
 use dynamokv_rpc::{ServerBuilder, ServerConfig};
+use dynamokv_testkit::setting_changes;
 use parking_lot::Mutex;
 
 use crate::fakes::FakeAdmin;
@@ -45,14 +46,7 @@ async fn cancelled_drop(keyspace: &str) -> (Running, Arc<FakeAdmin>) {
     let server = ServerBuilder::new(ServerConfig::default()).admin(Arc::clone(&fake));
     let server = Running::start(server).await;
     let mut client = AdminClient::new(server.channel());
-    let changes = vec![pb::SettingChange {
-        name: format!("keyspace/{keyspace}"),
-        value: Some("drop".to_owned()),
-    }];
-    let request = pb::ChangeSettingsRequest {
-        changes,
-        ..Default::default()
-    };
+    let request = setting_changes(&[(&format!("keyspace/{keyspace}"), Some("drop"))]);
     tokio::select! {
         answer = client.change_settings(request) => panic!("{answer:?}"),
         () = fake.begun.notified() => {}

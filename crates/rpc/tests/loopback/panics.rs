@@ -8,6 +8,7 @@ use dynamokv_rpc::tonic::Code;
 use dynamokv_rpc::{KvFrontEnd, ServerBuilder, ServerConfig, failure_in, pb};
 use futures_util::{StreamExt, stream};
 
+use crate::kv::get;
 use crate::running::{Running, in_time};
 
 /// Answers in order. It panics when it is called with the key `early`, or comes to the key `late`.
@@ -26,13 +27,6 @@ impl Store for Fragile {
 
 async fn start(front_end: KvFrontEnd) -> Running {
     Running::start(ServerBuilder::new(ServerConfig::default()).store(front_end)).await
-}
-
-fn get(key: &'static str) -> pb::GetRequest {
-    pb::GetRequest {
-        key: key.into(),
-        ..Default::default()
-    }
 }
 
 /// Reads batches of keys through one pipeline. Returns the kind of each read's failure.

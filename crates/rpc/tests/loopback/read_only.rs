@@ -9,6 +9,7 @@ use dynamokv_rpc::tonic::transport::Channel;
 use dynamokv_rpc::tonic::{self, Code};
 use dynamokv_rpc::{KvFrontEnd, ServerBuilder, ServerConfig, failure_in, pb};
 
+use crate::kv::get;
 use crate::running::{Running, in_time};
 
 struct Sealed;
@@ -33,13 +34,6 @@ async fn start() -> (Running, KvClient<Channel>) {
     let running = Running::start(server).await;
     let client = KvClient::new(running.channel());
     (running, client)
-}
-
-fn get(key: &'static str) -> pb::GetRequest {
-    pb::GetRequest {
-        key: key.into(),
-        ..Default::default()
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,14 +19,8 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 use crate::fakes::{Barrier, FakeAdmin, FakeKv, FakePeer};
+use crate::kv::get;
 use crate::running::{Running, TIMEOUT, in_time};
-
-fn get() -> pb::GetRequest {
-    pb::GetRequest {
-        key: "k".into(),
-        ..Default::default()
-    }
-}
 
 fn stuck() -> Arc<FakeKv> {
     Arc::new(FakeKv {
@@ -154,15 +148,15 @@ async fn requests_above_the_limit_are_refused_at_once() {
     let mut client = KvClient::new(server.channel());
     let first = tokio::spawn({
         let mut client = client.clone();
-        async move { client.get(get()).await }
+        async move { client.get(get("k")).await }
     });
     in_time(fake.barrier.wait_for_arrival()).await;
-    let status = in_time(client.get(get())).await.unwrap_err();
+    let status = in_time(client.get(get("k"))).await.unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert!(status.message().contains("1 client requests"), "{status:?}");
     fake.barrier.release(2);
     in_time(first).await.unwrap().unwrap();
-    in_time(client.get(get()))
+    in_time(client.get(get("k")))
         .await
         .expect("there is room again");
 }
@@ -203,12 +197,12 @@ async fn connections_above_the_limit_are_closed() {
     };
     let server = Running::start(ServerBuilder::new(config).kv(Arc::new(FakeKv::default()))).await;
     let mut first = KvClient::new(server.channel());
-    first.get(get()).await.unwrap();
+    first.get(get("k")).await.unwrap();
     let mut second = KvClient::new(server.channel());
-    in_time(second.get(get())).await.unwrap_err();
-    first.get(get()).await.unwrap();
+    in_time(second.get(get("k"))).await.unwrap_err();
+    first.get(get("k")).await.unwrap();
     drop(first);
-    let room = async { while second.get(get()).await.is_err() {} };
+    let room = async { while second.get(get("k")).await.is_err() {} };
     in_time(room).await;
 }
 
@@ -223,7 +217,7 @@ async fn a_clean_stop_finishes_requests_and_reports_not_serving() {
     server.health.set_ready(true);
     let idle = KvClient::new(server.channel());
     let mut client = idle.clone();
-    let waiting = tokio::spawn(async move { client.get(get()).await });
+    let waiting = tokio::spawn(async move { client.get(get("k")).await });
     in_time(fake.barrier.wait_for_arrival()).await;
     let health = server.health.clone();
     server.ask_to_stop();
@@ -252,7 +246,7 @@ async fn a_stuck_request_does_not_delay_the_stop() {
     };
     let mut server = Running::start(ServerBuilder::new(config).kv(Arc::clone(&fake))).await;
     let mut client = KvClient::new(server.channel());
-    let waiting = tokio::spawn(async move { client.get(get()).await });
+    let waiting = tokio::spawn(async move { client.get(get("k")).await });
     in_time(fake.barrier.wait_for_arrival()).await;
     let began = Instant::now();
     server.ask_to_stop();

@@ -1,5 +1,5 @@
 //! A cluster of state machines in virtual time. Everything follows from the seed.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::expect_used)]
+#![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -102,7 +102,6 @@ struct InFlight {
 /// The simulated network and its nodes.
 pub struct Cluster {
     pub now: Instant,
-    pub start: Instant,
     pub nodes: BTreeMap<NodeId, Gossip>,
     pub down: BTreeSet<NodeId>,
     /// Nodes of different islands do not receive each other's messages; a node without an entry is
@@ -135,7 +134,6 @@ impl Cluster {
         let now = Instant::now();
         Cluster {
             now,
-            start: now,
             nodes: BTreeMap::new(),
             down: BTreeSet::new(),
             island: BTreeMap::new(),

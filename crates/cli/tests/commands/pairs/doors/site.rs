@@ -2,14 +2,16 @@
 
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv_client::{Client, ClientConfig, Options};
-use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_gateway::Gateway;
 use dynamokv_rpc::pb::{ChangeSettingsRequest, SettingChange};
 
 use super::driver::Driver;
 use super::{Answer, Call, Door, Entrance, Place, Server, States, command_line, http, redis, rust};
 use crate::pairs::data::Data;
 use crate::program::Dynamokv;
-use crate::support::{PATIENCE, TestNode, cluster_with, eventually, memory, start_gateway};
+use crate::support::{
+    PATIENCE, TestNode, cluster_with, eventually, gateway_config, memory, start_gateway,
+};
 
 const ANY_PORT: &str = "127.0.0.1:0";
 
@@ -69,12 +71,9 @@ impl Site {
         let node = nodes[0].running();
         let http = node.http_address().unwrap();
 
-        let mut config = GatewayConfig::default();
-        config.seeds = vec![nodes[0].address().to_owned()];
+        let mut config = gateway_config([nodes[0].address()]);
         config.timeout_ms = 60_000;
         config.connect_timeout_ms = 10_000;
-        config.http_listen = ANY_PORT.to_owned();
-        config.grpc_listen = Some(ANY_PORT.to_owned());
         config.redis_listen = Some(ANY_PORT.to_owned());
         let gateway = start_gateway(config).await;
         eventually("the gateway is connected", async || gateway.is_connected()).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dynamokv::rpc::pb::{RemoveRequest, StatusRequest, StatusResponse};
+use dynamokv::rpc::pb::{StatusRequest, StatusResponse};
 use futures_util::future::join_all;
 use tempfile::TempDir;
 
@@ -161,11 +161,7 @@ impl Cluster {
     /// Removes a dead member.
     pub async fn remove(&mut self, node: usize) {
         let asked = self.client(self.running()[0]);
-        let remove = RemoveRequest {
-            node: self.id(node).to_owned(),
-            ..RemoveRequest::default()
-        };
-        asked.admin().remove(remove).await.unwrap();
+        asked.remove(self.id(node)).await;
         self.directory.lock().remove(&node);
     }
 
