@@ -1,7 +1,7 @@
 //! Data that a release has written opens, and gives the answers that the release gave.
 //!
-//! `tests/release/make_data.py` writes the archives in `tests/data`. In each, `n2` was killed, and `n1` then
-//! took a few more writes and deletes, and stopped cleanly.
+//! `tests/release/make_data.py` writes the archives in `tests/data`. In each, `n2` was killed, and
+//! `n1` then took a few more writes and deletes, and stopped cleanly.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -30,8 +30,8 @@ const EXCUSED: &[(&str, &str)] = &[
 /// The names by which the code refers to a message.
 const MESSAGES: &str = "message reason error cause why detail failure";
 /// The methods that search a text. Those that only reword it, such as `replace`, decide nothing.
-const SEARCHES: &str = "contains starts_with ends_with strip_prefix strip_suffix find rfind matches \
-    split_once rsplit_once eq";
+const SEARCHES: &str = "contains starts_with ends_with strip_prefix strip_suffix find rfind \
+    matches split_once rsplit_once eq";
 /// The methods that return the same text in another form.
 const CONVERSIONS: &str = "to_string to_lowercase as_str as_bytes as_ref as_deref trim";
 

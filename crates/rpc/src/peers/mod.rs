@@ -400,7 +400,7 @@ impl Peers {
 }
 
 impl Peers {
-    /// Sends an encoded question, about the catalog or anything else, and returns the encoded answer.
+    /// Sends an encoded question, about the catalog or anything else. Returns the encoded answer.
     ///
     /// # Errors
     /// Why the node did not answer it.

@@ -69,7 +69,7 @@ pub trait HandoverTransport: Send + Sync + 'static {
         false
     }
 
-    /// Sends an encoded question, about the catalog or anything else, and returns the encoded answer.
+    /// Sends an encoded question, about the catalog or anything else. Returns the encoded answer.
     fn ask_catalog(
         &self,
         _to: NodeId,
