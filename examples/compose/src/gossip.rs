@@ -92,6 +92,11 @@ async fn advance(
     };
 
     commit(parts, &next).await?;
+
+    // Only a new stage is urgent. A joiner between two rival changes would gossip without a pause.
+    if next.mark != saved.and_then(|saved| saved.mark) {
+        parts.gossip.gossip_now();
+    }
     Ok(Some(next))
 }
 
@@ -170,6 +175,5 @@ async fn commit(parts: &Parts, saved: &Saved) -> Result<()> {
         // The facts come last: they withdraw the stage if a rival change has won meanwhile.
         gossip.set_facts(facts.clone())
     })?;
-    parts.gossip.gossip_now();
     Ok(())
 }
