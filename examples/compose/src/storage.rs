@@ -72,7 +72,7 @@ pub(crate) async fn save_removals(
     mut batch: Batch,
     removals: &str,
 ) -> Result<()> {
-    ObjectStore::stage_meta(&mut batch, REMOVALS, removals.to_owned());
+    ObjectStore::stage_meta(&mut batch, REMOVALS, removals);
     let written = store.write(batch)?;
     Ok(store.wait_fsync(written).await?)
 }
