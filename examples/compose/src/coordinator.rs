@@ -75,7 +75,7 @@ impl Node {
     fn check_member(&self) -> Result<(), Error> {
         let view = self.view();
         let is_alone = view.current.members().len() < QUORUM.get();
-        if is_alone || !view.has_member(view.me) || *self.parts.is_removed.borrow() {
+        if is_alone || !view.current.contains(view.me) || *self.parts.is_removed.borrow() {
             return Err(Error::NotMember);
         }
         Ok(())

@@ -22,6 +22,7 @@ use dynamokv_rpc::{Peers, RunningServer};
 use dynamokv_storage::{Engine, ObjectStore};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::coordinator::Coordinator;
 use crate::ring::Routing;
@@ -41,6 +42,8 @@ const REPLICAS: usize = 3;
 const QUORUM: NonZeroUsize = NonZeroUsize::new(REPLICAS / 2 + 1).unwrap();
 /// Interval of gossip and of the workers.
 const TICK: Duration = Duration::from_millis(200);
+/// Interval at which a node that is not ready says why.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 const REMOVED: &str = "the cluster has gone on without this node; start it on an empty disk";
 
@@ -51,7 +54,7 @@ pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::
 pub struct Settings {
     /// The `host:port` to listen at, which the other nodes must be able to reach.
     pub listen: String,
-    /// Addresses of nodes, which may include this one. To join, one that answers is enough.
+    /// Addresses of nodes, which may include `listen`. To join, one that answers is enough.
     pub seeds: Vec<String>,
     /// Whether this node creates the cluster, once all seeds have answered that they know none.
     /// Only one node may.
@@ -62,6 +65,7 @@ pub struct Settings {
 pub struct Node {
     parts: Arc<Parts>,
     address: String,
+    started: Instant,
     _running: JoinSet<()>,
 }
 
@@ -80,11 +84,14 @@ impl Node {
     /// Starts a node. On an empty engine it is a new node, which joins the cluster. Otherwise it
     /// continues where it stopped, also in the middle of a change of the members.
     pub async fn start(
-        settings: Settings,
+        mut settings: Settings,
         engine: Arc<dyn Engine>,
         transport: &impl Transport,
     ) -> Result<Self> {
         let (listener, address) = transport.listen(&settings.listen).await?;
+
+        // Gossip knows only the resolved address, and would wait for this node's name to answer.
+        settings.seeds.retain(|seed| *seed != settings.listen);
 
         // Load what the disk has.
         let store = storage::open(engine)?;
@@ -117,6 +124,7 @@ impl Node {
         Ok(Self {
             parts,
             address,
+            started: now(),
             _running: running,
         })
     }
@@ -129,11 +137,13 @@ impl Node {
             view.current.contains(view.me) && live.count() >= QUORUM.get()
         };
 
-        let mut is_removed = self.parts.is_removed.subscribe();
-        tokio::select! {
-            biased;
-            _ = is_removed.wait_for(|is_removed| *is_removed) => Err(REMOVED.into()),
-            () = self.parts.routing.until(is_ready) => Ok(()),
+        loop {
+            tokio::select! {
+                biased;
+                () = self.removed() => return Err(REMOVED.into()),
+                () = self.parts.routing.until(is_ready) => return Ok(()),
+                () = sleep(REPORT_INTERVAL) => eprintln!("not ready: {}", self.obstacle()),
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dynamokv_gossip::{ChangeProgress, Gossip, KEY_REMOVE, Stage, Status};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::Batch;
-use tokio::time::timeout;
+use tokio::time::{sleep_until, timeout};
 
 use crate::{Node, Parts, REMOVED, Result, storage};
 
@@ -43,6 +43,7 @@ impl Node {
             ids.extend(gossip.members().map(|node| node.id));
             let mut removed = gossip.removals();
             removed.extend(gossip.left());
+            removed.extend(self.parts.is_removed.borrow().then_some(view.me));
 
             let describe = |id| Member {
                 id,
@@ -58,8 +59,8 @@ impl Node {
         })
     }
 
-    /// Declares a node dead, which cannot be undone. Completes when the request is on disk; the
-    /// node leaves [`members`](Self::members) when its keys have new copies.
+    /// Declares a node dead, which cannot be undone. It leaves [`members`](Self::members) when its
+    /// keys have new copies. The request outlasts a restart if the node is in a ring.
     ///
     /// Fails if the node is live or unknown, or if no majority of the members would remain.
     pub async fn remove(&self, id: NodeId) -> Result<()> {
@@ -68,6 +69,8 @@ impl Node {
             return Err(REMOVED.into());
         }
 
+        // A node that has just started takes all others for down.
+        sleep_until((self.started + DETECTION).into()).await;
         let is_down = self.parts.routing.until(|view| !view.live.contains(&id));
         if timeout(DETECTION, is_down).await.is_err() {
             return Err(format!("node {id} is live; stop it first").into());
@@ -77,6 +80,25 @@ impl Node {
         gossip.gossip_now();
         let removals = gossip.with(|gossip| removals(gossip));
         storage::save_removals(store, Batch::new(), &removals).await
+    }
+
+    /// Completes when this node learns that it was removed. It serves nothing from then on.
+    pub async fn removed(&self) {
+        let mut is_removed = self.parts.is_removed.subscribe();
+        let _ = is_removed.wait_for(|is_removed| *is_removed).await;
+    }
+
+    /// Says what keeps this node from being ready.
+    pub(crate) fn obstacle(&self) -> String {
+        if self.parts.gossip.with(|gossip| gossip.facts().is_none()) {
+            return "no seed knows a cluster; start all seeds, one with `bootstrap`".to_owned();
+        }
+
+        let is_awaited = |member: &Member| !member.is_live && member.status != Status::Removing;
+        match self.members().into_iter().find(is_awaited) {
+            Some(Member { id, .. }) => format!("node {id} is down; start it, or remove it"),
+            None => "waiting for a join to finish".to_owned(),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynamokv_compose::{Result, Settings};
 use dynamokv_coordinator::Error;
-use dynamokv_gossip::Stage;
+use dynamokv_gossip::{Stage, Status};
 use dynamokv_ring::NodeId;
 use dynamokv_vclock::CausalContext;
 use tokio::time::{advance, sleep, timeout};
@@ -42,6 +42,8 @@ async fn check_refused(cluster: &mut Cluster<Pipes>, name: Name) -> Result<()> {
     let node = &cluster.nodes[name];
     assert!(timeout(MINUTE, node.ready()).await?.is_err());
     assert!(matches!(node.get("cart 0").await, Err(Error::NotMember)));
+    let mut members = node.members().into_iter();
+    assert!(members.all(|member| member.id != node.view().me || member.status == Status::Removing));
     cluster.crash(name);
     Ok(())
 }
@@ -230,6 +232,11 @@ async fn an_empty_first_node_without_seeds_serves_no_second_cluster() -> Result<
 async fn neither_a_live_node_nor_a_majority_is_removed() -> Result<()> {
     let mut cluster = cluster_of(3).await?;
     let live = cluster.nodes["oslo"].view().me;
+    assert!(cluster.nodes["lima"].remove(live).await.is_err());
+
+    // A node that has just started has heard from no other.
+    cluster.crash("lima");
+    cluster.start("lima").await?;
     assert!(cluster.nodes["lima"].remove(live).await.is_err());
 
     let [oslo, pune] = ["oslo", "pune"].map(|name| cluster.crash(name));
