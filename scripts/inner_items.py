@@ -21,6 +21,11 @@ LISTS = ROOT / "tests/compatibility"
 THE_SEVEN = ("ring", "vclock", "gossip", "handoff", "coordinator", "storage", "rpc")
 OUTER = {"dynamokv"} | {f"dynamokv_{name}" for name in (*THE_SEVEN, "client", "node")}
 
+# A derived trait cannot be hidden, so a released type may gain one.
+DERIVED = re.compile(
+    r"impl(<.*>)? (Clone|Copy|Debug|Default|Hash|(Partial)?(Eq|Ord)|Send|Sync)\b.*"
+)
+
 
 def read_workspace() -> Workspace:
     """Reads rustdoc's JSON of each crate that has a list."""
@@ -86,8 +91,7 @@ def grown_paths(additions: str) -> Iterator[str]:
             for member in members:
                 name = re.sub(r"[(<:=!].*", "", re.sub(r"^use .* as ", "", member))
                 yield f"{path}::{name.split()[-1]}"
-        # A derived trait cannot be hidden, so a released type may gain one.
-        elif is_new(heading) or not all(line.startswith("impl") for line in members):
+        elif is_new(heading) or not all(map(DERIVED.fullmatch, members)):
             yield path
 
 

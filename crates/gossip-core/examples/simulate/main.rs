@@ -9,6 +9,7 @@
 mod options;
 mod report;
 mod scenarios;
+#[allow(dead_code)] // The tests use more of it.
 #[path = "../../tests/gossip_core/support/mod.rs"]
 mod support;
 mod world;

@@ -6,7 +6,11 @@ use std::collections::BTreeSet;
 use super::{sources, word};
 
 /// The files that serve older peers, which send some facts only as text.
-const ADAPTERS: [&str; 2] = ["/older_peers.rs", "/older_clients.rs"];
+const ADAPTERS: [&str; 3] = [
+    "http/src/older_clients.rs",
+    "proto/src/older_peers.rs",
+    "redis/src/older_peers.rs",
+];
 
 /// The other functions that may read a text, by file.
 const EXCUSED: &[(&str, &str)] = &[
@@ -47,7 +51,7 @@ fn only_adapters_decide_by_the_text_of_a_message() {
 
     let mut found = BTreeSet::new();
     for (name, code) in &files {
-        if !ADAPTERS.iter().any(|adapter| name.ends_with(adapter)) {
+        if !ADAPTERS.contains(&name.as_str()) {
             let functions = readers(code, &shared).into_iter();
             found.extend(functions.map(|function| (name.as_str(), function)));
         }
