@@ -66,7 +66,8 @@ impl Found {
         let mut open = open.collect::<io::Result<Vec<Scan>>>()?;
         let complete = || all.range(..first_open).copied();
         let newest = |open: &[Scan]| newest_mark(files, open, complete());
-        let (marked, mut oldest) = newest(&open)?.unwrap_or((Position::default(), first));
+        let mark = newest(&open)?;
+        let (marked, mut oldest) = mark.unwrap_or((Position::default(), first));
         let synced = marked.max(synced::read(files)?);
 
         // Deleted segments may still have a name. But the mark that deleted them must be valid
@@ -115,6 +116,11 @@ impl Found {
                 found.replay.report(first_open, "is missing");
             }
             _ => {}
+        }
+
+        // Only a mark gives segments up. Without any, the log has lost its beginning.
+        if mark.is_none() && first > FIRST && found.replay.holes.is_empty() {
+            found.replay.report(first - 1, "is missing");
         }
         found.replay.finish();
 

@@ -215,6 +215,33 @@ fn no_sync_succeeds_beside_one_that_fails() {
 }
 
 #[test]
+fn no_file_takes_synced_writes_along_in_silence() {
+    for has_upkeep in [false, true] {
+        let disk = SimDisk::new(1);
+        let engine = open_on(&disk);
+        write(&engine, 0, 10);
+
+        // Every other write fills a segment, and leaves an empty one as the newest.
+        for length in 40_000..40_012 {
+            write(&engine, 1, length);
+            engine.sync().unwrap();
+
+            for file in disk.names() {
+                let disk = disk.copy(1);
+                disk.remove(&file).unwrap();
+                let copy = open_on(&disk);
+                let is_kept = |number| read(&copy, number).ok() == read(&engine, number).ok();
+                let is_whole = is_kept(0) && is_kept(1);
+                assert!(is_whole || copy.lost_synced_writes(), "{file} at {length}");
+            }
+            if has_upkeep {
+                upkeep(&engine);
+            }
+        }
+    }
+}
+
+#[test]
 fn no_flipped_bit_of_a_manifest_or_its_mark_brings_a_deleted_key_back() {
     let disk = SimDisk::new(1);
     let engine = open_on(&disk);
