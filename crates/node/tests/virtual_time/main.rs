@@ -2,6 +2,7 @@
 // `KvService` takes and returns the states that these tests look at.
 #![allow(deprecated, clippy::unwrap_used)]
 
+mod absent_member;
 mod catalog;
 mod cleanup;
 mod client;

@@ -132,9 +132,13 @@ impl ChangeExecutor {
             self.begin_refill(&gained)?;
         }
 
-        // Enter the stage as usual: route by it, drain older requests, save it, gossip it.
+        // Enter the stage as usual: route by it, drain older requests, save it, gossip it. The
+        // others may have sealed the next stage, and refuse this node until it gets there. So the
+        // two stages before a seal leave the draining to that one.
         self.progress.resume(lost);
-        if !self.route_by(lost).await {
+        if matches!(lost.stage, Stage::Announced | Stage::Streamed) {
+            self.base.cluster.act_on(Some(lost));
+        } else if !self.route_by(lost).await {
             return Ok(true);
         }
         self.save_changes().await?;
