@@ -35,6 +35,8 @@ const WAIT: Duration = Duration::from_secs(3);
 const PROMPT: Duration = Duration::from_secs(1);
 /// Attempts to get the final state. Anti-entropy may still be on its way to these keys.
 const ATTEMPTS_MAX: usize = 60;
+/// The bytes of a token that identify the last response with a change.
+const DIGEST: std::ops::Range<usize> = 9..17;
 
 /// The watchers of a run; none if the plan has none.
 pub(crate) struct Watchers(Vec<Watcher>);
@@ -263,7 +265,9 @@ impl Watcher {
         let reply = reply.map_err(|reason| format!("{reason:?}"))?;
         let watched = Watched::try_from(reply).map_err(|failure| failure.message)?;
 
-        let has_moved = watched.changed.is_some() || watched.token != self.known.lock().token;
+        // An earlier read of this watch may have added to the token what changes no value.
+        let has_moved = watched.changed.is_some()
+            || watched.token.get(DIGEST) != self.known.lock().token.get(DIGEST);
         if watched.behind && (has_moved || self.is_range) {
             self.broken(&format!("n{place} cannot be behind in {watched:?}"));
         }
