@@ -95,6 +95,8 @@ struct Replacement {
     interim: Option<NodeId>,
     /// The node whose snapshot ran in its name for so long that its own disk is refused.
     outdated: Option<NodeId>,
+    /// Whether a member was away at the loss.
+    during_absence: bool,
 }
 
 impl Operator {
@@ -360,6 +362,7 @@ impl Operator {
             copied: None,
             interim: None,
             outdated: None,
+            during_absence: (0..self.world.places()).any(|other| self.world.is_away(other)),
         };
 
         // These losses leave the disk in place.
@@ -516,6 +519,7 @@ impl Operator {
             loss,
             interim,
             outdated,
+            during_absence,
             ..
         }) = self.replacing
         else {
@@ -573,9 +577,11 @@ impl Operator {
             let mut answer = asked.service().remove(request.clone()).await;
 
             // The operator forces the removal if no data is at risk: a node on a foreign snapshot
-            // has none of its own, and the copied node has a whole disk even as a learner.
+            // has none of its own, and the copied node has a whole disk even as a learner. A member
+            // that was away has never voted in what it gained, so both other owners had each write.
+            let is_safe = loss == Loss::Foreign || during_absence;
             let warns = |error: &AdminError| error.to_string().contains("linearizable keys");
-            if loss == Loss::Foreign && answer.as_ref().is_err_and(warns) {
+            if is_safe && answer.as_ref().is_err_and(warns) {
                 self.world.count("removals forced", 1);
                 let request = RemoveRequest {
                     without_majority: true,
