@@ -7,8 +7,8 @@
 //! here are left out.
 //!
 //! A seed repeats, except where these libraries read the real clock. The `date` header of a reply
-//! shows in no event. But h2 remembers a reset stream for one real second, so a very slow run may
-//! answer a late message with one more segment.
+//! shows in no event. But in nodes, h2 remembers a reset stream for one real second, so a very slow
+//! run may answer a late message with one more segment.
 
 mod cell;
 mod grpc;

@@ -36,6 +36,8 @@ impl Grpc {
         let client = |place| {
             let endpoint = Endpoint::from_shared(format!("http://{}", host::address(place, 0)))?
                 .connect_timeout(CONNECT_TIMEOUT)
+                // h2 measures this by the real clock, so a slow run would take another course.
+                .http2_reset_stream_duration(Duration::MAX)
                 .http2_keep_alive_interval(KEEP_ALIVE)
                 .keep_alive_timeout(KEEP_ALIVE)
                 .keep_alive_while_idle(true);
