@@ -1,13 +1,19 @@
-"""Machines as network namespaces, with a router between them that can drop packets.
+"""Machines as network namespaces, with a router between them that can drop or delay packets.
 
 The script itself is the router, so it reaches every machine during every fault. Needs Linux, `ip`,
 `unshare` and `nsenter`, and root or user namespaces.
 """
 
+import fcntl
 import os
+import select
+import struct
 import subprocess
 import sys
 import tempfile
+import threading
+import time
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -19,6 +25,10 @@ from harness.processes import Cluster, Place, await_that, cluster
 GRPC_PORT = 7070
 HTTP_PORT = 8080
 ISOLATED = "IS_IN_TEST_NETWORK"
+
+# From linux/if_tun.h.
+TUNSETIFF = 0x400454CA
+IFF_TUN = 0x1
 
 _subnets = count(1)
 
@@ -48,6 +58,7 @@ class Machine:
     def __init__(self) -> None:
         number = next(_subnets)
         router = f"10.0.{number}.1"
+        self.interface = f"to{number}"
         self.host = f"10.0.{number}.2"
         self.grpc = f"{self.host}:{GRPC_PORT}"
         self.http = f"{self.host}:{HTTP_PORT}"
@@ -61,8 +72,8 @@ class Machine:
         self.prefix = ["nsenter", f"--net={namespace}"]
 
         outside = [
-            f"link add to{number} up type veth peer name eth0 netns {self._keeper.pid}",
-            f"address add {router}/24 dev to{number}",
+            f"link add {self.interface} up type veth peer name eth0 netns {self._keeper.pid}",
+            f"address add {router}/24 dev {self.interface}",
         ]
         inside = [
             "link set lo up",
@@ -93,6 +104,45 @@ def dropped(
 def partitioned(one: Sequence[Machine], other: Sequence[Machine]) -> Iterator[None]:
     with dropped(one, other), dropped(other, one):
         yield
+
+
+def delay(one: Sequence[Machine], other: Sequence[Machine], seconds: float) -> None:
+    """Delays each packet between the two groups from now on. A later `dropped` takes precedence.
+
+    The packets take a detour through a TUN device, because not every kernel has netem.
+    """
+    number = next(_subnets)
+    name = f"far{number}"
+    device = os.open("/dev/net/tun", os.O_RDWR)
+    fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN))
+    threading.Thread(target=_echo, args=(device, seconds), daemon=True).start()
+
+    # A packet returns on another interface than its sender's.
+    for path in Path("/proc/sys/net/ipv4/conf").glob("*/rp_filter"):
+        path.write_text("0")
+
+    detour = [
+        f"link set {name} up txqueuelen 10000",
+        f"route add default dev {name} table {number}",
+    ]
+    rules = [
+        f"rule add iif {sender.interface} to {receiver.host} table {number}"
+        for sender, receiver in [*product(one, other), *product(other, one)]
+    ]
+    _ip(detour + rules)
+
+
+def _echo(device: int, seconds: float) -> None:
+    """Writes each packet back to the device, `seconds` after it has arrived."""
+    held: deque[tuple[float, bytes]] = deque()
+    while True:
+        wait = max(0, held[0][0] - time.monotonic()) if held else None
+        readable, _, _ = select.select([device], [], [], wait)
+        if readable:
+            held.append((time.monotonic() + seconds, os.read(device, 65536)))
+
+        while held and held[0][0] <= time.monotonic():
+            os.write(device, held.popleft()[1])
 
 
 @dataclass
