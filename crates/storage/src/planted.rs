@@ -236,6 +236,20 @@ bugs! {
     ExtensionNotAwaited = "extension-not-awaited",
     /// A write to an expired key removes nothing.
     ExpiredKeyKept = "expired-key-kept",
+    /// A local quorum counts the quickest replicas, whatever their zone.
+    QuickestTakenForLocal = "quickest-taken-for-local",
+    /// A local quorum is a single copy where the zone has a single replica.
+    LoneLocalCopy = "lone-local-copy",
+    /// A stand-in counts towards the quorum of another zone than its own.
+    ForeignStandInCounted = "foreign-stand-in-counted",
+    /// Transfers take the W of the nodes for the smallest, although a keyspace has a local quorum.
+    LocalQuorumOverlooked = "local-quorum-overlooked",
+    /// A node that gains a partition copies one source, and compares with no other.
+    OtherSourcesSkipped = "other-sources-skipped",
+    /// A zone that has exactly a write quorum is said to hold no write alone.
+    SurvivalOverstated = "survival-overstated",
+    /// A string of Redis replaces the bytes of a counter, but not its total.
+    StringKeepsTotal = "string-keeps-total",
 }
 
 thread_local! {
