@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 mod adapter;
+#[doc(hidden)]
+pub mod added_settings;
 mod caller;
 pub mod crdt;
 mod data_type;

@@ -7,10 +7,11 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_proto::pb::ReadRecordsRequest;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::manifest::{CERTIFICATE, CRDT_TTL};
+use crate::manifest::CERTIFICATE;
 use crate::{Backup, Cluster, Draft, Error, Found, Manifest, Repository, SHARDS, Shard};
 
 /// An unfinished backup is continued, and is not pruned, for so long after its last progress. A
@@ -35,7 +36,8 @@ pub struct CreateOptions {
     pub resume: Option<bool>,
     /// Whether its files are read back in the end.
     pub verify: bool,
-    /// Number of owners of each key that must answer; by default R.
+    /// Number of owners of each key that must answer; by default R. With 1 it has all that can be
+    /// read, and may be incomplete.
     pub quorum: Option<u32>,
     /// Number of shards that are read at the same time; 0 means 1. Each holds a file in memory.
     pub at_once: usize,
@@ -162,7 +164,7 @@ impl<C: Cluster> Creation<'_, C> {
                 .retain(|name, _| selection.contains(name));
             catalog
                 .settings
-                .retain(|name, _| match name.strip_prefix(CRDT_TTL) {
+                .retain(|name, _| match AddedSettings::keyspace_of(name) {
                     Some(keyspace) => selection.contains(keyspace),
                     None => name.starts_with(CERTIFICATE),
                 });

@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_gossip_core::KeyspaceSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{Error, Place, Result, file};
+use crate::{Error, Gaps, Place, Result, file};
 
 /// The latest format that this release reads. It writes the earliest one that a backup allows.
 pub const FORMAT: u64 = 2;
-/// The format of a backup in which no counter, set or map expires.
+/// The format of a backup in which no counter, set or map expires, no keyspace has added settings,
+/// and there are no [`Gaps`].
 pub(crate) const FIRST_FORMAT: u64 = 1;
 /// Number of equal parts of the ring, each with files of its own.
 pub const SHARDS: u32 = 16;
@@ -23,8 +25,6 @@ pub(crate) const PLAN: &str = "plan.json";
 pub(crate) const PRUNED: &str = "pruned";
 /// Begins the name of the setting that denies a certificate.
 pub(crate) const CERTIFICATE: &str = "certificate/";
-/// Begins the name of the setting that has the `crdt-ttl` of a keyspace, in seconds.
-pub(crate) const CRDT_TTL: &str = "crdt-ttl-s/";
 
 /// The description of a backup. Times are milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,10 +110,9 @@ impl Catalog {
         )
     }
 
-    /// Returns the `crdt-ttl` of a keyspace as a word of its settings.
-    pub(crate) fn crdt_ttl_of(&self, name: &str) -> Option<String> {
-        let seconds = self.settings.get(&format!("{CRDT_TTL}{name}"))?;
-        Some(format!("crdt-ttl-s={seconds}"))
+    /// Returns the settings of a keyspace that are listed among those of the cluster.
+    pub(crate) fn added_of(&self, name: &str) -> AddedSettings {
+        AddedSettings::of(name, |listed| self.settings.get(listed).map(String::as_str))
     }
 
     /// Returns whether all nodes read the [notes](dynamokv_storage::crdt::records) of records.
@@ -158,6 +157,9 @@ pub struct Shard {
     /// The keyspaces in which a counter, set or map expires as a whole, or has done so.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) expiring: BTreeSet<String>,
+    /// The partitions of which too few replicas have answered.
+    #[serde(default, skip_serializing_if = "Gaps::is_empty")]
+    pub(crate) gaps: Gaps,
 }
 
 /// The files that one start of the command has written for a shard.
@@ -206,9 +208,31 @@ impl Manifest {
         self.shards.iter().map(|shard| shard.lost).sum()
     }
 
-    /// Returns whether it has all that the cluster had: it has met no drop, clear or lost key.
+    /// Returns the partitions of which too few replicas have answered.
+    #[doc(hidden)]
+    pub fn gaps(&self) -> Gaps {
+        let mut gaps = Gaps::default();
+        for shard in &self.shards {
+            gaps.merge(&shard.gaps);
+        }
+        gaps
+    }
+
+    pub(crate) fn has_gaps(&self) -> bool {
+        self.shards.iter().any(|shard| !shard.gaps.is_empty())
+    }
+
+    pub(crate) fn has_gaps_in(&self, keyspace: &str) -> bool {
+        let is_linearizable = self.catalog.is_linearizable(keyspace);
+        self.shards
+            .iter()
+            .any(|shard| shard.gaps.affect(is_linearizable))
+    }
+
+    /// Returns whether it has all that the cluster had: it has met no drop, clear or lost key, and
+    /// enough replicas have answered.
     pub fn is_complete(&self) -> bool {
-        self.emptied.is_empty() && self.lost() == 0
+        self.emptied.is_empty() && self.lost() == 0 && !self.has_gaps()
     }
 
     /// Returns whether it is complete, has met no unfinished restore, and has the keyspaces that were
@@ -228,18 +252,24 @@ impl Manifest {
 
     /// Returns whether counters, sets or maps of a keyspace expire as a whole.
     pub(crate) fn has_key_expiry(&self, keyspace: &str) -> bool {
-        self.catalog.crdt_ttl_of(keyspace).is_some()
+        self.catalog.added_of(keyspace).crdt_ttl_s.is_some()
             || self
                 .shards
                 .iter()
                 .any(|shard| shard.expiring.contains(keyspace))
     }
 
-    /// Returns its format. Releases that read only the first would bring expired keys back.
+    /// Returns its format. Releases that read only the first would bring expired keys back, lose
+    /// settings, or take a backup with gaps for complete.
     pub(crate) fn format(&self) -> u64 {
+        if self.has_gaps() {
+            return FORMAT;
+        }
+
         let expiring = self.shards.iter().flat_map(|shard| &shard.expiring);
         let mut names = expiring.chain(self.catalog.keyspaces.keys());
-        match names.any(|name| self.has_key_expiry(name)) {
+        match names.any(|name| self.has_key_expiry(name) || !self.catalog.added_of(name).is_empty())
+        {
             true => FORMAT,
             false => FIRST_FORMAT,
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::monitor_client::MonitorClient;
 use dynamokv_rpc::pb::{self, ClusterSetting, RankedKey, ReadUsageResponse, Traffic};
@@ -81,16 +82,16 @@ struct Sum {
 impl Top {
     fn of(answers: Vec<ReadUsageResponse>, settings: Vec<ClusterSetting>) -> Self {
         let mut sums = BTreeMap::from([("default".to_owned(), Sum::default())]);
-        for setting in settings.into_iter().filter(|setting| setting.set) {
-            let (name, words) = match setting.name.split_once('/') {
-                Some(("keyspace", name)) => (name, setting.value),
-                Some((word @ "crdt-ttl-s", name)) => (name, format!("{word}={}", setting.value)),
-                _ => continue,
+        let listed = settings.iter().map(|of| (&*of.name, &*of.value));
+        let added = AddedSettings::by_keyspace(listed);
+        for setting in settings.iter().filter(|setting| setting.set) {
+            let Some(name) = setting.name.strip_prefix("keyspace/") else {
+                continue;
             };
 
-            let sum = sums.entry(name.to_owned()).or_default();
-            let others = sum.settings.take().unwrap_or_default();
-            sum.settings = Some(format!("{words} {others}").trim().to_owned());
+            let added = added.get(name).copied().unwrap_or_default();
+            let words = format!("{} {added}", setting.value);
+            sums.entry(name.to_owned()).or_default().settings = Some(words.trim().to_owned());
         }
 
         for usage in answers.iter().flat_map(|answer| &answer.keyspaces) {

@@ -135,6 +135,14 @@ pub(super) fn of(
             return Err(Error::refused(reason, UPGRADE));
         }
 
+        let added = backup.catalog.added_of(&old);
+        if !exists && !added.is_empty() && !catalog.reads_notes() {
+            let reason = format!("keyspace {old:?} has `{added}`, which this cluster lacks");
+            let advice =
+                format!("create keyspace {name:?} with other settings first; or {UPGRADE}");
+            return Err(Error::refused(reason, advice));
+        }
+
         let needed = (needs_creation && name != "default").then(KeyspaceSettings::default);
         let creation = saved.or(needed).filter(|_| !exists);
         let must_be_empty = creation.is_some_and(|settings| settings.needs_new_keyspace());
@@ -173,8 +181,8 @@ fn saved_settings(backup: &Manifest, name: &str) -> Result<Option<KeyspaceSettin
 
 /// Returns settings as an admin command has them, with those that a catalog keeps apart.
 fn words(settings: KeyspaceSettings, catalog: &Catalog, name: &str) -> String {
-    let crdt_ttl = catalog.crdt_ttl_of(name).unwrap_or_default();
-    format!("{settings} {crdt_ttl}").trim().to_owned()
+    let added = catalog.added_of(name);
+    format!("{settings} {added}").trim().to_owned()
 }
 
 /// Lowers the quorums to the copies that the cluster keeps.

@@ -4,13 +4,13 @@ use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use dynamokv::api::added_settings::{self, AddedSettings, ZoneQuorum};
 use dynamokv::gossip::KeyspaceSettings;
 
 use super::ConfirmArgs;
 use super::time::time;
 use crate::error::Error;
 use crate::node::Connect;
-use crate::view::Keyspaces;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
@@ -65,6 +65,7 @@ enum Setting {
     Strict,
     LastWriter,
     NonAtomic,
+    NonExclusiveNx,
     ValueBytesMax,
     KeysMax,
     BytesMax,
@@ -111,12 +112,14 @@ pub(crate) struct KeyspaceArgs {
     /// keyspace
     #[arg(long, value_name = "TIME", value_parser = time)]
     ttl_max: Option<Duration>,
-    /// Default number of replicas that must answer a read (R)
-    #[arg(long, value_name = "NUMBER")]
-    read_quorum: Option<NonZeroU32>,
-    /// Default number of replicas that must store a write (W)
-    #[arg(long, value_name = "NUMBER")]
-    write_quorum: Option<NonZeroU32>,
+    /// Default number of replicas that must answer a read (R), or `local` for a majority of those
+    /// in the zone that takes the request
+    #[arg(long, value_name = "QUORUM", value_parser = Quorum::of_reads)]
+    read_quorum: Option<Quorum>,
+    /// Default number of replicas that must store a write (W), `local`, or `each-zone` for a
+    /// majority in every zone
+    #[arg(long, value_name = "QUORUM", value_parser = Quorum::of_writes)]
+    write_quorum: Option<Quorum>,
     /// Use strict quorums: count only the replicas of a key, never stand-ins
     #[arg(long)]
     strict: bool,
@@ -126,6 +129,10 @@ pub(crate) struct KeyspaceArgs {
     /// Let Redis clients use MULTI and RENAME on several keys, which is not atomic
     #[arg(long)]
     non_atomic: bool,
+    /// Let Redis clients use SETNX, and SET with NX or XX, in a keyspace with siblings. Two clients
+    /// can both succeed, so these are no locks
+    #[arg(long)]
+    non_exclusive_nx: bool,
     /// Maximum size of a value in bytes
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u64>,
@@ -141,6 +148,39 @@ pub(crate) struct KeyspaceArgs {
     /// Make the change without asking, even if it makes stored data unusable
     #[arg(short, long)]
     pub(crate) yes: bool,
+}
+
+/// R or W of a keyspace.
+#[derive(Debug, Clone, Copy)]
+enum Quorum {
+    Number(NonZeroU32),
+    Name(ZoneQuorum),
+}
+
+impl Quorum {
+    fn of_reads(text: &str) -> Result<Self, &'static str> {
+        let number = text.parse().map(Self::Number);
+        number.or_else(|_| added_settings::read_quorum(text).map(Self::Name))
+    }
+
+    fn of_writes(text: &str) -> Result<Self, &'static str> {
+        let number = text.parse().map(Self::Number);
+        number.or_else(|_| added_settings::write_quorum(text).map(Self::Name))
+    }
+
+    fn number(self) -> Option<NonZeroU32> {
+        match self {
+            Self::Number(number) => Some(number),
+            Self::Name(_) => None,
+        }
+    }
+
+    fn name(self) -> Option<ZoneQuorum> {
+        match self {
+            Self::Name(name) => Some(name),
+            Self::Number(_) => None,
+        }
+    }
 }
 
 fn quota(text: &str) -> Result<NonZeroU64, &'static str> {
@@ -159,19 +199,25 @@ pub(crate) enum KeyspaceKind {
 impl KeyspaceArgs {
     /// Returns all settings as a node takes them.
     pub(crate) fn words(&self) -> String {
-        let settings = self.settings();
-        match self.crdt_ttl {
-            Some(ttl) => format!("{settings} {}={}", Keyspaces::CRDT_TTL, ttl.as_secs()),
-            None => settings.to_string(),
-        }
+        let words = format!("{} {}", self.settings(), self.added());
+        words.trim().to_owned()
+    }
+
+    pub(crate) fn added(&self) -> AddedSettings {
+        let mut added = AddedSettings::default();
+        added.crdt_ttl_s = self.crdt_ttl.map(|ttl| ttl.as_secs());
+        added.non_exclusive_nx = self.non_exclusive_nx;
+        added.read_quorum = self.read_quorum.and_then(Quorum::name);
+        added.write_quorum = self.write_quorum.and_then(Quorum::name);
+        added
     }
 
     pub(crate) fn settings(&self) -> KeyspaceSettings {
         let mut settings = KeyspaceSettings::default();
         settings.linearizable = self.kind == Some(KeyspaceKind::Linearizable);
         settings.ttl_s = self.ttl.map(|ttl| ttl.as_secs());
-        settings.read_quorum = self.read_quorum;
-        settings.write_quorum = self.write_quorum;
+        settings.read_quorum = self.read_quorum.and_then(Quorum::number);
+        settings.write_quorum = self.write_quorum.and_then(Quorum::number);
         settings.strict = self.strict;
         settings.last_writer = self.last_writer;
         settings.non_atomic = self.non_atomic;

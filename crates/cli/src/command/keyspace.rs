@@ -1,12 +1,16 @@
 //! Shows and changes the settings of keyspaces.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::added_settings::{AddedSettings, ZoneQuorum, name_in};
+use dynamokv::gossip::{Feature, KeyspaceSettings};
 use dynamokv::storage::Keyspace;
-use dynamokv_rpc::pb::{SettingChange, SettingsResponse};
+use dynamokv_rpc::pb::{Member, SettingChange, SettingsResponse};
 
-use super::keyspace_state::{CHECK, COUNT_MAX, count_within, records, settings_of, size};
+use super::keyspace_state::{
+    CHECK, COUNT_MAX, added_of, count_within, records, settings_of, size, value_of,
+};
 use super::order;
 use super::transfers::POLL;
 use super::{drop_keyspace, late_keys, printed};
@@ -121,6 +125,7 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
     let replaced = shown.find_map(|setting| setting.replaced.as_ref()?.parse().ok());
     let before = replaced.or(created_with(&known, &args.name));
     let after = settings_of(&answer, &args.name).unwrap_or_default();
+    let added = added_of(&answer, &args.name);
 
     if is_set {
         if before.is_none() {
@@ -129,11 +134,12 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
                 args.name
             ));
         }
-        let mut removed = taken_away(&before.unwrap_or_default(), &after);
-        if let Some(ttl_s) = omitted_crdt_ttl(args, &known) {
-            removed.push(format!("`{}={ttl_s}`", Keyspaces::CRDT_TTL));
-        }
-        for setting in removed {
+        let had = format!(
+            "{} {}",
+            before.unwrap_or_default(),
+            added_of(&known, &args.name)
+        );
+        for setting in taken_away(&had, &format!("{after} {added}")) {
             note(&format!(
                 "warning: {setting} is removed; `dynamokv keyspace update` changes only the \
                  settings that you pass"
@@ -141,7 +147,7 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
         }
     }
 
-    if after.ttl_s.is_some() && Keyspaces::crdt_ttls(&answer).contains_key(&args.name) {
+    if after.ttl_s.is_some() && added.crdt_ttl_s.is_some() {
         note(
             "warning: with --ttl, members and fields also expire one by one, and \
              additions to counters are refused; --crdt-ttl alone lets whole keys expire",
@@ -150,6 +156,10 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
 
     if before.is_some() && args.crdt_ttl.is_some() {
         note("existing counters, sets and maps get this TTL with their next write, or by `expire`");
+    }
+
+    if let Some(reason) = futile_quorums(args.added(), &known, &members) {
+        note(&format!("warning: {reason}"));
     }
 
     // A member that is merely slow can be skipped too, which needs no warning.
@@ -187,9 +197,9 @@ fn command_for(
     }
 
     // An earlier release would call the command malformed.
-    let knows_format_9 = known.settings.iter().any(|known| known.name == "format-9");
-    if args.crdt_ttl.is_some() && !knows_format_9 {
-        let message = format!("--crdt-ttl: {address} runs an older release without this setting");
+    let added = args.added();
+    if !added.is_empty() && value_of(known, "format-9").is_none() {
+        let message = format!("{address} runs an older release without `{added}`");
         return Err(Error::Refused(message)
             .with_hint("upgrade all nodes, then run `dynamokv settings format-9=on`"));
     }
@@ -207,17 +217,42 @@ fn command_for(
             Err(Error::Failed(message)
                 .with_hint("upgrade the node, or name all settings to `dynamokv keyspace set`"))
         }
-        (Change::Set, _) if omitted_crdt_ttl(args, known).is_some() => {
-            Ok(format!("{words} -{}", Keyspaces::CRDT_TTL))
+        (Change::Create, false) => Ok(words),
+        (Change::Set, _) => {
+            // The node keeps each added setting that a command does not name.
+            let had = added_of(known, &args.name);
+            let removals = had.names().map(|name| format!("-{name} "));
+            Ok(removals.chain([words]).collect())
         }
-        (Change::Create | Change::Set, _) => Ok(words),
     }
 }
 
-/// Returns the seconds of a `--crdt-ttl` that the keyspace has, and that the command does not name.
-fn omitted_crdt_ttl(args: &KeyspaceArgs, known: &SettingsResponse) -> Option<u64> {
-    let ttl_s = Keyspaces::crdt_ttls(known).remove(&args.name);
-    ttl_s.filter(|_| args.crdt_ttl.is_none())
+/// Returns why the quorums by name that a command sets gain nothing with the present zones.
+fn futile_quorums(
+    added: AddedSettings,
+    known: &SettingsResponse,
+    members: &[Member],
+) -> Option<String> {
+    let name = added.read_quorum.or(added.write_quorum)?;
+    let serving = members
+        .iter()
+        .filter(|member| member.in_ring || member.in_next_ring);
+    let zones = BTreeSet::from_iter(serving.map(|member| &member.zone)).len();
+    if zones <= 1 {
+        return Some(format!(
+            "all members are in one zone, so `{name}` is a majority of all replicas; \
+             `dynamokv set-place` gives a member the zone of its site"
+        ));
+    }
+
+    let replicas: usize = value_of(known, Feature::Replicas.name())?.parse().ok()?;
+    (name == ZoneQuorum::Local && replicas < 2 * zones).then(|| {
+        format!(
+            "`local` waits for another zone where a zone has fewer than two replicas of a key; \
+             {zones} zones need {} replicas, and the cluster keeps {replicas}",
+            2 * zones
+        )
+    })
 }
 
 /// Returns the settings of a keyspace that is created, and is not being dropped.
@@ -238,12 +273,13 @@ pub(super) async fn create_linearizable(connect: &Connect, keyspace: &str) -> Re
     Ok(())
 }
 
-/// Returns the settings that are set only before a change, with their values.
-fn taken_away(before: &KeyspaceSettings, after: &KeyspaceSettings) -> Vec<String> {
-    let before = before.to_string();
-    let after = after.to_string();
-    let name = |word: &str| word.split('=').next().map(str::to_owned);
-    let stays = |word: &str| after.split(' ').any(|other| name(other) == name(word));
+/// Returns the words of the settings that are set only before a change.
+fn taken_away(before: &str, after: &str) -> Vec<String> {
+    let stays = |word: &str| {
+        after
+            .split(' ')
+            .any(|other| name_in(other) == name_in(word))
+    };
     let gone = before
         .split_whitespace()
         .filter(|word| !stays(word) && *word != "pending");
@@ -317,12 +353,11 @@ async fn created(
 fn only(mut answer: SettingsResponse, keyspace: &str) -> SettingsResponse {
     let names = [
         KeyspaceSettings::name_of(keyspace),
-        format!("{}/{keyspace}", Keyspaces::CRDT_TTL),
         late_keys::name_of(keyspace),
     ];
-    answer
-        .settings
-        .retain(|setting| names.contains(&setting.name));
+    answer.settings.retain(|setting| {
+        names.contains(&setting.name) || AddedSettings::keyspace_of(&setting.name) == Some(keyspace)
+    });
     answer
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dynamokv::api::added_settings::AddedSettings;
 use dynamokv::gossip::{ClusterSettings, KEY_SETTINGS, KeyspaceSettings};
 use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, Member, SettingsResponse};
 
@@ -16,8 +17,16 @@ pub(super) const COUNT_MAX: Duration = Duration::from_millis(500);
 
 pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<KeyspaceSettings> {
     let name = KeyspaceSettings::name_of(keyspace);
+    value_of(answer, &name)?.parse().ok()
+}
+
+pub(super) fn added_of(answer: &SettingsResponse, keyspace: &str) -> AddedSettings {
+    AddedSettings::of(keyspace, |name| value_of(answer, name))
+}
+
+pub(super) fn value_of<'a>(answer: &'a SettingsResponse, name: &str) -> Option<&'a str> {
     let known = answer.settings.iter().find(|known| known.name == name)?;
-    known.value.parse().ok()
+    Some(&known.value)
 }
 
 /// Returns the cluster settings that the live members gossip.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use dynamokv::api::added_settings::{AddedSettings, ZoneQuorum};
 use dynamokv::gossip::{KEY_USAGE, KeyspaceSettings, UsageReport};
 use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
@@ -34,10 +35,15 @@ struct Keyspace {
     crdt_ttl_s: Option<u64>,
     read_quorum: Option<u32>,
     write_quorum: Option<u32>,
+    /// R, if it has a name instead of a number.
+    read_quorum_name: Option<&'static str>,
+    /// W, likewise.
+    write_quorum_name: Option<&'static str>,
     strict: bool,
     last_writer: bool,
     linearizable: bool,
     non_atomic: bool,
+    non_exclusive_nx: bool,
     /// Whether the keyspace is being created.
     pending: bool,
     value_bytes_max: Option<u64>,
@@ -59,26 +65,16 @@ struct Keyspace {
 }
 
 impl Keyspaces {
-    /// The word for `--crdt-ttl` in commands. Nodes show it as the setting `crdt-ttl-s/KEYSPACE`.
-    pub(crate) const CRDT_TTL: &str = "crdt-ttl-s";
-
-    /// Returns the seconds of `--crdt-ttl`, by keyspace.
-    pub(crate) fn crdt_ttls(answer: &SettingsResponse) -> BTreeMap<String, u64> {
-        let ttls = answer.settings.iter().filter_map(|setting| {
-            let (Self::CRDT_TTL, keyspace) = setting.name.split_once('/')? else {
-                return None;
-            };
-            Some((keyspace.to_owned(), setting.value.parse().ok()?))
-        });
-        ttls.collect()
-    }
-
     /// Unreadable settings, of a later release, are left out.
     pub(crate) fn new(answer: SettingsResponse, members: &[Member]) -> Self {
-        let crdt_ttls = Self::crdt_ttls(&answer);
-        let shown = answer.settings.into_iter().filter_map(|setting| {
+        let listed = answer.settings.iter().map(|of| (&*of.name, &*of.value));
+        let added = AddedSettings::by_keyspace(listed);
+
+        let shown = answer.settings.iter().filter_map(|setting| {
             let settings: KeyspaceSettings = setting.value.parse().ok()?;
             let name = KeyspaceSettings::keyspace_of(&setting.name)?;
+            let added = added.get(name).copied().unwrap_or_default();
+
             let reports = members
                 .iter()
                 .filter(|member| member.live)
@@ -97,7 +93,7 @@ impl Keyspaces {
                 estimated: false,
                 ttl_s: settings.ttl_s,
                 ttl_max_s: settings.ttl_max_s.map(Into::into),
-                crdt_ttl_s: crdt_ttls.get(name).copied(),
+                crdt_ttl_s: added.crdt_ttl_s,
                 keys_max: settings.keys_max.map(Into::into),
                 bytes_max: settings.bytes_max.map(Into::into),
                 requests_per_second: settings.requests_per_second.map(Into::into),
@@ -105,15 +101,18 @@ impl Keyspaces {
                 bytes,
                 read_quorum: settings.read_quorum.map(Into::into),
                 write_quorum: settings.write_quorum.map(Into::into),
+                read_quorum_name: added.read_quorum.map(ZoneQuorum::as_str),
+                write_quorum_name: added.write_quorum.map(ZoneQuorum::as_str),
                 strict: settings.strict,
                 last_writer: settings.last_writer,
                 linearizable: settings.linearizable,
                 non_atomic: settings.non_atomic,
+                non_exclusive_nx: added.non_exclusive_nx,
                 pending: settings.pending,
                 value_bytes_max: settings.value_bytes_max,
                 dropped: settings.dropped,
                 waits_for_names: names_of(members, &setting.unaware),
-                waits_for: setting.unaware,
+                waits_for: setting.unaware.clone(),
             })
         });
 
@@ -184,6 +183,8 @@ impl Keyspace {
             }),
             self.non_atomic
                 .then(|| "Redis transactions may be non-atomic".to_owned()),
+            self.non_exclusive_nx
+                .then(|| "SET NX may succeed for several clients".to_owned()),
         ];
         limits.into_iter().flatten().collect()
     }
@@ -214,9 +215,10 @@ impl View for Keyspaces {
                 Some(value) => ink.cell(Tone::Plain, value),
                 None => ink.cell(Tone::Dim, "default"),
             };
-            let quorum = |quorum: Option<u32>| {
-                let majority = keyspace.linearizable.then(|| "majority".to_owned());
-                set(quorum.map(|quorum| quorum.to_string()).or(majority))
+            let quorum = |number: Option<u32>, name: Option<&str>| {
+                let name = name.or(keyspace.linearizable.then_some("majority"));
+                let number = number.map(|number| number.to_string());
+                set(number.or(name.map(str::to_owned)))
             };
             let stand_ins = if keyspace.strict || keyspace.linearizable {
                 "no"
@@ -237,8 +239,8 @@ impl View for Keyspaces {
                     Some(ttl_s) => ink.cell(Tone::Plain, span(ttl_s * 1_000)),
                     None => ink.cell(Tone::Dim, "never"),
                 },
-                quorum(keyspace.read_quorum),
-                quorum(keyspace.write_quorum),
+                quorum(keyspace.read_quorum, keyspace.read_quorum_name),
+                quorum(keyspace.write_quorum, keyspace.write_quorum_name),
                 ink.cell(Tone::Plain, stand_ins),
                 ink.cell(Tone::Plain, values),
                 set(keyspace.value_bytes_max.map(bytes)),

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use dynamokv_api::added_settings::AddedSettings;
+use dynamokv_coordinator::quorum::zones::ZoneQuorum;
+use dynamokv_coordinator::zone_quorums::ZoneQuorums;
 use dynamokv_coordinator::{Error, PutRequest, Terms};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{DEFAULT_KEYSPACE, Error as StorageError, Keyspace, State, keep_last_write};
@@ -30,7 +33,7 @@ pub(crate) struct Table {
     has_linearizable: bool,
     serves_linearizable: bool,
     has_pending: bool,
-    has_crdt_ttl: bool,
+    has_added: bool,
 }
 
 /// What the cluster has decided about a name.
@@ -40,8 +43,8 @@ pub(crate) struct Defined {
     pub(crate) keyspace: Keyspace,
     /// `None` if it was dropped, or never created.
     pub(crate) settings: Option<KeyspaceSettings>,
-    /// The seconds for which a counter, set or map outlives its last write.
-    pub(crate) crdt_ttl_s: Option<u64>,
+    /// The settings that [`KeyspaceSettings`] has no field for.
+    pub(crate) added: AddedSettings,
     /// The version of its entry in the catalog.
     pub(crate) version: u64,
     /// Whether the keyspace has opened without some members, and keeps the incarnation before for
@@ -75,12 +78,13 @@ impl Table {
         self.by_name.values().filter_map(|defined| defined.late())
     }
 
-    /// Returns [`Defined::crdt_ttl_s`]. It needs no look-up if no keyspace has the setting.
-    pub(crate) fn crdt_ttl_s(&self, name: &str) -> Option<u64> {
-        if !self.has_crdt_ttl {
-            return None;
+    /// Returns [`Defined::added`]. It needs no look-up if no keyspace has such a setting.
+    pub(crate) fn added(&self, name: &str) -> AddedSettings {
+        if !self.has_added {
+            return AddedSettings::default();
         }
-        self.by_name.get(name)?.crdt_ttl_s
+        let defined = self.by_name.get(name);
+        defined.map(|defined| defined.added).unwrap_or_default()
     }
 
     /// Returns whether the data of this incarnation is to be deleted.
@@ -114,7 +118,7 @@ impl Keyspaces {
             table.serves_linearizable,
             table.has_pending,
         ] = found;
-        table.has_crdt_ttl = table.by_name.values().any(|of| of.crdt_ttl_s.is_some());
+        table.has_added = table.by_name.values().any(|of| !of.added.is_empty());
         self.0.store(Arc::new(table));
     }
 
@@ -206,9 +210,22 @@ impl Keyspaces {
         self.find(keyspace).1
     }
 
-    /// See [`Table::crdt_ttl_s`].
-    pub(crate) fn crdt_ttl_s(&self, name: &str) -> Option<u64> {
-        self.0.load().crdt_ttl_s(name)
+    /// See [`Table::added`].
+    pub(crate) fn added(&self, name: &str) -> AddedSettings {
+        self.0.load().added(name)
+    }
+
+    /// Returns whether R of a keyspace is `local`.
+    pub(crate) fn reads_locally(&self, keyspace: &Keyspace) -> bool {
+        self.of_reads(keyspace.as_str()) == Some(ZoneQuorum::Local)
+    }
+
+    /// Returns whether R or W of any keyspace is `local`. O(keyspaces).
+    pub(crate) fn has_local(&self) -> bool {
+        self.0.load().by_name.values().any(|defined| {
+            let quorums = [defined.added.read_quorum, defined.added.write_quorum];
+            quorums.contains(&Some(ZoneQuorum::Local))
+        })
     }
 
     /// See [`Table::has_ended`].
@@ -219,6 +236,16 @@ impl Keyspaces {
     /// Returns whether clients use a later incarnation: this one has ended, or has late keys.
     pub(crate) fn is_superseded(&self, keyspace: &Keyspace) -> bool {
         self.find(keyspace).0.is_lt()
+    }
+}
+
+impl ZoneQuorums for Keyspaces {
+    fn of_reads(&self, keyspace: &str) -> Option<ZoneQuorum> {
+        self.added(keyspace).read_quorum
+    }
+
+    fn of_writes(&self, keyspace: &str) -> Option<ZoneQuorum> {
+        self.added(keyspace).write_quorum
     }
 }
 

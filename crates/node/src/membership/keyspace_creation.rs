@@ -319,7 +319,7 @@ async fn finish(
                 let keeps_late_keys = defined.keeps_late_keys || in_next_incarnation && is_switched;
                 let opened = KeyspaceEntry {
                     settings: &settings.to_string(),
-                    crdt_ttl_s: None,
+                    added: defined.added,
                     keeps_late_keys,
                 };
                 Next {

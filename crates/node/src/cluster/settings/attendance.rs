@@ -2,6 +2,8 @@
 //!
 //! Fewer than W members can be skipped. A write with W copies then has one on another member, which
 //! finds it; and those that are skipped cannot acknowledge such a write among themselves.
+//!
+//! W is that of the nodes. A name that is not created has no quorum of its own, such as `local`.
 
 use std::collections::BTreeSet;
 

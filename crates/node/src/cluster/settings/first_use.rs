@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_api::{Failure, NodeId};
 use dynamokv_coordinator::{Error, ErrorKind};
 use dynamokv_gossip::KeyspaceSettings;
@@ -52,6 +53,14 @@ pub(crate) fn has_keys(node: NodeId, keyspace: &str) -> Error {
 /// Returns whether this is the keyspace of a database, and it is not created yet.
 pub(crate) fn is_due(keyspaces: &Keyspaces, keyspace: &Keyspace) -> bool {
     database_number(keyspace.as_str()).is_some() && !keyspaces.is_created(keyspace.as_str())
+}
+
+/// Returns whether Redis clients may use a keyspace if it keeps siblings. That of a database never
+/// gives up agreement by a forgotten `--kind`: it needs a setting that shows the intent.
+pub(crate) fn may_keep_siblings(keyspace: &str, added: AddedSettings) -> bool {
+    database_number(keyspace).is_none()
+        || added.non_exclusive_nx
+        || added.read_quorum.or(added.write_quorum).is_some()
 }
 
 /// Returns whether a keyspace has the name of a database from 1 to 15, and was created by a release

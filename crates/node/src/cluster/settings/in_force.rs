@@ -120,7 +120,7 @@ impl InForce {
 
     /// Returns for how long a counter, set or map outlives its last write, in any incarnation.
     pub(crate) fn crdt_ttl(&self, keyspace: &Keyspace) -> Option<Duration> {
-        let ttl_s = self.keyspaces.crdt_ttl_s(keyspace.as_str());
+        let ttl_s = self.keyspaces.added(keyspace.as_str()).crdt_ttl_s;
         ttl_s.map(Duration::from_secs)
     }
 
@@ -304,7 +304,7 @@ fn defined_by(name: &str, entry: &Entry) -> Option<Defined> {
     Some(Defined {
         keyspace: Keyspace::new(name).ok()?.in_incarnation(entry.rank),
         settings: settings_in(entry).filter(|settings| settings.dropped.is_none()),
-        crdt_ttl_s: stored.crdt_ttl_s,
+        added: stored.added,
         version: entry.version,
         keeps_late_keys: stored.keeps_late_keys,
     })

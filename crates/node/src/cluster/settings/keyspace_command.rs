@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_redis::database_number;
 use dynamokv_rpc::AdminError;
 
 /// A command for a keyspace, with the text of its settings.
@@ -58,6 +59,16 @@ impl<'a> KeyspaceCommand<'a> {
             (Self::Create(_) | Self::Replace(_), Some(before)) if before.pending => refused(
                 "is being created; `dynamokv keyspace list` shows what that waits for, and a drop cancels it",
             ),
+            (Self::Create(_), Some(before))
+                if before.linearizable && database_number(name).is_some() =>
+            {
+                refused(
+                    "exists already and is linearizable, as the first write of a Redis client makes \
+                     it. `dynamokv keyspace update` keeps that kind. For another kind, stop the \
+                     clients, delete its keys by `dynamokv keyspace drop`, and create it again; or \
+                     name another keyspace in `redis-databases`",
+                )
+            }
             (Self::Create(_) | Self::Replace(_), Some(before)) if before.dropped.is_none() => {
                 refused("exists already; change it with `dynamokv keyspace update`")
             }

@@ -7,9 +7,9 @@
 
 use std::fmt;
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_gossip::KeyspaceSettings;
 
-use super::crdt_ttl;
 use crate::cluster::catalog::Entry;
 
 const LATE_KEYS: &str = " late-keys";
@@ -18,8 +18,8 @@ const LATE_KEYS: &str = " late-keys";
 pub(crate) struct KeyspaceEntry<'a> {
     /// The text of the [`KeyspaceSettings`].
     pub(crate) settings: &'a str,
-    /// Needs the switch `format-9`.
-    pub(crate) crdt_ttl_s: Option<u64>,
+    /// They need the switch `format-9`.
+    pub(crate) added: AddedSettings,
     /// Needs the switch `absent-members`.
     pub(crate) keeps_late_keys: bool,
 }
@@ -28,13 +28,18 @@ impl<'a> KeyspaceEntry<'a> {
     pub(super) fn of(entry: &'a Entry) -> Option<Self> {
         let value = entry.value.as_deref()?;
         let unmarked = value.strip_suffix(LATE_KEYS);
-        let text = unmarked.unwrap_or(value);
 
-        let last = text.rsplit_once(' ');
-        let ttl = last.filter(|(_, word)| word.starts_with(crdt_ttl::NAME));
+        let mut settings = unmarked.unwrap_or(value);
+        let mut added = AddedSettings::default();
+        while let Some((rest, word)) = settings.rsplit_once(' ')
+            && added.apply(word) != Ok(false)
+        {
+            settings = rest;
+        }
+
         Some(Self {
-            settings: ttl.map_or(text, |(settings, _)| settings),
-            crdt_ttl_s: ttl.and_then(|(_, word)| crdt_ttl::seconds_in(word)),
+            settings,
+            added,
             keeps_late_keys: unmarked.is_some(),
         })
     }
@@ -43,8 +48,8 @@ impl<'a> KeyspaceEntry<'a> {
 impl fmt::Display for KeyspaceEntry<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.settings)?;
-        if let Some(ttl_s) = self.crdt_ttl_s {
-            write!(f, " {}={ttl_s}", crdt_ttl::NAME)?;
+        if !self.added.is_empty() {
+            write!(f, " {}", self.added)?;
         }
         f.write_str(if self.keeps_late_keys { LATE_KEYS } else { "" })
     }

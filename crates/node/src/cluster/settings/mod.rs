@@ -13,10 +13,10 @@
 //! All that serves a cluster without the catalog is in [`gossiped`].
 
 pub(crate) mod added;
+mod added_words;
 pub(crate) mod attendance;
 pub(crate) mod backups;
 pub(crate) mod commands;
-pub(crate) mod crdt_ttl;
 pub(crate) mod dry_run;
 mod error;
 mod features;

@@ -10,7 +10,7 @@ use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
 use super::added::{ABSENT_MEMBERS, FORMAT_9, missing_before};
-use super::crdt_ttl;
+use super::added_words;
 use super::error::{invalid, refusal};
 use super::keyspace_command::KeyspaceCommand;
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
@@ -136,8 +136,8 @@ fn next_keyspace(
 ) -> Result<Option<Next>, AdminError> {
     Keyspace::new(keyspace).map_err(invalid)?;
     let stored = KeyspaceEntry::of(entry).unwrap_or_default();
-    let mut crdt_ttl_s = value.and(stored.crdt_ttl_s);
-    let others = value.map(|value| crdt_ttl::take(value, &mut crdt_ttl_s));
+    let mut added = value.map(|_| stored.added).unwrap_or_default();
+    let others = value.map(|value| added_words::take(value, &mut added));
     let others = others.transpose()?;
     let command = KeyspaceCommand::of(others.as_deref());
 
@@ -186,15 +186,15 @@ fn next_keyspace(
 
     let value = command.value(keyspace, before)?;
     let value = check(value.as_deref())?;
-    if value == before.map(|before| before.to_string()) && crdt_ttl_s == stored.crdt_ttl_s {
+    if value == before.map(|before| before.to_string()) && added == stored.added {
         return Ok(None);
     }
 
-    if let Some(settings) = crdt_ttl_s.and(value.as_ref()) {
-        crdt_ttl::check(&settings.parse().map_err(refusal)?)?;
-        if !assumed.is_on(base, FORMAT_9) {
-            return Err(crdt_ttl::switched_off());
-        }
+    if let Some(settings) = &value {
+        added_words::check(&added, &settings.parse().map_err(refusal)?)?;
+    }
+    if !assumed.is_on(base, FORMAT_9) {
+        added_words::refuse_any(&added)?;
     }
 
     let created = || base.keyspaces.table().created().count();
@@ -213,7 +213,7 @@ fn next_keyspace(
 
     let next = value.as_deref().map(|settings| KeyspaceEntry {
         settings,
-        crdt_ttl_s,
+        added,
         keeps_late_keys: stored.keeps_late_keys || replaces,
     });
     Ok(Some(Next {

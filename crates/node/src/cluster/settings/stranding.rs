@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_gossip::{ClusterSettings, Feature, KeyspaceSettings};
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::DEFAULT_KEYSPACE;
 
 use super::Metadata;
 use super::dry_run::DryRun;
+use super::first_use::may_keep_siblings;
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{Name, ON};
 use super::rules::Change;
@@ -33,16 +35,19 @@ pub(crate) enum Obstacle {
     Ttl,
     /// Concerns counters, sets and maps that have their expiry from the keyspace.
     NoCrdtTtl,
+    /// Concerns counters, sets and maps in the keyspace of a Redis database.
+    NoRedis,
 }
 
 impl Obstacle {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::NotCreated,
         Self::ItemsOff,
         Self::LastWriter,
         Self::OneValue,
         Self::Ttl,
         Self::NoCrdtTtl,
+        Self::NoRedis,
     ];
 
     fn holds(self, cluster: Switches, name: &str, keyspace: OfKeyspace) -> bool {
@@ -56,7 +61,8 @@ impl Obstacle {
                 settings.is_some_and(|settings| settings.last_writer)
             }
             Self::Ttl => settings.is_some_and(|settings| settings.ttl_s.is_some()),
-            Self::NoCrdtTtl => !keyspace.has_crdt_ttl,
+            Self::NoCrdtTtl => keyspace.added.crdt_ttl_s.is_none(),
+            Self::NoRedis => !may_keep_siblings(name, keyspace.added),
         }
     }
 
@@ -87,6 +93,10 @@ impl Obstacle {
                 "has counters, sets or maps, which keep their expiry without --crdt-ttl, while writes \
                  no longer extend it; set a long --crdt-ttl instead, or persist each key afterwards"
             }
+            Self::NoRedis => {
+                "has data that Redis clients can use only with a quorum by name or \
+                 --non-exclusive-nx; keep one of these"
+            }
         }
     }
 }
@@ -103,7 +113,7 @@ struct Switches {
 struct OfKeyspace {
     /// `None` if it is not created.
     settings: Option<KeyspaceSettings>,
-    has_crdt_ttl: bool,
+    added: AddedSettings,
 }
 
 /// The settings before and after a command.
@@ -151,11 +161,9 @@ impl Forecast {
                         forecast.emptied.insert(keyspace.to_owned());
                     }
 
-                    let has_crdt_ttl =
-                        KeyspaceEntry::of(&entry).is_some_and(|of| of.crdt_ttl_s.is_some());
                     let after = OfKeyspace {
                         settings,
-                        has_crdt_ttl,
+                        added: KeyspaceEntry::of(&entry).unwrap_or_default().added,
                     };
                     forecast.changed.insert(keyspace.to_owned(), after);
                 }
@@ -181,7 +189,7 @@ impl Forecast {
 
         let before = OfKeyspace {
             settings: self.table.by_name.get(name).and_then(|of| of.settings),
-            has_crdt_ttl: self.table.crdt_ttl_s(name).is_some(),
+            added: self.table.added(name),
         };
         let after = self.changed.get(name).copied().unwrap_or(before);
         let is_new = |obstacle: &Obstacle| {

@@ -12,7 +12,7 @@ use super::admin_format::names;
 use crate::cluster::settings::added::ADDED;
 use crate::cluster::settings::names::{DENIED, Name};
 use crate::cluster::settings::rules::Change;
-use crate::cluster::settings::{COMMAND_WAIT, commands, crdt_ttl, dry_run, names};
+use crate::cluster::settings::{COMMAND_WAIT, commands, dry_run, names};
 use crate::requests::data_path::DataPath;
 use crate::requests::keys;
 
@@ -104,10 +104,9 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         };
         settings.push(with_usage(core, keyspace, setting));
 
-        if let Some(ttl_s) = table.crdt_ttl_s(name) {
-            let meaning = "seconds after their last write at which the counters, sets and maps of \
-                a keyspace expire: see `dynamokv keyspace`";
-            settings.push(set(format!("{}/{name}", crdt_ttl::NAME), ttl_s, meaning));
+        for (listed, value) in table.added(name).listed(name) {
+            let meaning = "one setting of a keyspace: see `dynamokv keyspace`";
+            settings.push(set(listed, value, meaning));
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_gossip::{ClusterSettings, Feature};
 use dynamokv_rpc::AdminError;
 
@@ -16,7 +17,7 @@ use crate::cluster::settings::error::{invalid, refusal};
 use crate::cluster::settings::keyspace_command::KeyspaceCommand;
 use crate::cluster::settings::names::{Name, ON};
 use crate::cluster::settings::rules::Change;
-use crate::cluster::settings::{crdt_ttl, failed};
+use crate::cluster::settings::{added_words, failed};
 
 impl Gossiped<'_> {
     /// Changes the record. Returns `None` if the catalog has replaced it. The proposer only keeps
@@ -84,12 +85,14 @@ impl Gossiped<'_> {
         let mut values = Vec::new();
         for &Change { name, value } in changes {
             let value = match Name::of(name) {
-                Name::Keyspace(_) if value.is_some_and(|value| value.contains(crdt_ttl::NAME)) => {
-                    return Err(crdt_ttl::switched_off());
-                }
                 Name::Keyspace(keyspace) => {
+                    let mut added = AddedSettings::default();
+                    let others = value.map(|value| added_words::take(value, &mut added));
+                    let others = others.transpose()?;
+                    added_words::refuse_any(&added)?;
+
                     let before = known.get(name).and_then(|text| text.parse().ok());
-                    KeyspaceCommand::of(value).value(keyspace, before)?
+                    KeyspaceCommand::of(others.as_deref()).value(keyspace, before)?
                 }
                 Name::Certificate(_) | Name::Token(_) => {
                     let reason = format!("{name}: needs `dynamokv settings catalog=on`");

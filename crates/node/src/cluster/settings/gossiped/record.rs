@@ -6,6 +6,7 @@
 //! Invariant: a record is durable before this node applies or gossips it. Other members take the
 //! gossiped record as a promise, which must outlast a restart.
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_gossip::{ClusterSettings, Feature, Gossip};
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore};
@@ -115,7 +116,7 @@ fn apply(base: &Base, metadata: &Metadata, record: &ClusterSettings) {
         Some(Defined {
             keyspace: Keyspace::new(&name).ok()?,
             settings: Some(settings),
-            crdt_ttl_s: None,
+            added: AddedSettings::default(),
             version: 0,
             keeps_late_keys: false,
         })
