@@ -11,6 +11,8 @@ pub struct GainedPartition {
     partition: PartitionId,
     sources: Vec<NodeId>,
     needed: usize,
+    /// A near owner that is read before the sources, but does not count as one.
+    pub(crate) optional: Option<NodeId>,
 }
 
 impl GainedPartition {
@@ -21,6 +23,7 @@ impl GainedPartition {
             partition,
             sources: vec![replaced],
             needed: 1,
+            optional: None,
         }
     }
 
@@ -42,6 +45,7 @@ impl GainedPartition {
             partition,
             sources,
             needed,
+            optional: None,
         }
     }
 
@@ -73,7 +77,20 @@ impl GainedPartition {
             partition,
             needed: dropped.len(),
             sources: dropped,
+            optional: None,
         })
+    }
+
+    /// Prefers the sources among the `near` owners. If none is a source, the first one is read in
+    /// addition, unless it fails. The far sources then need to send only what it lacked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn beginning_with(mut self, near: &[NodeId]) -> Self {
+        self.sources.sort_by_key(|source| !near.contains(source));
+        if !self.sources.iter().any(|source| near.contains(source)) {
+            self.optional = near.first().copied();
+        }
+        self
     }
 
     /// The partition.

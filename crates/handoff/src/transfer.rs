@@ -99,6 +99,10 @@ impl From<Page> for StoredPage {
 /// Greatest number of partitions in one page.
 const PARTITIONS_PER_PAGE_MAX: usize = 1_024;
 
+/// Failures in a row after which a node is no optional source of any partition. Otherwise a node
+/// that does not answer would cost a timeout for each one.
+const OPTIONAL_FAILURES_MAX: u32 = 4;
+
 /// Progress of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
@@ -164,6 +168,8 @@ pub struct Transfer {
     /// Number of partitions in the next fetch: as many as the last page had, or twice as many if
     /// they all fitted.
     partitions_per_page: usize,
+    /// Failures in a row of each node as an optional source.
+    optional_failures: BTreeMap<NodeId, u32>,
     progress: Progress,
     rate: Rate,
 }
@@ -180,6 +186,8 @@ struct Range {
 #[derive(Debug)]
 struct Source {
     node: NodeId,
+    /// Whether the source only saves traffic: it does not count, and is dropped when it fails.
+    is_optional: bool,
     after: Option<ObjectKey>,
     complete: bool,
     items: u64,
@@ -200,6 +208,7 @@ impl Range {
     fn new(gain: &GainedPartition) -> Self {
         let source = |node: &NodeId| Source {
             node: *node,
+            is_optional: gain.optional == Some(*node),
             after: None,
             complete: false,
             items: 0,
@@ -207,11 +216,19 @@ impl Range {
             failures: 0,
             due: None,
         };
+        let nodes = gain.optional.iter().chain(gain.sources());
         Self {
-            sources: gain.sources().iter().map(source).collect(),
+            sources: nodes.map(source).collect(),
             needed: gain.needed(),
             under_way: None,
         }
+    }
+
+    /// Drops `node` if it is an optional source with pages left. Returns whether it was.
+    fn drop_optional(&mut self, node: NodeId) -> bool {
+        let goes =
+            |source: &mut Source| source.node == node && source.is_optional && !source.complete;
+        self.sources.extract_if(.., goes).count() > 0
     }
 
     fn incomplete(&self) -> impl Iterator<Item = &Source> {
@@ -258,6 +275,7 @@ impl Transfer {
             waiting,
             fetched_together: BTreeMap::new(),
             partitions_per_page: 1,
+            optional_failures: BTreeMap::new(),
             progress,
             rate: Rate::default(),
         }
@@ -278,6 +296,7 @@ impl Transfer {
             };
             match position {
                 Position::After(key) => source.after = Some(key.clone()),
+                Position::Complete if source.is_optional => source.complete = true,
                 Position::Complete => {
                     source.complete = true;
                     range.needed = range.needed.saturating_sub(1);
@@ -439,6 +458,7 @@ impl Transfer {
             had.len()
         };
         self.waiting.extend(left);
+        self.optional_failures.remove(&source);
 
         let page_units = self.page_units();
         self.rate_limiter.correct(page_units, bytes as u64);
@@ -471,6 +491,8 @@ impl Transfer {
             return;
         };
         let Some(from) = range.sources.iter_mut().find(|from| from.node == source) else {
+            // The source was optional, and was dropped while this page was under way.
+            self.waiting.insert(partition);
             return;
         };
         from.items += items as u64;
@@ -479,7 +501,7 @@ impl Transfer {
         from.due = None;
         from.complete = next.is_none();
         from.after = next;
-        if from.complete {
+        if from.complete && !from.is_optional {
             range.needed = range.needed.saturating_sub(1);
         }
         if range.needed == 0 {
@@ -514,6 +536,23 @@ impl Transfer {
             failed.due = Some(backoff.until(failed.failures, now));
         }
         self.progress.failures += 1;
+        self.drop_if_optional(partition, source);
+    }
+
+    /// Goes on without an optional source that has failed: in this partition, or in all.
+    fn drop_if_optional(&mut self, partition: PartitionId, source: NodeId) {
+        let range = self.ranges.get_mut(&partition);
+        if !range.is_some_and(|range| range.drop_optional(source)) {
+            return;
+        }
+
+        let failures = self.optional_failures.entry(source).or_default();
+        *failures += 1;
+        if *failures >= OPTIONAL_FAILURES_MAX {
+            for range in self.ranges.values_mut() {
+                range.drop_optional(source);
+            }
+        }
     }
 
     /// Ends a fetch and returns the partitions that it requested. Returns `None` if there was none.

@@ -428,3 +428,41 @@ proptest! {
         }
     }
 }
+
+/// A partition that replaces node 1, and has the near owner 2.
+fn with_near_owner(partition: PartitionId) -> GainedPartition {
+    GainedPartition::of_replaced(partition, NodeId(1)).beginning_with(&[NodeId(2)])
+}
+
+#[test]
+fn a_near_owner_comes_first_but_does_not_count_even_after_a_restart() {
+    let now = Instant::now();
+    let mut transfer = Transfer::new(config(), [with_near_owner(P)]);
+    assert_eq!(transfer.poll(now), pull(2, None));
+    assert!(!transfer.on_page(P, NodeId(2), None, 1, 10, now));
+
+    let mut resumed = Transfer::new(config(), [with_near_owner(P)]);
+    resumed.resume(P, &transfer.positions(P));
+    assert_eq!(resumed.poll(now), pull(1, None));
+    assert!(resumed.on_page(P, NodeId(1), None, 0, 0, now));
+}
+
+#[test]
+fn a_near_owner_that_fails_is_not_tried_for_each_partition() {
+    let now = Instant::now();
+    let mut transfer = Transfer::new(config(), (0..100).map(PartitionId).map(with_near_owner));
+    let late = transfer.poll(now).unwrap();
+    while let Some(fetch) = transfer.poll(now) {
+        if fetch.source == NodeId(2) {
+            transfer.on_failed(fetch.partition, fetch.source, now);
+        } else {
+            transfer.on_page(fetch.partition, fetch.source, None, 0, 0, now);
+        }
+    }
+    assert_eq!(transfer.progress().failures, 4);
+
+    assert!(!transfer.on_page(late.partition, late.source, None, 0, 0, now));
+    assert_eq!(transfer.poll(now).unwrap().source, NodeId(1));
+    transfer.on_page(late.partition, NodeId(1), None, 0, 0, now);
+    assert!(transfer.is_complete());
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dynamokv_coordinator::{Coordinator, Membership, View};
 use dynamokv_handoff::Entry;
-use dynamokv_ring::NodeId;
+use dynamokv_ring::{NodeId, Placement};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind, WriteSeq};
 use futures_util::future::OptionFuture;
@@ -90,6 +90,38 @@ impl Base {
     pub(crate) fn write_quorum(&self) -> NonZeroUsize {
         let copies = self.cluster.view().current.replicas_wanted();
         self.config.quorums().write_of(copies)
+    }
+
+    /// Returns the smallest W with which a write in `ring` may have been acknowledged. Any
+    /// N - W + 1 of its owners together have all such writes. O(keyspaces + members).
+    ///
+    /// With several zones or fewer than N members it is at most 2, as for the quorum `local`. The
+    /// settings cannot rule that out: a keyspace may have had it until a moment ago, or be unknown
+    /// to this node.
+    ///
+    /// A keyspace with W = 1 counts as 2. It accepts that a write is missed while one node is down,
+    /// and must not make all other keyspaces wait for every owner.
+    pub(crate) fn smallest_write_quorum(&self, ring: &dyn Placement) -> NonZeroUsize {
+        const TWO: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1);
+
+        let of_nodes = self
+            .config
+            .quorums()
+            .acknowledged_of(ring.replicas_wanted());
+        let mut zones = ring.members().iter().map(|member| &member.zone);
+        let first = zones.next();
+        let has_zones = zones.any(|zone| Some(zone) != first);
+
+        let table = self.keyspaces.table();
+        let lacks_members = ring.members().len() < ring.replicas_wanted();
+        if !table.is_known || lacks_members || has_zones && !planted::is(Bug::LocalQuorumOverlooked)
+        {
+            return of_nodes.min(TWO);
+        }
+        table
+            .created()
+            .filter_map(|(_, settings)| NonZeroUsize::try_from(settings.write_quorum?).ok())
+            .fold(of_nodes, |smallest, quorum| smallest.min(quorum.max(TWO)))
     }
 
     /// Merges all entries into the store and yields between chunks. Returns the sequence number of

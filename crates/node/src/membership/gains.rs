@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
+use dynamokv_coordinator::Membership;
 use dynamokv_gossip::ClusterFacts;
 use dynamokv_handoff::{GainedPartition, Position, Positions, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
+use dynamokv_storage::planted::{self, Bug};
 
 use crate::Error;
 use crate::base::{Base, saved_state};
@@ -29,8 +31,8 @@ impl Unreadable {
     }
 }
 
-/// Returns the partitions that this node gains by the open change, with their sources. Any majority
-/// of the old owners takes the place of a source that is absent.
+/// Returns the partitions that this node gains by the open change, with their sources, near ones
+/// first. If a majority of the old owners is present, they take the place of an absent source.
 pub(super) fn with_sources(
     base: &Base,
     facts: &ClusterFacts,
@@ -42,29 +44,25 @@ pub(super) fn with_sources(
     };
 
     let Unreadable { given_up, absent } = unreadable;
-    let write_quorum = base
-        .config
-        .quorums()
-        .acknowledged_of(facts.current.replicas);
-    let gains = gained_partitions(&current, &next, base.me, write_quorum, given_up)?;
-    if current.replicas_wanted() != next.replicas_wanted() {
-        return Ok(gains);
-    }
+    let view = base.cluster.view();
+    let write_quorum = base.smallest_write_quorum(&current);
+    let is_present = |id: &NodeId| !absent.contains(id) && !given_up.contains(id);
 
     let avoid_absent = |gain: GainedPartition| {
         let id = gain.partition();
         let mut owners = current.owners_of(id).to_vec();
         let majority = NonZeroUsize::MIN.saturating_add(owners.len() / 2);
-        let present = owners
-            .iter()
-            .filter(|id| !absent.contains(id) && !given_up.contains(id));
-        let should_switch = present.count() >= majority.get()
-            && gain.sources().iter().any(|id| absent.contains(id));
+        let present = owners.iter().filter(|id| is_present(id)).count();
+        let should_switch =
+            present >= majority.get() && gain.sources().iter().any(|id| absent.contains(id));
 
-        // A source that comes and goes must not make the transfer begin again each time.
+        // A source that comes and goes must not make the transfer begin again each time. An owner
+        // that is nearer than the sources is read in either case, so it is no sign of a switch.
         let Positions(reached) = saved_state::load_transfer_progress(&base.store, change, id);
+        let is_far = !gain.sources().iter().any(|id| view.shares_zone(*id));
         let has_switched = reached
             .keys()
+            .filter(|id| !(is_far && view.shares_zone(**id)))
             .any(|id| !gain.sources().contains(id) && !given_up.contains(id));
         let read = gain
             .sources()
@@ -74,10 +72,35 @@ pub(super) fn with_sources(
             return gain;
         }
 
+        // A write with fewer copies may be on absent owners only, which pass it on at their return.
+        let findable = NonZeroUsize::MIN.saturating_add(owners.len() - present);
+        let covered = write_quorum.max(findable).min(majority);
         owners.sort_by_key(|id| absent.contains(id));
-        GainedPartition::of_quorum(id, &owners, majority, given_up)
+        GainedPartition::of_quorum(id, &owners, covered, given_up)
     };
-    Ok(gains.into_iter().map(avoid_absent).collect())
+
+    let near_sources = base.cluster.near_sources();
+    let prefer_near = |gain: GainedPartition| {
+        let mut near = current.owners_of(gain.partition()).to_vec();
+        let is_near = |id: &NodeId| view.shares_zone(*id);
+        if near.contains(&base.me) || gain.sources().iter().all(is_near) {
+            return gain;
+        }
+
+        near.retain(|id| is_present(id) && near_sources.contains(id));
+        match near.first() {
+            Some(only) if planted::is(Bug::OtherSourcesSkipped) => {
+                GainedPartition::of_replaced(gain.partition(), *only)
+            }
+            _ => gain.beginning_with(&near),
+        }
+    };
+
+    let mut gains = gained_partitions(&current, &next, base.me, write_quorum, given_up)?;
+    if current.replicas_wanted() == next.replicas_wanted() {
+        gains = gains.into_iter().map(avoid_absent).collect();
+    }
+    Ok(gains.into_iter().map(prefer_near).collect())
 }
 
 /// Returns the partitions that this node gains by the open change.
@@ -120,7 +143,7 @@ pub(super) fn missed(
         };
 
         let next = facts.ring_of(&target)?;
-        let write_quorum = base.config.quorums().acknowledged_of(target.replicas);
+        let write_quorum = base.smallest_write_quorum(&ring);
         let gains = gained_partitions(&ring, &next, base.me, write_quorum, &BTreeSet::new())?;
         for id in gains.iter().map(GainedPartition::partition) {
             missed.gained.insert(id);

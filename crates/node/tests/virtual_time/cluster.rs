@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use dynamokv::coordinator::{Options, PutReply, PutRequest};
+use dynamokv::coordinator::{Options, PutReply, PutRequest, Terms};
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::register::Action;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{SettingsRequest, SettingsResponse};
-use dynamokv::rpc::{AdminError, AdminService, KvService, Peers};
+use dynamokv::rpc::{AdminError, AdminService, Connector, KvService, Peers};
 use dynamokv::storage::{Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
 use dynamokv::vclock::CausalContext;
 use dynamokv::{EngineKind, Parts};
-use dynamokv_testkit::{Pipes, TestNode, loopback, setting_changes};
+use dynamokv_testkit::{Pipes, Redis, TestNode, loopback, setting_changes};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -42,10 +42,15 @@ pub(crate) struct Network {
     has_majorities: bool,
     has_default_times: bool,
     requires_catch_up: bool,
+    partitions: Option<u32>,
     /// Nodes that cannot catch up with registers, because their surveys fail.
     pub(crate) failing_surveys: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Calls from the first node to the second get no answer.
     pub(crate) mute_links: Arc<Mutex<BTreeSet<(NodeId, NodeId)>>>,
+    /// The round trip of requests between the sites, if it is not [`ROUND_TRIP`].
+    pub(crate) round_trip: Arc<Mutex<Option<Duration>>>,
+    /// The terms of the last write that a node has forwarded.
+    pub(crate) forwarded_terms: Arc<Mutex<Terms>>,
     /// Nodes that reach only each other.
     pub(crate) apart: Arc<Mutex<BTreeSet<NodeId>>>,
     /// All calls but gossip fail.
@@ -60,8 +65,16 @@ pub(crate) struct Network {
     pub(crate) read_delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// Nodes refuse subscriptions, as those of earlier releases do.
     pub(crate) lacks_subscriptions: Arc<AtomicBool>,
+    /// Nodes refuse offers of hashes, as those of earlier releases do.
+    pub(crate) lacks_offers: Arc<AtomicBool>,
+    /// Nodes that answer everything but transfers and anti-entropy.
+    pub(crate) mute_sources: Arc<Mutex<BTreeSet<NodeId>>>,
+    /// The bytes of objects and offers that transfers, hints and repairs carry between sites.
+    pub(crate) far_bytes: Arc<AtomicUsize>,
     /// The number of reads of a key at other nodes.
     pub(crate) reads: Arc<AtomicUsize>,
+    /// The bytes of the messages of anti-entropy between sites.
+    pub(crate) repair_bytes: Arc<AtomicUsize>,
     /// What owners of registers were asked.
     pub(crate) actions: Arc<Mutex<Vec<Action>>>,
 }
@@ -80,6 +93,21 @@ impl Network {
             has_sites: true,
             ..Self::default()
         }
+    }
+
+    /// Replicas compare so many partitions, at the default times.
+    pub(crate) fn with_anti_entropy(self, partitions: u32) -> Self {
+        Self {
+            has_default_times: true,
+            partitions: Some(partitions),
+            ..self
+        }
+    }
+
+    /// Connects to the Redis port of a node in a site.
+    pub(crate) async fn redis(&self, node: &Node) -> Redis {
+        let address = node.0.running().redis_address().unwrap();
+        Redis::over(Box::new(self.pipes.connect(address).await.unwrap()))
     }
 
     /// R and W are majorities, and writes wait for a sync.
@@ -116,8 +144,9 @@ pub(crate) async fn start(id: u64, replicas: usize, network: &Network) -> Node {
     config.engine = EngineKind::Memory;
     if network.has_sites {
         config.zone = site_of(NodeId(id)).to_owned();
+        config.redis_listen = Some(format!("127.0.0.1:{}", 6_379 + id));
     }
-    config.partitions = 8;
+    config.partitions = network.partitions.unwrap_or(8);
     config.replicas = replicas;
     config.require_catch_up = network.requires_catch_up;
     let engine: Arc<dyn Engine> = if network.has_majorities {
@@ -146,7 +175,7 @@ pub(crate) async fn start(id: u64, replicas: usize, network: &Network) -> Node {
             sender: NodeId(id),
             network,
         };
-        node.random_seed(id).wrap_peers(faulty).start_over(pipes)
+        node.random_seed(id).wrap_peers(faulty).start_on(pipes)
     });
     node.sync_every(SYNC_EVERY);
     node.restart().await.unwrap();

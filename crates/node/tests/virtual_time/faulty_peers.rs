@@ -14,7 +14,7 @@ use dynamokv::gossip::{GossipTransport, Message, TransportError};
 use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
 use dynamokv::register::{Action, Request};
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::{ItemScan, ItemStates, KeyScan, KeyStates, Peers};
+use dynamokv::rpc::{ItemScan, ItemStates, KeyScan, KeyStates, Peers, pb};
 use dynamokv::{ExchangeTransport, HandoverTransport, ListingTransport};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -46,7 +46,27 @@ struct Accepts {
 /// The tag with which a subscription begins.
 const SUBSCRIBE: &[u8] = b"\x4a";
 
+/// The tags with which the questions of anti-entropy begin.
+const COMPARE: [&[u8]; 2] = [b"\xf2\x01", b"\xfa\x01"];
+
+/// The tag with which an offer begins.
+const OFFER: &[u8] = b"\xa2\x01";
+
 impl FaultyPeers {
+    fn count_if_far(&self, to: NodeId, bytes: usize) {
+        if site_of(self.sender) != site_of(to) {
+            self.network.far_bytes.fetch_add(bytes, Relaxed);
+        }
+    }
+
+    async fn pass_to_source(&self, to: NodeId, limit: Duration) -> Answer<()> {
+        if self.network.mute_sources.lock().contains(&to) {
+            sleep(limit).await;
+            return Err(ReplicaError::Lost("mute".to_owned()));
+        }
+        self.pass_link(to, limit).await
+    }
+
     async fn pass_link(&self, to: NodeId, limit: Duration) -> Answer<()> {
         if self.network.mute_links.lock().contains(&(self.sender, to)) {
             sleep(limit).await;
@@ -57,7 +77,22 @@ impl FaultyPeers {
 
     async fn travel(&self, to: NodeId) {
         if self.network.has_sites && site_of(self.sender) != site_of(to) {
-            sleep(ROUND_TRIP).await;
+            let round_trip = self.network.round_trip.lock().unwrap_or(ROUND_TRIP);
+            sleep(round_trip).await;
+        }
+    }
+
+    /// Delays and counts a request or an answer of anti-entropy between sites.
+    async fn carry_repair(&self, peer: NodeId, bytes: usize) {
+        if self.network.has_sites && site_of(self.sender) != site_of(peer) {
+            self.network.repair_bytes.fetch_add(bytes, Relaxed);
+            sleep(ROUND_TRIP / 2).await;
+        }
+    }
+
+    async fn travel_one_way(&self, peer: NodeId) {
+        if self.network.has_sites && site_of(self.sender) != site_of(peer) {
+            sleep(ROUND_TRIP / 2).await;
         }
     }
 
@@ -125,6 +160,7 @@ impl ReplicaTransport for FaultyPeers {
         terms: Terms,
         limit: Duration,
     ) -> Answer<Result<PutReply, Error>> {
+        *self.network.forwarded_terms.lock() = terms;
         self.pass_link(to, limit).await?;
         self.travel(to).await;
         self.reach(to)?
@@ -150,10 +186,12 @@ impl ReplicaTransport for FaultyPeers {
         let asked = action.clone().into_iter().chain(accepts);
         self.network.actions.lock().extend(asked);
 
+        self.travel_one_way(to).await;
         let answer = self
             .reach(to)?
             .ask_acceptor(to, fence, request, limit)
             .await;
+        self.travel_one_way(to).await;
         if let Some(Action::Prepare(_)) = action {
             delay(&self.network.delays, to).await;
         }
@@ -188,6 +226,7 @@ impl HandoverTransport for FaultyPeers {
         self.pass_link(to, limit).await?;
         let peers = self.reach(to)?;
         fail_if(self.network.keeps_hints.load(Relaxed), "not now")?;
+        self.count_if_far(to, entries.iter().map(Entry::bytes).sum());
         peers.send_hints(to, fence, entries, limit).await
     }
 
@@ -199,11 +238,25 @@ impl HandoverTransport for FaultyPeers {
         limit: Duration,
     ) -> Answer<Bytes> {
         self.pass_link(to, limit).await?;
+        if COMPARE.iter().any(|tag| request.starts_with(tag)) {
+            self.carry_repair(to, request.len()).await;
+            let answer = self
+                .reach(to)?
+                .ask_catalog(to, fence, request, limit)
+                .await?;
+            self.carry_repair(to, answer.len()).await;
+            return Ok(answer);
+        }
+
         let is_earlier = self.network.lacks_subscriptions.load(Relaxed);
         fail_if(
             is_earlier && request.starts_with(SUBSCRIBE),
             "unknown request",
         )?;
+        if request.starts_with(OFFER) {
+            fail_if(self.network.lacks_offers.load(Relaxed), "unknown request")?;
+            self.count_if_far(to, request.len());
+        }
 
         let answer = self.reach(to)?.ask_catalog(to, fence, request, limit).await;
         delay(&self.network.delays, to).await;
@@ -221,9 +274,14 @@ impl HandoverTransport for FaultyPeers {
         request: &RangeRequest,
         limit: Duration,
     ) -> Answer<Page> {
-        self.pass_link(to, limit).await?;
+        self.pass_to_source(to, limit).await?;
         fail_if(self.network.stalls_transfers.load(Relaxed), "not now")?;
-        self.reach(to)?.fetch_range(to, fence, request, limit).await
+        let page = self
+            .reach(to)?
+            .fetch_range(to, fence, request, limit)
+            .await?;
+        self.count_if_far(to, page.bytes());
+        Ok(page)
     }
 
     async fn collect_tombstones(
@@ -248,6 +306,8 @@ impl ListingTransport for FaultyPeers {
         scan: &KeyScan,
         limit: Duration,
     ) -> Answer<KeyStates> {
+        self.pass_link(to, limit).await?;
+        self.travel(to).await;
         delay(&self.network.delays, to).await;
         self.reach(to)?.fetch_keys(to, fence, scan, limit).await
     }
@@ -259,8 +319,20 @@ impl ListingTransport for FaultyPeers {
         scan: &ItemScan,
         limit: Duration,
     ) -> Answer<ItemStates> {
+        self.pass_link(to, limit).await?;
         delay(&self.network.delays, to).await;
-        self.reach(to)?.fetch_items(to, fence, scan, limit).await
+        let call = self.reach(to)?.fetch_items(to, fence, scan, limit);
+        if !scan.repair {
+            self.travel(to).await;
+            return call.await;
+        }
+
+        let sent = pb::FetchItemsRequest::from((fence, scan));
+        self.carry_repair(to, sent.encoded_len()).await;
+        let answer = call.await;
+        let received = pb::FetchItemsResponse::from(answer.clone());
+        self.carry_repair(to, received.encoded_len()).await;
+        answer
     }
 }
 
@@ -272,9 +344,17 @@ impl ExchangeTransport for FaultyPeers {
         request: &ExchangeRequest<Entry>,
         limit: Duration,
     ) -> Answer<ExchangeResponse<Entry>> {
-        self.pass_link(to, limit).await?;
-        self.reach(to)?
-            .exchange_trees(to, fence, request, limit)
-            .await
+        self.pass_to_source(to, limit).await?;
+        let call = self.reach(to)?.exchange_trees(to, fence, request, limit);
+
+        let sent = pb::ExchangeTreesRequest::from((fence, request));
+        self.carry_repair(to, sent.encoded_len()).await;
+        let answer = call.await;
+        if let Ok(ExchangeResponse::Difference(difference)) = &answer {
+            self.count_if_far(to, difference.entries.iter().map(Entry::bytes).sum());
+        }
+        let received = pb::ExchangeTreesResponse::from(answer.clone());
+        self.carry_repair(to, received.encoded_len()).await;
+        answer
     }
 }

@@ -3,6 +3,7 @@
 #![allow(deprecated, clippy::unwrap_used)]
 
 mod absent_member;
+mod added_settings;
 mod catalog;
 mod cleanup;
 mod client;
@@ -14,10 +15,17 @@ mod expiry;
 mod faulty_peers;
 mod key_expiry;
 mod registers;
+mod repair_traffic;
 mod restores;
 mod scans;
 mod shop;
 mod sick_nodes;
+mod site_backups;
+mod site_registers;
 mod sites;
+mod strings;
+mod survival;
+mod transfers;
 mod watches;
 mod whole_keys;
+mod zone_quorums;

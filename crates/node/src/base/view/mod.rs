@@ -4,6 +4,7 @@
 mod breakers;
 mod fences;
 mod notifier;
+mod own_partitions;
 mod report_throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::base::view::breakers::SharedBreakers;
 use crate::base::view::notifier::{ViewNotifier, ViewSubscriber};
+use crate::base::view::own_partitions::OwnPartitionsCache;
 use crate::base::view::report_throttle::ReportThrottle;
 use crate::local::config::Quorums;
 
@@ -44,6 +46,7 @@ pub(crate) struct ViewPublisher {
     inputs: Mutex<ViewInputs>,
     reports: ReportThrottle,
     pub(crate) breakers: SharedBreakers,
+    pub(crate) own_partitions: OwnPartitionsCache,
     changes: Arc<ViewNotifier>,
     cleaned_up: watch::Sender<Option<u64>>,
     /// Whether this node is in [`quarantine`](crate::recovery::quarantine) and serves no requests.
@@ -101,6 +104,7 @@ impl ViewPublisher {
             inputs: Mutex::new(inputs),
             reports: ReportThrottle::default(),
             breakers: SharedBreakers::default(),
+            own_partitions: OwnPartitionsCache::default(),
             changes: Arc::default(),
             cleaned_up: watch::Sender::new(None),
             quarantined: AtomicBool::new(false),
@@ -145,6 +149,16 @@ impl ViewPublisher {
     /// See [`Gossip::given_up`].
     pub(crate) fn given_up(&self) -> BTreeSet<NodeId> {
         self.gossip.with(|gossip| gossip.given_up())
+    }
+
+    /// Returns the other members in this node's zone that are up, not avoided, and not being
+    /// refilled. O(members).
+    pub(crate) fn near_sources(&self) -> BTreeSet<NodeId> {
+        let view = self.view();
+        let others = view.live.iter().copied().filter(|id| *id != self.me);
+        others
+            .filter(|id| view.shares_zone(*id) && !self.is_avoided(*id) && !self.is_recovering(*id))
+            .collect()
     }
 
     /// Applies the rules of a stage from now on. Returns the phase of the new view.

@@ -154,7 +154,7 @@ async fn clean_up_range(
             continue;
         }
 
-        // Send the page to the owners, except what hinted handoff will deliver.
+        // Offer the page to the owners, except what hinted handoff will deliver.
         let mut unowned = Vec::with_capacity(page.entries.len());
         for (key, state) in page.entries {
             if hints.is_held(&key)? {
@@ -166,6 +166,7 @@ async fn clean_up_range(
         let owners = |token| view.write_sets(token).concat();
         // After a failure the next pages may still contain objects whose owners can be reached.
         let accepted = Handover::new(base, hints, &view)
+            .offering_first()
             .send(retries, &unowned, owners)
             .await
             .unwrap_or_else(|_| vec![false; unowned.len()]);

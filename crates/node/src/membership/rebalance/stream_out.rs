@@ -1,20 +1,22 @@
 //! Reads pages of partitions for other nodes: the source's side of a transfer.
 //!
 //! The source keeps no cursor: each request names its partitions and the key after which it
-//! continues. An object that is too large for a page goes by hinted handoff instead.
+//! continues. An object that is too large for a page goes by hinted handoff instead. What the new
+//! owner has from another source is left out.
 //!
 //! Invariant: a new owner gets the last page of a partition only after all such objects of it.
 
 use std::iter;
 
 use dynamokv_antientropy::Ranges;
-use dynamokv_coordinator::ReplicaError;
+use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_handoff::{Entry, Page};
 use dynamokv_ring::{NodeId, PartitionId, Placement, Token};
 use dynamokv_storage::ObjectKey;
 
 use crate::base::Base;
 use crate::base::hints::Hints;
+use crate::repair::recipients::offer;
 
 /// What a page should contain.
 pub(crate) struct Wanted<'a> {
@@ -79,14 +81,52 @@ pub(crate) fn read(
     Ok(page)
 }
 
-/// Reads a page, as [`read`] does, for a node that gains the partitions. The page ends before an
-/// object that is too large for one. That object is sent separately, as a hint, and no partition is
-/// complete before all such objects have arrived.
+/// Reads a page for a node that gains the partitions, without the objects that it has already.
+///
+/// # Errors
+/// As for [`read_small_objects`].
+pub(crate) async fn read_for(
+    base: &Base,
+    hints: &Hints,
+    new_owner: NodeId,
+    view: &View,
+    wanted: Wanted<'_>,
+) -> Result<Page, ReplicaError> {
+    let mut partitions = wanted.partitions.iter();
+    let may_have_some = partitions.any(|id| has_other_source(view, new_owner, *id));
+    let mut page =
+        read_small_objects(base, hints, new_owner, view.current.as_ref(), wanted).await?;
+
+    if may_have_some && !page.entries.is_empty() && !base.cluster.is_avoided(new_owner) {
+        let held = offer::held_by(base, new_owner, &page.entries).await;
+        page.entries = offer::lacking(&page.entries, &held);
+    }
+    Ok(page)
+}
+
+/// Returns whether a new owner is likely to have a partition from elsewhere. In a plain join it is
+/// not, and an offer would only delay each page.
+fn has_other_source(view: &View, new_owner: NodeId, partition: PartitionId) -> bool {
+    let Some(next) = &view.next else {
+        return false;
+    };
+    let owners = view.current.owners_of(partition);
+    let zone = next.member(new_owner).map(|member| &member.zone);
+    let mut members = owners.iter().filter_map(|id| view.current.member(*id));
+
+    let is_replaced = !next.owns(view.me, partition) && !owners.contains(&new_owner);
+    let has_nearer = !view.shares_zone(new_owner) && members.any(|owner| Some(&owner.zone) == zone);
+    !is_replaced || has_nearer
+}
+
+/// Reads a page, as [`read`] does, that ends before an object that is too large for one. That
+/// object is sent separately, as a hint, and no partition is complete before all such objects have
+/// arrived.
 ///
 /// # Errors
 /// The failure of the store, or that the rest of the partition is such an object, which has not
 /// arrived yet.
-pub(crate) async fn read_for(
+async fn read_small_objects(
     base: &Base,
     hints: &Hints,
     new_owner: NodeId,

@@ -1,17 +1,14 @@
-//! One comparison with one peer: first everything at once, then each partition, and then the repair
+//! One comparison with one peer: first spans of partitions, then single ones, and then the repair
 //! of those that differ.
 
-use std::collections::BTreeSet;
-
-use dynamokv_antientropy::{
-    ExchangeRequest, ExchangeResponse, Prefix, SubtreeHash, Verdict, leads,
-};
+use dynamokv_antientropy::{Prefix, Verdict};
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::{NodeId, PartitionId};
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
-use super::peer::{ExchangePeer, unexpected_response};
+use super::partition_sums::Narrowed;
+use super::peer::ExchangePeer;
 use super::{AntiEntropy, Pair, SharedState, repair};
 use crate::base::workers::Worker;
 use crate::local::problems::bisection::{Bisection, Blame};
@@ -59,27 +56,31 @@ pub(super) async fn compare(
         refill.compared(part, id, partitions, &view);
     };
 
-    // Usually nothing differs, which one hash over all shared partitions shows.
-    let shared = Shared::of(&view, id);
-    if shared.forgotten.is_empty()
-        && let Some(sum) = shared.led_sum(part)
-        && !shared.led.is_empty()
-    {
-        let overview = ExchangeRequest::Overview { from: part.me, sum };
-        match peer.ask(&overview).await? {
-            ExchangeResponse::Same(true) => {
-                let all: Vec<PartitionId> = shared.led.iter().map(|(id, _)| *id).collect();
-                same(&all);
-                return Ok(());
-            }
-            ExchangeResponse::Same(false) => {}
-            _ => return Err(unexpected_response()),
-        }
-    }
+    // Usually nothing differs, which one hash over all led partitions shows.
+    let range_of = |partition: &PartitionId| view.current.range_of(*partition);
+    let is_written =
+        |partition: &PartitionId| view.takes_writes(view.me, range_of(partition).first);
+    let is_refilled = |partition: &PartitionId| view.forgotten.contains(partition);
+    let is_left_out = |partition: &PartitionId| {
+        let pair = Pair {
+            partition: *partition,
+            peer: id,
+        };
+        !is_written(partition) || is_refilled(partition) || exchanges.busy.lock().contains(pair)
+    };
+    let Narrowed {
+        mut equal,
+        mut open,
+    } = peer.narrow_partitions(is_left_out).await?;
 
-    // Otherwise compare the hash of each partition.
-    let all: Vec<(PartitionId, Prefix)> = shared.led.union(&shared.forgotten).copied().collect();
-    let mut equal = Vec::new();
+    // A partition that is being refilled is compared with every owner, however busy it is.
+    let own = part.cluster.own_partitions.under(&view);
+    let shared = own.shared_with(id).iter().copied();
+    open.extend(shared.filter(is_refilled).filter(is_written));
+
+    // Compare the hash of each partition that may differ.
+    let with_prefix = |partition| Some((partition, Prefix::covering(range_of(&partition))?));
+    let all: Vec<(PartitionId, Prefix)> = open.into_iter().filter_map(with_prefix).collect();
     let mut differing = Vec::new();
     for ((partition, prefix), verdict) in all.iter().zip(peer.verdicts(&all).await?) {
         match verdict {
@@ -108,6 +109,12 @@ async fn repair_all(
         };
         peer.part.comparisons.differs(pair, now);
     }
+
+    let deferred = exchanges
+        .refill
+        .lock()
+        .deferred(peer.part, peer.view, peer.id);
+    differing.retain(|(partition, _)| !deferred.contains(partition));
     differing.retain(|(partition, _)| {
         exchanges
             .retries
@@ -209,48 +216,5 @@ fn repair_order(view: &View, peer: NodeId, partition: PartitionId) -> u32 {
         0 => at,
         1 => all - 1 - at.min(all - 1),
         _ => (at + all / 2) % all,
-    }
-}
-
-/// The partitions that a node compares with a peer.
-struct Shared {
-    /// Partitions whose exchange this node leads.
-    led: BTreeSet<(PartitionId, Prefix)>,
-    /// Partitions that are being refilled. This node compares them with every owner.
-    forgotten: BTreeSet<(PartitionId, Prefix)>,
-}
-
-impl Shared {
-    fn of(view: &View, peer: NodeId) -> Self {
-        let ring = view.current.as_ref();
-        let mut led = BTreeSet::new();
-        let mut forgotten = BTreeSet::new();
-        for partition in ring.partition_ids() {
-            let range = ring.range_of(partition);
-            let shared = ring.owns(view.me, partition) && ring.owns(peer, partition);
-            let (true, true, Some(prefix)) = (
-                shared,
-                view.takes_writes(view.me, range.first),
-                Prefix::covering(range),
-            ) else {
-                continue;
-            };
-            if view.forgotten.contains(&partition) {
-                forgotten.insert((partition, prefix));
-            } else if leads(view.me, peer, partition) {
-                led.insert((partition, prefix));
-            }
-        }
-        Self { led, forgotten }
-    }
-
-    /// Returns the hash of all led partitions; `None` while a hash tree is being rebuilt.
-    fn led_sum(&self, part: &AntiEntropy) -> Option<u128> {
-        self.led
-            .iter()
-            .try_fold(0, |sum, (_, prefix)| match part.trees.hash_of(*prefix) {
-                SubtreeHash::Sum(of) => Some(sum ^ of),
-                SubtreeHash::TooFine | SubtreeHash::NotReady => None,
-            })
     }
 }

@@ -6,15 +6,21 @@
 //! other side answers ([`answer`](mod@answer)). [`hash_trees`] keeps the trees in step with the
 //! store. A node that may lack writes counts in reads again after its [`refill`].
 //!
+//! Writes in flight look like differences. [`partition_sums`] and [`item_sums`] rule them out with
+//! few hashes, and a [`busy`] partition is compared less often.
+//!
 //! Rule: nothing is deleted here. States are merged, and a tombstone covers what it has deleted.
 //!
 //! The trees and the comparison itself are in `dynamokv_antientropy`.
 
 mod answer;
+mod busy;
 mod comparison;
 mod comparison_stats;
 pub(crate) mod hash_trees;
+pub(crate) mod item_sums;
 mod items;
+pub(crate) mod partition_sums;
 mod peer;
 mod refill;
 mod repair;
@@ -23,8 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_antientropy::{HashTrees, leads};
-use dynamokv_coordinator::{Membership, View};
+use dynamokv_antientropy::HashTrees;
+use dynamokv_coordinator::Membership;
 use dynamokv_handoff::{Backoff, Entry, RateLimiter};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::WriteSeq;
@@ -33,10 +39,12 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::busy::BusyPairs;
 use self::refill::RefillProgress;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
+use crate::cluster::settings::Metadata;
 use crate::local::problems::Kind;
 use crate::local::problems::retries::Retries;
 
@@ -47,6 +55,7 @@ use comparison_stats::PairStats;
 /// What the exchanges of a node use, and their results.
 pub(crate) struct AntiEntropy {
     pub(crate) base: Arc<Base>,
+    pub(crate) metadata: Arc<Metadata>,
     /// Hash trees over all keys of the store.
     pub(crate) trees: Arc<HashTrees>,
     /// Carry the objects that are too large for a response.
@@ -62,22 +71,21 @@ pub(crate) struct Pair {
     pub(crate) peer: NodeId,
 }
 
-/// Returns the pairs of replicas that this node compares, with the last result of each. O(partitions
-/// x N).
+/// Returns the pairs of replicas that this node compares, with the last result of each. O(own
+/// partitions x N).
 pub(crate) fn led_pairs(part: &AntiEntropy) -> BTreeMap<Pair, PairStats> {
     let view = part.cluster.view();
-    let ring = view.current.as_ref();
-    let owned = ring.partition_ids().filter(|id| ring.owns(part.me, *id));
-    part.comparisons.of(owned.flat_map(|partition| {
-        let others = ring.owners_of(partition).iter().copied();
-        let led = others.filter(move |peer| *peer != part.me && leads(part.me, *peer, partition));
-        led.map(move |peer| Pair { partition, peer })
+    let own = part.cluster.own_partitions.under(&view);
+    part.comparisons.of(own.peers().flat_map(|peer| {
+        let led = partition_sums::led_by(part, &view, part.me, peer).into_iter();
+        led.map(move |partition| Pair { partition, peer })
     }))
 }
 
 /// State that all exchanges of a node share.
 struct SharedState {
     pace: Mutex<RateLimiter>,
+    busy: Mutex<BusyPairs>,
     refill: Mutex<RefillProgress>,
     /// Partitions whose repair has failed, by peer.
     retries: Mutex<Retries>,
@@ -94,6 +102,7 @@ const PAUSES: Backoff = Backoff {
 pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
     let exchanges = Arc::new(SharedState {
         pace: Mutex::new(RateLimiter::new(part.config.exchange_bytes_per_second)),
+        busy: Mutex::default(),
         refill: Mutex::default(),
         retries: Mutex::new(Retries::new(
             Kind::Exchange,
@@ -104,7 +113,7 @@ pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
     });
     // Separate tasks, so that data from several peers is merged on all threads of the runtime.
     let mut under_way = JoinSet::new();
-    let mut busy = BTreeSet::new();
+    let mut comparing = BTreeSet::new();
     let mut known = BTreeSet::new();
 
     loop {
@@ -112,14 +121,14 @@ pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
         let next = Instant::now() + part.config.exchange_interval();
         let mut idle = None;
         loop {
-            if busy.is_empty() {
+            if comparing.is_empty() {
                 idle.get_or_insert_with(|| worker.resting());
             }
             tokio::select! {
                 biased;
                 Some(ended) = under_way.join_next() => match ended {
                     Ok((peer, compared)) => {
-                        busy.remove(&peer);
+                        comparing.remove(&peer);
                         comparison::note_outcome(peer, compared, &exchanges, worker);
                     }
                     // Tasks are aborted only together with this future.
@@ -133,13 +142,18 @@ pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
         }
         drop(idle);
 
+        // A busy partition may never be found equal, but its known difference is repaired.
+        for pair in exchanges.busy.lock().next_interval(&part.trees) {
+            part.comparisons.repaired(pair);
+        }
+
         // Start a comparison with each live peer that has none running.
-        let peers = peers(&part.cluster.view());
+        let peers = peers(&part);
         for gone in known.difference(&peers) {
             exchanges.retries.lock().forget(gone);
         }
         for peer in &peers {
-            if busy.insert(*peer) {
+            if comparing.insert(*peer) {
                 under_way.spawn(compare(Arc::clone(&part), *peer, Arc::clone(&exchanges)));
             }
         }
@@ -154,14 +168,22 @@ async fn compare(
     exchanges: Arc<SharedState>,
 ) -> (NodeId, Result<(), crate::Error>) {
     let blocking = part.blocking.clone();
-    let compared = async move { comparison::compare(&part, peer, &exchanges).await };
+    let compared = async move {
+        let began = part.cluster.view();
+        let compared = comparison::compare(&part, peer, &exchanges).await;
+        exchanges.refill.lock().attempted(peer, &began);
+        compared
+    };
     (peer, blocking.run(compared).await)
 }
 
-/// The live members except this node.
-fn peers(view: &View) -> BTreeSet<NodeId> {
-    let others = view.live.iter().copied().filter(|node| *node != view.me);
-    others.filter(|node| view.current.contains(*node)).collect()
+/// Returns the live nodes that share a partition with this one.
+fn peers(base: &Base) -> BTreeSet<NodeId> {
+    let view = base.cluster.view();
+    let own = base.cluster.own_partitions.under(&view);
+    own.peers()
+        .filter(|peer| view.live.contains(peer))
+        .collect()
 }
 
 /// Merges the entries that this node takes writes for. The next stage of a membership change waits

@@ -1,8 +1,11 @@
 //! Refill of a node that may lack writes that it has acknowledged. Its copy of a partition does not
 //! count in reads until it was compared with enough other owners that one of them has every
 //! acknowledged write, or with all of them.
+//!
+//! The owners in this node's zone get the first attempt, so that other zones send only the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::GainedPartition;
@@ -16,10 +19,36 @@ use crate::local::problems::{Kind, LOST_WRITES};
 pub(super) struct RefillProgress {
     /// For each owner, whether it was itself complete.
     compared: BTreeMap<PartitionId, BTreeMap<NodeId, bool>>,
+    /// The peers with which a comparison has ended during this refill, even by a failure.
+    attempted: BTreeSet<NodeId>,
     unsaved: bool,
 }
 
 impl RefillProgress {
+    /// Records that a comparison has ended, which began under the view `began`.
+    pub(super) fn attempted(&mut self, peer: NodeId, began: &View) {
+        if began.forgotten.is_empty() {
+            self.attempted.remove(&peer);
+        } else {
+            self.attempted.insert(peer);
+        }
+    }
+
+    /// Returns the partitions whose repair with `peer` waits for the attempt of a nearer owner.
+    /// O(partitions to refill).
+    pub(super) fn deferred(&self, base: &Base, view: &View, peer: NodeId) -> BTreeSet<PartitionId> {
+        if view.forgotten.is_empty() || view.shares_zone(peer) {
+            return BTreeSet::new();
+        }
+
+        let awaited = &base.cluster.near_sources() - &self.attempted;
+        let waits = |partition: &PartitionId| {
+            let mut owners = view.current.owners_of(*partition).iter();
+            !self.compared.contains_key(partition) && owners.any(|owner| awaited.contains(owner))
+        };
+        view.forgotten.iter().copied().filter(waits).collect()
+    }
+
     /// Records that partitions were compared with another owner to the last key. O(partitions to
     /// refill).
     ///
@@ -41,11 +70,12 @@ impl RefillProgress {
         };
         let is_whole = !base.cluster.is_recovering(peer);
         let gone = gone(base);
+        let write_quorum = base.smallest_write_quorum(view.current.as_ref());
         let mut complete = BTreeSet::new();
         for partition in partitions.iter().filter(refilled) {
             let compared = self.compared.entry(*partition).or_default();
             *compared.entry(peer).or_default() |= is_whole;
-            if self.is_complete(base, &view, &gone, *partition) {
+            if self.is_complete(&view, write_quorum, &gone, *partition) {
                 complete.insert(*partition);
             }
         }
@@ -62,9 +92,10 @@ impl RefillProgress {
             return;
         }
         let gone = gone(base);
+        let write_quorum = base.smallest_write_quorum(view.current.as_ref());
         let complete = |partition: &&PartitionId| {
             view.current.owns(base.me, **partition)
-                && self.is_complete(base, &view, &gone, **partition)
+                && self.is_complete(&view, write_quorum, &gone, **partition)
         };
         let complete: BTreeSet<PartitionId> =
             view.forgotten.iter().filter(complete).copied().collect();
@@ -109,8 +140,8 @@ impl RefillProgress {
     /// left. Nodes in `gone` do not count as owners.
     fn is_complete(
         &self,
-        base: &Base,
         view: &View,
+        write_quorum: NonZeroUsize,
         gone: &BTreeSet<NodeId>,
         partition: PartitionId,
     ) -> bool {
@@ -118,8 +149,7 @@ impl RefillProgress {
         // owners.
         let owners = view.current.owners_of(partition);
         let copies = view.current.replicas_wanted();
-        let acknowledged = base.config.quorums().acknowledged_of(copies);
-        let gain = GainedPartition::of_quorum(partition, owners, acknowledged, gone);
+        let gain = GainedPartition::of_quorum(partition, owners, write_quorum, gone);
 
         // While N grows from 1, the new owners have the data once reads use the next ring. Wait to
         // compare with them when the change has finished. Before that stage, waiting would block

@@ -27,6 +27,7 @@ pub(crate) struct Handover<'a> {
     pub(crate) view: &'a View,
     /// The nodes that get a hint in place of their copy.
     pub(crate) away: BTreeSet<NodeId>,
+    offers_first: bool,
 }
 
 impl<'a> Handover<'a> {
@@ -42,6 +43,15 @@ impl<'a> Handover<'a> {
             hints,
             view,
             away: members.filter(|id| *id != base.me && is_away(id)).collect(),
+            offers_first: false,
+        }
+    }
+
+    /// Makes an [offer](super::offer) before each batch, for recipients that probably have it.
+    pub(crate) fn offering_first(self) -> Self {
+        Self {
+            offers_first: true,
+            ..self
         }
     }
 
@@ -75,7 +85,15 @@ impl<'a> Handover<'a> {
             nodes
         };
         let present = |token| that_are_away(token, false);
-        let accepted = send_to_recipients(self.base, self.view, retries, entries, present).await?;
+        let accepted = send_to_recipients(
+            self.base,
+            self.view,
+            self.offers_first,
+            retries,
+            entries,
+            present,
+        )
+        .await?;
         if self.away.is_empty() || planted::is(Bug::AbsentOwnerForgotten) {
             return Ok(accepted);
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod damage;
 pub(crate) mod handover;
+pub(crate) mod offer;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +31,7 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 async fn send_to_recipients(
     base: &Base,
     view: &View,
+    offers_first: bool,
     retries: &Mutex<Retries>,
     entries: &[Entry],
     recipients: impl Fn(Token) -> Vec<NodeId>,
@@ -43,7 +45,12 @@ async fn send_to_recipients(
                     .iter()
                     .filter_map(|index| entries.get(*index).cloned())
                     .collect();
-                let recipient = Recipient { base, view, id: to };
+                let recipient = Recipient {
+                    base,
+                    view,
+                    id: to,
+                    offers_first,
+                };
                 (indices, recipient.give(&parcel, retries).await)
             });
 
@@ -69,6 +76,8 @@ struct Recipient<'a> {
     base: &'a Base,
     view: &'a View,
     id: NodeId,
+    /// Whether small entries are [offered](offer) too. Large ones always are.
+    offers_first: bool,
 }
 
 impl Recipient<'_> {
@@ -131,9 +140,27 @@ impl Recipient<'_> {
         Ok(accepted)
     }
 
-    /// Sends a large entry in parts.
+    /// Sends the entries that the recipient may lack. Returns a flag for each of `entries`.
     async fn send(&self, entries: &[Entry]) -> Result<Vec<bool>, ReplicaError> {
+        if !self.offers_first && !entries.iter().any(Entry::is_large) {
+            return self.send_states(entries).await;
+        }
+
+        let mut accepted = offer::held_by(self.base, self.id, entries).await;
+        let stored = self
+            .send_states(&offer::lacking(entries, &accepted))
+            .await?;
+        let open = accepted.iter_mut().filter(|is_held| !**is_held);
+        for (is_accepted, is_stored) in open.zip(stored) {
+            *is_accepted = is_stored;
+        }
+        Ok(accepted)
+    }
+
+    /// Sends a large entry in parts.
+    async fn send_states(&self, entries: &[Entry]) -> Result<Vec<bool>, ReplicaError> {
         match entries {
+            [] => Ok(Vec::new()),
             [large] if large.is_large() => {
                 let mut accepted = true;
                 for part in large.parts() {
@@ -146,7 +173,7 @@ impl Recipient<'_> {
     }
 
     async fn send_message(&self, entries: &[Entry]) -> Result<Vec<bool>, ReplicaError> {
-        let Self { base, view, id } = self;
+        let Self { base, view, id, .. } = self;
         let sent = base
             .transport
             .send_hints(*id, view.fence, entries, BATCH_TIMEOUT);

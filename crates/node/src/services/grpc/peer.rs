@@ -215,7 +215,7 @@ impl PeerService for Services {
         let page = async {
             match request.asker {
                 Some(new_owner) => {
-                    stream_out::read_for(core, &self.hints, new_owner, ring, wanted).await
+                    stream_out::read_for(core, &self.hints, new_owner, &view, wanted).await
                 }
                 None => Ok(stream_out::read(core, ring, &wanted)?),
             }

@@ -13,6 +13,9 @@ use crate::cluster::quotas::reports::ReportUsage;
 use crate::membership::keyspace_creation::ReportCreations;
 use crate::membership::verdict::joiners::{self, ReportStage};
 use crate::registers::restore::raise_floor;
+use crate::repair::anti_entropy::item_sums::CompareItems;
+use crate::repair::anti_entropy::partition_sums::ComparePartitions;
+use crate::repair::recipients::offer::{self, OfferStates};
 use crate::requests::records::scan::{self, ScanRecords};
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
@@ -67,10 +70,26 @@ impl Services {
                 let view = self.admit(&fence)?;
                 ScanRecords::answer(&scan::own(core, &view, &scan)?)
             }
+            OfferStates::NUMBER => {
+                let OfferStates(states) = decode(request)?;
+                let view = self.admit(&fence)?;
+                OfferStates::answer(&offer::answer(core, &view, states).await?)
+            }
             RaiseFloor::NUMBER => {
                 let RaiseFloor(floor) = decode(request)?;
                 raise_floor(&core.registers, floor).await?;
                 RaiseFloor::answer(&())
+            }
+
+            ComparePartitions::NUMBER => {
+                let ComparePartitions(spans) = decode(request)?;
+                let view = self.admit(&fence)?;
+                ComparePartitions::answer(&spans.matches(&self.anti_entropy, &view))
+            }
+            CompareItems::NUMBER => {
+                let CompareItems(sums) = decode(request)?;
+                let view = self.admit(&fence)?;
+                CompareItems::answer(&sums.matches(core, &view)?)
             }
 
             RenewSubscriptions::NUMBER => {
