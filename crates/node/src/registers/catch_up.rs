@@ -12,7 +12,7 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::Claim;
 
 use super::electorate::sorted_owners;
-use super::survey::{Quorum, groups};
+use super::survey::{Quorum, for_each_group, groups};
 use super::{Registers, founding, has_registers, lost_votes, promotion, salvage};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
@@ -64,12 +64,12 @@ fn enlist(registers: &Registers) -> Result<(), ReplicaError> {
 }
 
 /// Gossips whether this node is a learner in any partition that it owns. An unproven voter, which
-/// has only restarted, is not. O(partitions).
+/// has only restarted, is not. O(own partitions).
 pub(crate) fn gossip_standing(registers: &Registers) {
     let view = registers.cluster.view();
-    let mut owned = view
-        .current
-        .partition_ids()
+    let own = registers.cluster.own_partitions.under(&view);
+    let mut owned = own
+        .in_any_ring()
         .filter(|id| view.current.owns(registers.me, *id));
     let is_learner = !registers.keyspaces.is_known()
         || registers.keyspaces.serves_linearizable()
@@ -87,7 +87,7 @@ pub(crate) fn gossip_standing(registers: &Registers) {
         .with(|gossip| gossip.set_kv(KEY_LEARNER, value));
 }
 
-/// Returns the partitions that this node must catch up with. O(partitions).
+/// Returns the partitions that this node must catch up with. O(own partitions).
 pub(crate) fn behind(registers: &Registers, view: &View) -> Vec<PartitionId> {
     if !registers.keyspaces.has_linearizable() {
         return Vec::new();
@@ -98,7 +98,8 @@ pub(crate) fn behind(registers: &Registers, view: &View) -> Vec<PartitionId> {
         let votes = || registers.acceptor.counts(*id).unwrap_or(false);
         view.answers(token) && view.takes_writes(registers.me, token) && !votes()
     };
-    view.current.partition_ids().filter(is_behind).collect()
+    let own = registers.cluster.own_partitions.under(view);
+    own.in_any_ring().filter(is_behind).collect()
 }
 
 /// Returns those of the partitions [`behind`] in which no request can count this node.
@@ -143,22 +144,22 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
     registers.problems.clear(Kind::Transfers, SUBJECT);
 }
 
-/// Catches up group by group, while the disk has room for `claim`. A failed group does not stop the
-/// others.
+/// Catches up with some partitions, while the disk has room for `claim`.
 async fn catch_up(
     registers: &Registers,
     view: &Arc<View>,
     partitions: Vec<PartitionId>,
     claim: Claim,
 ) -> Result<(), ReplicaError> {
-    let mut result = Ok(());
-    for group in groups(view, partitions) {
-        registers.store.engine().check_room_for(claim)?;
-
-        let _alone = registers.catching_up.lock().await;
-        let losses = registers.acceptor.losses();
-        let caught_up = promotion::run(registers, view, &group, Quorum::OfVoters, losses).await;
-        result = caught_up.and(result);
+    if partitions.is_empty() {
+        return Ok(());
     }
-    result
+    let _alone = registers.catching_up.lock().await;
+
+    let promote = |group: Vec<PartitionId>| async move {
+        registers.store.engine().check_room_for(claim)?;
+        let losses = registers.acceptor.losses();
+        promotion::run(registers, view, &group, Quorum::OfVoters, losses).await
+    };
+    for_each_group(groups(view, partitions), promote).await
 }

@@ -5,6 +5,10 @@
 //! not depend on that: a write that an owner does not answer goes on to the next one as a repeat,
 //! which its receipt keeps from being applied twice.
 //!
+//! If the first owner is in another zone, the *near owner* in the caller's zone is tried before it,
+//! which saves a round trip between the zones. The near owner never competes: it declines a key
+//! that another node proposes, and the command goes on in the usual order.
+//!
 //! Invariant: once an attempt may have been applied, the caller gets the outcome that a round has
 //! decided, or "unknown"; never an error that says "not applied".
 
@@ -15,7 +19,7 @@ use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_coordinator::{Answer, Error, Membership, ReplicaError};
 use dynamokv_register::Command;
-use dynamokv_ring::NodeId;
+use dynamokv_ring::{NodeId, Token};
 use dynamokv_rpc::{less_response_time, pb};
 use dynamokv_storage::ObjectKey;
 use tokio::time::{Instant, sleep};
@@ -23,7 +27,7 @@ use tokio::time::{Instant, sleep};
 use super::Registers;
 use super::electorate::Electorate;
 use super::message::{Subject, Submit, Submitted};
-use super::queue::{self, Decided};
+use super::queue::{self, Decided, Role};
 use crate::base::relayed::reported;
 
 /// Submits a command to the first owner of its key that can decide it, or else to this node.
@@ -39,11 +43,27 @@ pub(super) async fn submit(
     let mut is_in_doubt = false;
     let mut ended = None;
 
-    // Try the owners that come before this node.
-    for node in owners_before_me(registers, key) {
-        let result = Box::pin(pass_on(registers, node, key, &command, deadline)).await;
+    // Try the near owner, which may be this node, and then the owners that come before this node.
+    let ranked = owners_before_me(registers, key);
+    let near = ranked
+        .first()
+        .and_then(|first| near_owner(registers, key, *first));
+    let near = near.into_iter().map(|node| (node, Role::Near));
+    for (node, role) in near.chain(ranked.into_iter().map(|node| (node, Role::Ranked))) {
+        let result = if node == registers.me {
+            Box::pin(queue::submit(
+                registers,
+                key,
+                command.clone(),
+                role,
+                deadline,
+            ))
+            .await
+        } else {
+            Box::pin(pass_on(registers, node, key, &command, role, deadline)).await
+        };
         match &result {
-            // This owner lacks the function or the time of day. The next may have it.
+            // This owner declines, or lacks the function or the time of day.
             Ok(decided) if decided.outcome.verdict().is_of_proposer() => {}
             Ok(_) => return result,
             Err(error) if error.kind() == ErrorKind::Unknown && command.slot.is_some() => {
@@ -61,7 +81,7 @@ pub(super) async fn submit(
     // Propose here, unless an owner has failed in a way that this node would not mend.
     let result = match ended {
         Some(result) => result,
-        None => queue::submit(registers, key, command, deadline).await,
+        None => queue::submit(registers, key, command, Role::Ranked, deadline).await,
     };
 
     match result {
@@ -93,13 +113,36 @@ fn owners_before_me(registers: &Registers, key: &ObjectKey) -> Vec<NodeId> {
         return Vec::new();
     }
 
-    // Rotate the owners by the token, so that they share the keys of a partition.
-    let (last, first) = owners.split_at((token.0 % owners.len() as u64) as usize);
-    let others = first.iter().chain(last).filter(is_live).copied();
+    let others = rotated(owners, token).filter(is_live).copied();
     let others = others.take_while(|node| *node != registers.me);
     others
         .filter(|node| !is_skipped(registers, owners, *node))
         .collect()
+}
+
+/// Returns the owner that the clients of this zone choose, if the `first` owner is in another zone.
+fn near_owner(registers: &Registers, key: &ObjectKey, first: NodeId) -> Option<NodeId> {
+    let view = registers.cluster.view();
+    // An owner of an earlier release would not decline.
+    if view.shares_zone(first) || !registers.metadata.has_format_9() {
+        return None;
+    }
+
+    let owners = view.read_ring().owners(key.token());
+    let mut in_zone = owners.to_vec();
+    in_zone.retain(|node| view.shares_zone(*node));
+
+    let is_usable = |node: &NodeId| {
+        *node == registers.me || view.live.contains(node) && !is_skipped(registers, owners, *node)
+    };
+    rotated(&in_zone, key.token()).copied().find(is_usable)
+}
+
+/// Rotates owners by the token, so that they share the keys of a partition.
+fn rotated(owners: &[NodeId], token: Token) -> impl Iterator<Item = &NodeId> {
+    let start = token.0.checked_rem(owners.len() as u64).unwrap_or(0);
+    let (last, first) = owners.split_at(start as usize);
+    first.iter().chain(last)
 }
 
 /// Returns whether the commands of a key with these owners avoid `node`. If most owners are
@@ -120,6 +163,7 @@ async fn pass_on(
     to: NodeId,
     key: &ObjectKey,
     command: &Command,
+    role: Role,
     deadline: Instant,
 ) -> Result<Decided, Error> {
     let left = deadline.saturating_duration_since(Instant::now());
@@ -135,6 +179,7 @@ async fn pass_on(
         key: key.encode(),
         command: command.clone(),
         timeout_us,
+        is_near: role == Role::Near,
     });
 
     let answered = tokio::select! {
@@ -186,7 +231,12 @@ pub(super) async fn serve(
         }
         let timeout = Duration::from_micros(submit.timeout_us);
         let (deadline, _permit) = registers.coordinator.reserve(Some(timeout))?;
-        queue::submit(registers, key, submit.command, deadline).await
+        let role = if submit.is_near {
+            Role::Near
+        } else {
+            Role::Ranked
+        };
+        queue::submit(registers, key, submit.command, role, deadline).await
     };
 
     match decided.await {

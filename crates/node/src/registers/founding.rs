@@ -20,7 +20,7 @@ use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{NodeId, PartitionId};
 
 use super::electorate::Electorate;
-use super::survey::{Quorum, groups};
+use super::survey::{Quorum, for_each_group, groups};
 use super::{Registers, promotion};
 
 /// Makes this node a voter wherever a majority of the owners is `answering`. Returns `false`, and
@@ -36,7 +36,7 @@ pub(crate) async fn run(
 
     // Step 1.
     let losses = registers.acceptor.losses();
-    let view = Arc::new(View {
+    let view = &Arc::new(View {
         live: Arc::new(answering),
         ..View::clone(&registers.cluster.view())
     });
@@ -52,12 +52,16 @@ pub(crate) async fn run(
         view.takes_writes(registers.me, view.current.range_of(*id).first)
             && !registers.acceptor.counts(*id).unwrap_or(false)
     };
-    for group in groups(&view, view.current.partition_ids().filter(lacks_vote)) {
-        let electorate = Electorate::new(registers, Arc::clone(&view), group[0]);
-        if electorate.owners.could_decide(&electorate.live()) {
-            promotion::run(registers, &view, &group, Quorum::OfOwners, losses).await?;
-        }
-    }
+    let mut groups = groups(view, view.current.partition_ids().filter(lacks_vote));
+    groups.retain(|group| {
+        let electorate = Electorate::new(registers, Arc::clone(view), group[0]);
+        electorate.owners.could_decide(&electorate.live())
+    });
+
+    let promote = |group: Vec<PartitionId>| async move {
+        promotion::run(registers, view, &group, Quorum::OfOwners, losses).await
+    };
+    for_each_group(groups, promote).await?;
     Ok(true)
 }
 

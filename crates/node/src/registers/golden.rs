@@ -18,7 +18,8 @@ fn the_fields_in_message_are_stable() {
     check_fields::<Submit>(
         r#"0a 01ff         = key: b"\xff"
            12 050a030a01ff = command: { call: { name: b"\xff"
-           18 8080808010   = timeout_us: 4294967296"#,
+           18 8080808010   = timeout_us: 4294967296
+           20 01           = is_near: true"#,
     );
 
     check_fields::<Submitted>(

@@ -79,6 +79,9 @@ pub(super) struct Submit {
     pub(super) command: Command,
     #[prost(uint64, tag = "3")]
     pub(super) timeout_us: u64,
+    /// Whether the receiver is asked as the [near owner](super::queue::Role::Near).
+    #[prost(bool, tag = "4")]
+    pub(super) is_near: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]

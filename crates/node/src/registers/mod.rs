@@ -15,7 +15,7 @@
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
 //! - [`lost_votes`]: the report and the wait if most owners have lost their disks.
 //! - [`salvage`]: the copies of former owners, if all owners are removed.
-//! - [`restore`]: values and versions from a backup.
+//! - [`restore`]: values and versions for a backup, and from one.
 //!
 //! Invariant: only a round writes a voter's register. Hints, anti-entropy and transfers never copy
 //! one, since a copy would count as a vote that its owner has never given.
@@ -52,7 +52,7 @@ use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::Feature;
 use dynamokv_register::{Acceptor, Now};
 use quick_cache::sync::Cache;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::settings::Metadata;
@@ -79,6 +79,8 @@ pub(crate) struct Registers {
     salvaged: salvage::Salvaged,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
+    /// Limits the rounds of all surveys together.
+    rewrites: Semaphore,
 }
 deref_to_base!(Registers);
 
@@ -106,6 +108,7 @@ impl Registers {
             lists: lists::Lists::default(),
             salvaged: salvage::Salvaged::default(),
             catching_up: Mutex::default(),
+            rewrites: Semaphore::new(survey::REWRITES_MAX),
             base,
             metadata,
             pauses,

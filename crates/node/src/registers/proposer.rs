@@ -42,6 +42,9 @@ const PAUSES: Backoff = Backoff {
     max: Duration::from_millis(128),
 };
 
+/// The near owner takes a key over from another proposer after so long without a round.
+const QUIET: Duration = Duration::from_secs(10);
+
 /// A quorum has accepted this node's ballot, and so has promised it the next one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Promise {
@@ -143,7 +146,7 @@ impl<'a> Proposer<'a> {
     }
 
     /// Decides the first commands of the queue, and returns their outcomes, each with the arrival
-    /// number of its command.
+    /// number of its command. Returns none if it has declined commands instead.
     pub(super) async fn serve(
         &mut self,
         registers: &Arc<Registers>,
@@ -156,6 +159,11 @@ impl<'a> Proposer<'a> {
             let own = self.own_slot();
             if own.is_none() {
                 self.replace_if_lost(queue)?;
+            }
+
+            if queue.may_decline() && !self.suits_near_owner(queue, *promise, own.as_ref()) {
+                queue.decline(registers.me);
+                return Ok(Vec::new());
             }
 
             // Reads, and conditional writes that are refused, need no round if a quorum agrees on
@@ -181,6 +189,13 @@ impl<'a> Proposer<'a> {
             // Phase 2.
             if let Some(Prepared { ballot, found }) = prepared {
                 let batch = queue.propose(registers, key, found, ballot).await?;
+
+                // Phase 1 may have found a ttl, or a command with one has arrived meanwhile.
+                if batch.register.expires_ms.is_some() && queue.may_decline() {
+                    queue.decline(registers.me);
+                    return Ok(Vec::new());
+                }
+
                 if planted::is(Bug::RefusedEarly) {
                     let mut refused = batch.outcomes.clone();
                     refused.retain(|it| it.outcome.verdict() != Verdict::Applied);
@@ -195,6 +210,36 @@ impl<'a> Proposer<'a> {
             self.refuse_if_full()?;
             self.pause().await?;
         }
+    }
+
+    /// Returns whether this node may propose although it is not the first owner of the key.
+    ///
+    /// It has one attempt, and only while no other node proposes, so two nodes never outbid each
+    /// other in turn. It leaves values with a ttl to the first owner, where the commands of all
+    /// zones meet: only the process that has granted a lease can end it on time.
+    fn suits_near_owner(
+        &self,
+        queue: &Queue,
+        promise: Option<Promise>,
+        own: Option<&Slot>,
+    ) -> bool {
+        let registers = self.electorate.registers;
+        let Some(own) = own.filter(|_| self.pauses == 0) else {
+            return false;
+        };
+        let register = &own.register;
+
+        let has_proposed_last = promise.is_some_and(|promise| promise.accepted == own.accepted)
+            && own.promised == register.next_ballot(own.accepted);
+
+        // Rounds without phase 1 draw no new ballot, so the time of the last write counts too.
+        let since_write_ms = registers.clock.now_ms().abs_diff(register.time_ms);
+        let since_ballot = registers.ballots.age(own.promised);
+        let is_quiet = since_ballot.min(Duration::from_millis(since_write_ms)) >= QUIET;
+
+        (has_proposed_last || is_quiet)
+            && register.expires_ms.is_none()
+            && !queue.would_lease(registers, self.key, register.clone())
     }
 
     /// Fails if the disk of this node is full, and no owner took part in the last attempt. Their

@@ -42,6 +42,16 @@ pub(super) struct Decided {
     pub(super) proposer: NodeId,
 }
 
+/// Why a command has come to this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// No owner before it in the order of the key has taken the command, so it tries until the
+    /// deadline.
+    Ranked,
+    /// It is in the caller's zone, and may [decline](Queue::decline) the command.
+    Near,
+}
+
 #[derive(Default)]
 pub(super) struct Queue {
     /// Keeps rounds and repairs of this node from outbidding each other, and has the promise that
@@ -67,6 +77,7 @@ struct QueueState {
 
 struct Waiter {
     queued: Queued,
+    role: Role,
     arrived: Instant,
     deadline: Instant,
     /// The period between pauses of the process in which the command arrived.
@@ -98,6 +109,7 @@ pub(super) async fn submit(
     registers: &Arc<Registers>,
     key: &ObjectKey,
     command: Command,
+    role: Role,
     deadline: Instant,
 ) -> Result<Decided, Error> {
     let queue = Queue::of(registers, key);
@@ -115,6 +127,7 @@ pub(super) async fn submit(
                 command,
                 proposed: None,
             },
+            role,
             arrived: Instant::now(),
             deadline,
             period: registers.pauses.period(),
@@ -314,6 +327,45 @@ impl Queue {
         let mut state = self.state.lock();
         state.fail(|waiter| !replaces(&waiter.queued.command.call), cause);
         !state.waiting.is_empty()
+    }
+
+    /// Returns whether a command waits that this node may decline.
+    pub(super) fn may_decline(&self) -> bool {
+        let state = self.state.lock();
+        state.waiting.iter().any(|waiter| waiter.role == Role::Near)
+    }
+
+    /// Sends the commands for the near owner back, so that their callers try the next owner. A
+    /// write that was proposed goes there as a repeat.
+    pub(super) fn decline(&self, me: NodeId) {
+        let mut state = self.state.lock();
+        let is_near = |waiter: &Waiter| waiter.role == Role::Near;
+        let is_in_doubt = |waiter: &Waiter| is_near(waiter) && waiter.queued.proposed.is_some();
+        state.fail(is_in_doubt, &Error::Interrupted);
+
+        // A failure would make the caller suspect this node.
+        let mut outcome = Outcome::default();
+        outcome.set_verdict(Verdict::Unsupported);
+        let declined = state.waiting.iter().filter(|waiter| is_near(waiter));
+        let declined = declined.map(|waiter| QueuedOutcome {
+            number: waiter.queued.number,
+            outcome: outcome.clone(),
+        });
+        let declined = declined.collect();
+
+        drop(state);
+        self.answer(declined, &[], me);
+    }
+
+    /// Returns whether the first commands would leave a value with a ttl.
+    pub(super) fn would_lease(
+        &self,
+        registers: &Registers,
+        key: &ObjectKey,
+        found: Register,
+    ) -> bool {
+        let batch = self.state.lock().apply(registers, key, found, 0, u64::MAX);
+        batch.is_ok_and(|batch| batch.register.expires_ms.is_some())
     }
 
     /// Sends the outcomes to their callers, and takes those commands out of the queue.

@@ -27,6 +27,9 @@ use crate::local::problems::redaction::KeyName;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITIONS_MAX: usize = 256;
 pub(super) const ROUNDS_AT_ONCE: usize = 16;
+/// Limit of the rounds of all groups together. Each holds the values of all owners in memory.
+pub(super) const REWRITES_MAX: usize = 64;
+const GROUPS_AT_ONCE: usize = 16;
 
 /// Splits ascending partitions into groups with the same owners, each small enough for one message.
 pub(super) fn groups(
@@ -43,6 +46,17 @@ pub(super) fn groups(
         .values()
         .flat_map(|group| group.chunks(PARTITIONS_MAX));
     chunks.map(<[_]>::to_vec).collect()
+}
+
+/// Does some work for each of the [`groups`]. Several run at once, since each waits for round trips
+/// to owners of its own. A failed group does not stop the others.
+pub(super) async fn for_each_group<F: Future<Output = Result<(), ReplicaError>>>(
+    groups: Vec<Vec<PartitionId>>,
+    work: impl FnMut(Vec<PartitionId>) -> F,
+) -> Result<(), ReplicaError> {
+    let running = stream::iter(groups).map(work);
+    let results: Vec<_> = running.buffer_unordered(GROUPS_AT_ONCE).collect().await;
+    results.into_iter().collect()
 }
 
 /// Returns whether no round can write the key any more.
@@ -183,6 +197,8 @@ impl<'a> Survey<'a> {
             if has_ended(registers, &key) {
                 return Ok(());
             }
+
+            let _permit = registers.rewrites.acquire().await;
             let written = Proposer::new(registers, &key, Instant::now() + TIMEOUT)
                 .rewrite()
                 .await;
