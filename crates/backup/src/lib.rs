@@ -5,6 +5,7 @@ mod create;
 mod draft;
 mod error;
 mod file;
+mod gaps;
 mod manifest;
 mod name;
 mod place;
@@ -19,6 +20,8 @@ pub use cluster::{Account, Cluster, Description, Mode};
 pub use create::{ACTIVE_FOR, CreateOptions, create};
 pub use draft::Draft;
 pub use error::{Error, Result};
+#[doc(hidden)]
+pub use gaps::Gaps;
 pub use manifest::{Base, Catalog, FORMAT, Keyspace, Manifest, Run, SHARDS, Shard, Usage};
 pub use place::Place;
 pub use read::{Backup, Records};

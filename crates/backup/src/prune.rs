@@ -15,6 +15,7 @@ impl Repository {
     /// later one is complete, unless it has made progress since `active_since_ms`. One that cannot be
     /// read stays, and so does the last full one before it. So does the latest that has met no drop,
     /// clear, lost key or unfinished restore, and all stay while the latest has met such a restore.
+    /// A backup for which too few replicas have answered displaces only others of that kind.
     /// A base comes after the backups that need it.
     ///
     /// # Errors
@@ -31,6 +32,7 @@ impl Repository {
                 usable
                     .iter()
                     .filter(|other| other.is_same_series(of))
+                    .filter(|other| !other.has_gaps() || of.has_gaps())
                     .count()
             };
             let (manifest, stays) = match found {

@@ -36,6 +36,15 @@ impl Progress {
     pub(crate) fn file_name(shard: u32) -> String {
         format!("progress-{shard:02}.json")
     }
+
+    /// Returns its format. A release that reads only the first would resume without the gaps.
+    fn format(&self) -> u64 {
+        if self.shard.gaps.is_empty() {
+            manifest::FIRST_FORMAT
+        } else {
+            manifest::FORMAT
+        }
+    }
 }
 
 /// Takes the pages of one shard, in order. It holds one file in memory, and one of the base's keys.
@@ -83,7 +92,7 @@ impl<'a> ShardWriter<'a> {
     ///
     /// # Errors
     /// A file cannot be written, or one of the base is damaged. The writer is useless then.
-    pub async fn add(&mut self, page: ReadRecordsResponse, now_ms: u64) -> Result<()> {
+    pub async fn add(&mut self, mut page: ReadRecordsResponse, now_ms: u64) -> Result<()> {
         for record in page.records {
             self.add_record(record).await?;
         }
@@ -91,6 +100,7 @@ impl<'a> ShardWriter<'a> {
         shard
             .absent
             .extend(page.absent.into_iter().map(|answer| answer.node));
+        shard.gaps.take_from(&mut page.lost);
         shard.lost += page.lost.len() as u64;
         shard.version_floor = shard.version_floor.max(page.version_floor);
         self.progress.cursor = BASE64_STANDARD.encode(&page.next);
@@ -106,7 +116,7 @@ impl<'a> ShardWriter<'a> {
             manifest::save(
                 &self.draft.place,
                 &name,
-                manifest::FIRST_FORMAT,
+                self.progress.format(),
                 &self.progress,
             )
             .await?;

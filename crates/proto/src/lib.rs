@@ -7,6 +7,8 @@ mod convert;
 mod crdt;
 mod deprecated;
 mod error;
+#[doc(hidden)]
+pub mod gaps;
 #[cfg(feature = "gossip")]
 mod node_status;
 #[doc(hidden)]

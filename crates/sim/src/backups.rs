@@ -12,6 +12,7 @@ use dynamokv::rpc::pb::{ReadRecordsRequest, ReadRecordsResponse};
 use dynamokv::storage::crdt::is_lifetime;
 use dynamokv::storage::{DEFAULT_KEYSPACE, ObjectKey, State, decode_state};
 use dynamokv::vclock::Dot;
+use dynamokv_proto::gaps::Gap;
 use tokio::time::sleep;
 
 use crate::admin::Admin;
@@ -112,6 +113,13 @@ impl Backup {
         let before = node.parts.view();
         let service = node.parts.service();
         let page = service.read_records(&Trusted, request).await.ok()?;
+
+        // A page promises nothing of a partition without a whole copy.
+        let mut gaps = page.lost.iter().filter_map(Gap::noted_in);
+        if gaps.any(|(gap, _)| gap == Gap::Missing) {
+            return None;
+        }
+
         for view in [before, node.parts.view()] {
             self.witnesses.retain(|node| view.has_member(*node));
             let rings = view.next.iter().chain([&view.current]);

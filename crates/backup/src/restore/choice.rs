@@ -7,6 +7,8 @@ use std::sync::Arc;
 use super::RestoreOptions;
 use crate::{Backup, Cluster, Error, Found, Manifest, Mode, Repository, Result};
 
+const SALVAGE: &str = "add --salvage to restore what it has";
+
 pub(super) struct Chosen {
     pub(super) backup: Backup,
     /// The name of its folder.
@@ -53,6 +55,19 @@ pub(super) fn choose(
         wanted.retain(|keyspace| manifest.covers(keyspace));
     }
 
+    let is_affected = |keyspace: &String| manifest.has_gaps_in(keyspace);
+    if is_all && manifest.has_gaps() || wanted.iter().any(is_affected) {
+        let reason = format!("backup {name} is incomplete: it {}", manifest.gaps());
+        if !options.salvage {
+            let mut advice = SALVAGE.to_owned();
+            if let Some(whole) = earlier.whole_in_series_of(&manifest) {
+                advice += &format!(", or use the earlier complete one with --backup {whole}");
+            }
+            return Err(Error::refused(reason, advice));
+        }
+        chosen.gaps.push(reason);
+    }
+
     // A merge of a keyspace without keys still brings its deletes to another cluster.
     let brings_deletes = options.mode == Mode::Merge && manifest.cluster_id != cluster_id;
     let usage = manifest.usage();
@@ -72,10 +87,7 @@ pub(super) fn choose(
                 "backup {name} is incomplete: keyspace {keyspace:?} was dropped or cleared while it was made"
             );
             if !options.salvage {
-                return Err(Error::refused(
-                    reason,
-                    or("add --salvage to restore what it has".to_owned()),
-                ));
+                return Err(Error::refused(reason, or(SALVAGE.to_owned())));
             }
             chosen.gaps.push(reason);
         } else if manifest.restoring.contains(keyspace) && named.is_none() {
@@ -107,7 +119,7 @@ pub(super) fn choose(
     if let lost @ 1.. = manifest.lost() {
         let mut reason =
             format!("backup {name} lacks {lost} keys that were damaged in the cluster");
-        if let Some((whole, _)) = earlier.0.iter().rfind(|(_, other)| other.is_whole()) {
+        if let Some(whole) = earlier.whole_in_series_of(&manifest) {
             reason += &format!("; the earlier backup {whole} lacks none");
         }
         cluster.tell(&format!("warning: {reason}"));
@@ -177,10 +189,19 @@ fn open(repository: &Repository, name: &str, salvages: bool) -> Result<Chosen> {
 struct Earlier<'a>(Vec<(&'a str, &'a Arc<Manifest>)>);
 
 impl Earlier<'_> {
+    /// Names the latest one of the same keyspaces that lacks nothing.
+    fn whole_in_series_of(&self, manifest: &Manifest) -> Option<&str> {
+        let mut whole = self.0.iter().filter(|(_, other)| other.is_whole());
+        let (name, _) = whole.rfind(|(_, other)| other.is_same_series(manifest))?;
+        Some(name)
+    }
+
     /// Names the latest one that fits and has all keys of a keyspace, at least one.
     fn with_keys_of(&self, keyspace: &str, fits: impl Fn(&Manifest) -> bool) -> Option<String> {
         let (name, manifest) = self.0.iter().rfind(|(_, other)| {
-            let is_partial = other.emptied.contains(keyspace) || other.restoring.contains(keyspace);
+            let is_partial = other.emptied.contains(keyspace)
+                || other.restoring.contains(keyspace)
+                || other.has_gaps_in(keyspace);
             !is_partial && other.keys_of(keyspace) > 0 && fits(other)
         })?;
         let keys = manifest.keys_of(keyspace);

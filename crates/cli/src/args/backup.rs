@@ -65,8 +65,9 @@ pub(crate) struct CreateBackupArgs {
 /// How many replicas a read of records needs.
 #[derive(Debug, Args)]
 pub(crate) struct Owners {
-    /// Number of replicas of each key that must answer; all live replicas are read [default: the
-    /// nodes' read quorum]
+    /// Number of replicas of each key that must answer; all live replicas are read. 1 saves all
+    /// that can be read, even if that is incomplete [default: the nodes' read quorum, or more for
+    /// keyspaces with `local` writes]
     #[arg(short, long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..))]
     pub(crate) quorum: Option<u32>,
 }
@@ -75,13 +76,11 @@ impl Owners {
     /// Adds advice to the error if too few replicas have answered.
     pub(crate) fn advise(&self, error: Error, again: &str) -> Error {
         let other = match self.quorum {
-            Some(1) => "leave out the linearizable keyspaces, which need a majority",
-            _ => "accept a single replica with --quorum 1",
+            Some(1) => "",
+            _ => ", or add --quorum 1 to save all that the others have",
         };
         match error.is_not_done() {
-            true => error.with_hint(format!(
-                "start the nodes that are down, or {other}; {again}"
-            )),
+            true => error.with_hint(format!("start the nodes that are down{other}; {again}")),
             false => error,
         }
     }

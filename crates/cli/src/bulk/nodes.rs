@@ -73,13 +73,23 @@ impl Nodes {
     pub(crate) async fn connect(connect: &Connect, screen: &Screen) -> Result<Arc<Self>> {
         let topology = connected(connect).await?.topology();
         let admin = connect.admin().await?;
+        let status = admin.status().await?;
+
+        // Members that are down come last. Each would cost a timeout, or be beyond a cut link.
+        let links = Links::default();
+        if status.nodes_live < status.nodes_known {
+            for member in admin.members().await?.iter().filter(|member| !member.live) {
+                links.fail(&member.address);
+            }
+        }
+
         Ok(Arc::new(Self {
-            status: admin.status().await?,
+            status,
             first: admin.address,
             topology,
             connect: connect.clone(),
             preferred: OnceLock::new(),
-            links: Links::default(),
+            links,
             waits: Waits::new(screen),
         }))
     }

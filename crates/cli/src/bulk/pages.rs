@@ -95,7 +95,9 @@ impl<'a> Pages<'a> {
                 note(&format!("warning: {node} {state}; {}", self.consequence));
             }
         }
-        for record in &page.lost {
+
+        // The lost records that have a value are gaps, which the command sums up at its end.
+        for record in page.lost.iter().filter(|lost| lost.values.is_empty()) {
             note(&format!(
                 "warning: {} is missing: its only copy is damaged",
                 key_of(record)

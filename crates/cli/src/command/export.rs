@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::Token;
 use dynamokv::storage::crdt::LIFETIME_SORT;
+use dynamokv_backup::Gaps;
 use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::{Expiry, Format, Record, Value, Writer};
 use dynamokv_rpc::pb;
@@ -83,7 +84,7 @@ async fn export_to(
         .await
         .map_err(|error| Error::Failed(error.to_string()))?;
     let records = written.map_err(Error::io(&name))?;
-    let lost = read.map_err(|error| args.owners.advise(error, "then retry the command"))?;
+    let lacking = read.map_err(|error| args.owners.advise(error, "then retry the command"))?;
 
     let keyspace = args.keyspace.name.clone();
     if records == 0 && args.prefix.is_none() {
@@ -116,24 +117,42 @@ async fn export_to(
         }))?;
     }
 
-    match lost {
-        0 => Ok(()),
-        _ => Err(Error::Failed(format!(
-            "{lost} keys are damaged, and missing in the export"
-        ))
-        .with_hint(
-            "write or delete the keys that the warnings name, or restore them from a backup",
-        )),
+    lacking.check()
+}
+
+/// What the pages of an export lack.
+#[derive(Default)]
+struct Lacking {
+    damaged_keys: usize,
+    gaps: Gaps,
+}
+
+impl Lacking {
+    fn check(self) -> Result<()> {
+        let Self { damaged_keys, gaps } = self;
+        if !gaps.is_empty() {
+            return Err(
+                Error::Failed(format!("the export is incomplete: it {gaps}"))
+                    .with_hint("export again when the missing nodes are back or removed"),
+            );
+        }
+        if damaged_keys > 0 {
+            let message = format!("{damaged_keys} keys are damaged, and missing in the export");
+            return Err(Error::Failed(message).with_hint(
+                "write or delete the keys that the warnings name, or restore them from a backup",
+            ));
+        }
+        Ok(())
     }
 }
 
-/// Passes on all pages, or as many as are taken. Returns the number of lost keys.
+/// Passes on all pages, or as many as are taken.
 async fn read(
     args: &ExportArgs,
     nodes: &Nodes,
     to: mpsc::Sender<Vec<pb::Record>>,
     progress: Option<Progress>,
-) -> Result<usize> {
+) -> Result<Lacking> {
     let keyspace = if args.late_keys {
         late_keys::name_of(&args.keyspace.name)
     } else {
@@ -148,17 +167,18 @@ async fn read(
     let pages = Pages::new(nodes, Pace::new(args.rate));
     let mut cursor = Bytes::new();
     let mut near = 0;
-    let mut lost = 0;
+    let mut lacking = Lacking::default();
     loop {
-        let page = pages.read(&request, cursor, Some(Token(near))).await?;
+        let mut page = pages.read(&request, cursor, Some(Token(near))).await?;
         cursor = page.next;
         near = page.next_token;
-        lost += page.lost.len();
+        lacking.gaps.take_from(&mut page.lost);
+        lacking.damaged_keys += page.lost.len();
         if let Some(progress) = &progress {
             progress.advance(page.records.len(), Some(near as f64 / u64::MAX as f64));
         }
         if to.send(page.records).await.is_err() || cursor.is_empty() {
-            return Ok(lost);
+            return Ok(lacking);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use dynamokv_backup::{Found, Manifest, Repository};
+use dynamokv_backup::{Found, Gaps, Manifest, Repository};
 use serde::Serialize;
 
 use super::{bytes, counted};
@@ -31,6 +31,10 @@ pub(crate) struct ShownBackup {
     /// Number of valid tokens that it lacks for that reason.
     tokens_left_out: u64,
     absent: BTreeSet<String>,
+    /// Whether it is finished, and has all that the cluster had.
+    complete: bool,
+    /// The partitions of which too few replicas have answered.
+    gaps: Gaps,
     lost: u64,
     /// The keyspaces that were dropped or cleared while it was made.
     emptied: BTreeSet<String>,
@@ -65,15 +69,13 @@ impl ShownBackup {
                 .iter()
                 .flat_map(|shard| shard.absent.clone())
                 .collect(),
+            complete: manifest.ended_ms > 0 && manifest.is_complete(),
+            gaps: manifest.gaps(),
             lost: manifest.lost(),
             emptied: manifest.emptied.clone(),
             restoring: manifest.restoring.clone(),
             problem: None,
         }
-    }
-
-    fn is_complete(&self) -> bool {
-        self.emptied.is_empty() && self.lost == 0
     }
 
     fn size(&self) -> String {
@@ -107,6 +109,7 @@ impl ShownBackup {
             list("cut short by a drop or clear of", &self.emptied),
             list("made during a restore of", &self.restoring),
             list("made without", &self.absent),
+            (!self.gaps.is_empty()).then(|| self.gaps.to_string()),
             (self.lost > 0).then(|| {
                 format!(
                     "lacks {}",
@@ -130,7 +133,7 @@ pub(crate) struct Created(pub(crate) ShownBackup);
 impl View for Created {
     fn human(&self, _: Ink) -> String {
         let Self(backup) = self;
-        let verdict = if backup.is_complete() {
+        let verdict = if backup.complete {
             "complete"
         } else {
             "incomplete"
@@ -151,7 +154,11 @@ pub(crate) struct Intact(pub(crate) ShownBackup);
 impl View for Intact {
     fn human(&self, ink: Ink) -> String {
         let Self(backup) = self;
-        let intact = ink.paint(Tone::Good, "intact");
+        let intact = if backup.complete {
+            ink.paint(Tone::Good, "intact")
+        } else {
+            ink.paint(Tone::Warn, "intact, but incomplete")
+        };
         format!("backup {} is {intact}: {}\n", backup.name, backup.summary())
     }
 }
@@ -206,6 +213,9 @@ impl View for BackupList {
             remarks.retain(|remark| {
                 backup.kind != "unfinished" || Some(remark) != backup.problem.as_ref()
             });
+            if backup.ended_ms > 0 && !backup.complete {
+                remarks.insert(0, "incomplete".to_owned());
+            }
 
             let cells = [
                 backup.name.clone(),
@@ -215,7 +225,7 @@ impl View for BackupList {
             let cells = cells.into_iter().chain(sizes).chain([remarks.join("; ")]);
             table.add_row(cells.map(|text| {
                 ink.cell(
-                    Tone::warn_if(backup.problem.is_some() || !backup.is_complete()),
+                    Tone::warn_if(backup.problem.is_some() || !backup.complete),
                     text,
                 )
             }));
@@ -363,6 +373,7 @@ impl ShownBackup {
             keys: 1_200_040,
             bytes: 340 << 20,
             stored_bytes: 112 << 20,
+            complete: true,
             ..Self::default()
         }
     }

@@ -226,6 +226,56 @@ async fn a_backup_has_the_writes_that_are_only_hints() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
+    let (_folder, place) = place();
+    let nodes = cluster_with(2, |number, config| {
+        config.zone = format!("site-{number}");
+        config.replicas = 2;
+        memory()
+    });
+    let mut nodes = nodes.await;
+    let shell = through(&nodes[1..]);
+    let create = format!("backup create --to {place} --full");
+    run(&shell, "keyspace create locks --kind linearizable").await;
+    run(&shell, &create).await;
+    let earlier = run(&shell, &create).await;
+    run(&shell, "put -k locks door ada").await;
+    run(&shell, "put cart tea").await;
+    let locks = export(&shell, "locks").await;
+
+    nodes[0].kill().await;
+    for line in [
+        format!("{create} --quorum 1"),
+        format!("backup verify --from {place}"),
+        "export -k locks --quorum 1".to_owned(),
+    ] {
+        let (code, said) = fails(&shell, &line).await;
+        assert!(code == 1 && said.contains("missing nodes"), "{said}");
+    }
+
+    // It displaces none of the complete backups.
+    run(&shell, &format!("backup prune --from {place} --keep 2")).await;
+    let listed = run(&shell, &format!("backup list --from {place}")).await;
+    let made = &listed["backups"][2];
+    assert_eq!(earlier["complete"], true);
+    assert_eq!(made["complete"], false);
+    assert_eq!(made["keys"], 2);
+    assert_eq!(made["gaps"]["unconfirmed"][0], 0);
+
+    let new = single().await;
+    let new = Dynamokv::through([new.address()]);
+    let restore = format!("backup restore --from {place} --yes --overwrite");
+    let (code, said) = fails(&new, &restore).await;
+    assert_eq!(code, 6, "{said}");
+    assert!(said.contains(earlier["name"].as_str().unwrap()), "{said}");
+
+    // Both replicas have acknowledged each ordinary write, so that keyspace lacks nothing.
+    run(&new, &format!("{restore} --keyspaces default")).await;
+    assert_eq!(fails(&new, &format!("{restore} --salvage")).await.0, 1);
+    assert_eq!(export(&new, "locks").await, locks);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn interrupted_commands_go_on_through_a_join() {
     let (_folder, place) = place();
     let mut nodes = cluster(3).await;

@@ -1,20 +1,56 @@
-//! Brings registers back from a backup. Their versions are fencing numbers, so they must go on above
-//! the old ones, whatever the clocks of the two clusters say.
+//! Reads registers for a backup, and brings them back. Their versions are fencing numbers, so they
+//! must go on above the old ones, whatever the clocks of the two clusters say.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, Membership};
+use dynamokv_objects::Versioned;
 use dynamokv_register::functions::Call;
-use dynamokv_ring::PartitionId;
+use dynamokv_register::{Action, Proposal};
+use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::{Error as StorageError, ObjectKey};
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
-use super::requests::{applied, check_copies, command, decide};
+use super::electorate::Electorate;
+use super::requests::{applied, check_copies, command, content_of, decide};
 use super::{Registers, ballots};
 
 /// Greatest version of a backup. It leaves room below 2^53 for the writes that follow.
 pub(crate) const VERSION_MAX: u64 = ballots::FIRST_MAX + ballots::FIRST_MAX / 2;
+
+/// Returns the value with the highest ballot among the live owners that are present, however few
+/// those are. It may be outdated, or may never be chosen. Returns `None` if no owner answers.
+pub(crate) async fn latest_copy(
+    registers: &Registers,
+    key: &ObjectKey,
+    is_present: impl Fn(&NodeId) -> bool,
+    timeout: Duration,
+) -> Option<Versioned> {
+    let view = registers.cluster.view();
+    let partition = view.current.partition_of(key.token());
+    let electorate = Electorate::new(registers, view, partition);
+    let read = electorate.request(Action::Read(Proposal {
+        key: key.encode(),
+        ..Proposal::default()
+    }));
+
+    let mut owners = electorate.live();
+    owners.retain(is_present);
+    let deadline = Instant::now() + timeout;
+    let calls = owners
+        .into_iter()
+        .map(|owner| electorate.ask(owner, &read, deadline));
+    let responses = join_all(calls).await.into_iter().flatten();
+
+    let latest = responses.max_by_key(|response| response.slot.accepted)?;
+    let mut register = latest.slot.register;
+    // A value stays while the time is in doubt, since a restore checks its expiry again.
+    register.expire(registers.now().confirmed_ms.unwrap_or(0));
+    Some(content_of(register))
+}
 
 /// Writes one register of a backup by a round, and returns the answer of the function.
 pub(crate) async fn restore(

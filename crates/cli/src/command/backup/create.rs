@@ -6,7 +6,7 @@ use dynamokv_backup::{Cluster, CreateOptions, Manifest};
 use dynamokv_rpc::pb::FinishBackupRequest;
 
 use super::remote::Remote;
-use super::{open_above, random};
+use super::{GAPS, open_above, random};
 use crate::args::CreateBackupArgs;
 use crate::bulk::{Nodes, Pace, Pages, Services, check_empty_keyspace};
 use crate::command::printed;
@@ -65,7 +65,9 @@ fn check_complete(manifest: &Manifest) -> Result<()> {
         return Ok(());
     }
 
-    let advice = if manifest.emptied.is_empty() {
+    let advice = if !manifest.gaps().is_empty() {
+        GAPS
+    } else if manifest.emptied.is_empty() {
         "restore, write or delete the keys that the warnings name, and make another backup"
     } else {
         "if the drop or clear was a mistake, restore the keyspace from an earlier backup; then make another one"

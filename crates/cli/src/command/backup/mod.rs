@@ -17,6 +17,8 @@ use crate::output::{Screen, note};
 use crate::view::{BackupList, Intact, Pruned, ShownBackup};
 
 const DISTURBED: &str = "`dynamokv events` shows what has happened; retry if you still need to";
+const GAPS: &str = "`dynamokv backup restore --salvage` restores what it has; make another backup \
+    when the missing nodes are back or removed";
 
 pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<()> {
     match command {
@@ -109,7 +111,14 @@ async fn verify(chosen: &ChosenBackup, screen: &Screen) -> Result<()> {
     backup
         .verify(move |share| progress.advance(0, Some(share)))
         .await?;
-    printed(screen.show(&Intact(ShownBackup::of(backup.manifest()))))
+
+    let manifest = backup.manifest();
+    printed(screen.show(&Intact(ShownBackup::of(manifest))))?;
+    if manifest.gaps().is_empty() {
+        return Ok(());
+    }
+    let message = format!("backup {} was made with too few replicas", manifest.name);
+    Err(Error::Failed(message).with_hint(GAPS))
 }
 
 fn random() -> u32 {

@@ -19,6 +19,8 @@ use crate::output::{Screen, note};
 
 pub(super) const REPEAT: &str = "run the same command again to resume the restore; `dynamokv status --all` shows what is \
      wrong";
+const WITHOUT_TOKENS: &str =
+    "start the nodes that are down, or make a backup with --quorum 1 and without --tokens";
 
 /// A node confirms them one by one, within the time of one call.
 const TOKENS_AT_ONCE: usize = 64;
@@ -183,7 +185,11 @@ impl Cluster for Remote<'_> {
             let page = self
                 .nodes
                 .call(None, &pb::ReadTokensRequest { first }, read)
-                .await?;
+                .await
+                .map_err(|error| match error {
+                    Error::NotDone(_) => error.with_hint(WITHOUT_TOKENS),
+                    error => error,
+                })?;
             tokens.extend(page.tokens);
             next = page.next;
         }

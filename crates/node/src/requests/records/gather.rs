@@ -10,12 +10,14 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ReplicaError, View};
+use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
 
 use super::TIMEOUT;
+use super::quorums::ScanQuorums;
 use super::scan::{self, Scan, ScanRecords, Scanned};
 use crate::base::merged_page::MergedPage;
 use crate::base::question::Question;
@@ -28,6 +30,8 @@ pub(super) struct Gathered {
     pub(super) page: MergedPage<ObjectKey, Vec<Bytes>>,
     /// The members that are down or have failed.
     pub(super) absent: BTreeMap<NodeId, AnswerKind>,
+    /// The partitions of which too few owners have answered to have every acknowledged write.
+    pub(super) gaps: BTreeMap<PartitionId, Gap>,
     /// The size of one copy of what was scanned.
     pub(super) bytes: u64,
     pub(super) version_floor: u64,
@@ -50,13 +54,13 @@ enum Phase {
 /// Runs `scan` for the `partitions`. The members in `absent` are not asked.
 ///
 /// # Errors
-/// [`Error::Unreadable`] if fewer than `needed` owners of a partition have a whole copy.
+/// [`Error::Unreadable`] if fewer owners of a partition have a whole copy than are needed.
 pub(super) async fn gather(
     core: &DataPath,
     view: &View,
     mut scan: Scan,
     partitions: RangeInclusive<u32>,
-    needed: usize,
+    quorums: ScanQuorums,
     absent: BTreeMap<NodeId, AnswerKind>,
 ) -> Result<Gathered, Error> {
     let mut gathered = Gathered {
@@ -109,7 +113,18 @@ pub(super) async fn gather(
     }
 
     for id in gathered.reached(view, &partitions) {
-        gathered.check_quorum(view, id, needed)?;
+        gathered.check_quorum(view, id, quorums.needed)?;
+
+        if !gathered.has_quorum(view, id, 1) {
+            gathered.gaps.insert(id, Gap::Missing);
+        } else if !gathered.has_quorum(view, id, quorums.covering) {
+            let gap = if scan.is_linearizable {
+                Gap::Unconfirmed
+            } else {
+                Gap::Outdated
+            };
+            gathered.gaps.insert(id, gap);
+        }
     }
     Ok(gathered)
 }
@@ -205,21 +220,27 @@ impl Gathered {
         Ok(())
     }
 
-    fn check_quorum(&self, view: &View, id: PartitionId, needed: usize) -> Result<(), Error> {
+    /// Returns whether so many owners have a whole copy of a partition, or all that it has.
+    fn has_quorum(&self, view: &View, id: PartitionId, quorum: usize) -> bool {
         let owners = view.read_ring().owners_of(id);
         let is_whole = |node: &&NodeId| self.whole.contains(&(id, **node));
-        if owners.iter().filter(is_whole).count() >= needed.min(owners.len()) {
+        owners.iter().filter(is_whole).count() >= quorum.min(owners.len())
+    }
+
+    fn check_quorum(&self, view: &View, id: PartitionId, needed: usize) -> Result<(), Error> {
+        if self.has_quorum(view, id, needed) {
             return Ok(());
         }
 
         let answer = |node: &NodeId| {
             let kind = match self.absent.get(node) {
-                _ if is_whole(&node) => AnswerKind::Replica,
+                _ if self.whole.contains(&(id, *node)) => AnswerKind::Replica,
                 Some(absent) => absent.clone(),
                 None => AnswerKind::Failed(INCOMPLETE.to_owned()),
             };
             Answer { node: *node, kind }
         };
+        let owners = view.read_ring().owners_of(id);
         let answers = owners.iter().map(answer).collect();
         Err(Error::Unreadable { needed, answers })
     }

@@ -1,6 +1,7 @@
 //! Reads and writes of records in bulk, for export, import, backup and restore.
 //!
-//! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members.
+//! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members, of which
+//!   [`quorums`] must answer. The values of [`registers`] are read after their keys.
 //! - [`write`] [`join`]s stored states, or [`overwrite`]s keys by ordinary writes.
 //! - [`lifetimes`] and [`span`]s are what a record says of its whole counter, set or map.
 
@@ -11,7 +12,9 @@ mod golden;
 mod join;
 mod lifetimes;
 mod overwrite;
+mod quorums;
 mod read;
+mod registers;
 pub(crate) mod scan;
 mod span;
 mod steps;

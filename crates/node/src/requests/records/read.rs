@@ -1,14 +1,15 @@
 //! Returns pages of records to a client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{Caller, Failure, ListKeys, Reason, Request};
-use dynamokv_coordinator::{Answer, AnswerKind, Error, ErrorKind, GetRequest, Options};
+use dynamokv_coordinator::{Answer, AnswerKind, Error, ErrorKind, Options};
 use dynamokv_gossip::KeyspaceSettings;
-use dynamokv_objects::resume_after;
-use dynamokv_ring::{NodeId, Token, TokenRange};
+use dynamokv_objects::{Versioned, resume_after};
+use dynamokv_proto::gaps::Gap;
+use dynamokv_ring::{NodeId, PartitionId, Token, TokenRange};
 use dynamokv_rpc::pb;
 use dynamokv_storage::{
     Keyspace, ObjectKey, State, Value, crdt, decode_state, encode_state, join_states,
@@ -20,11 +21,12 @@ use tokio::time::Instant;
 
 use super::gather::gather;
 use super::lifetimes::Dated;
+use super::quorums::ScanQuorums;
+use super::registers::{Found, RegisterReader};
 use super::scan::{Filter, Scan};
 use super::{REGISTERS_AT_ONCE, TIMEOUT, authorize_all};
 use crate::base::keyspaces;
 use crate::cluster::settings::names::LATE_KEYS;
-use crate::registers;
 use crate::repair::expiry;
 use crate::requests::Gate;
 use crate::requests::data_path::DataPath;
@@ -111,6 +113,7 @@ impl Gate {
                 bytes => bytes.min(PAGE_BYTES_MAX).into(),
             },
             absent: BTreeMap::new(),
+            gaps: BTreeSet::new(),
             given: None,
             lifetime: cursor.lifetime.take(),
             page: pb::ReadRecordsResponse::default(),
@@ -163,6 +166,7 @@ struct Reading<'a> {
     with_states: bool,
     bytes_max: u64,
     absent: BTreeMap<NodeId, AnswerKind>,
+    gaps: BTreeSet<(PartitionId, Gap)>,
     /// The last key of the page.
     given: Option<ObjectKey>,
     /// As in the [`Cursor`].
@@ -198,6 +202,9 @@ impl Reading<'_> {
             self.page.next = next.encode_to_vec().into();
         }
 
+        let gaps = self.gaps.into_iter().map(|(id, gap)| gap.note(id.0));
+        self.page.lost.extend(gaps);
+
         let absent = self.absent.into_iter();
         let absent = absent.map(|(node, kind)| pb::Answer::from(&Answer { node, kind }));
         self.page.absent = absent.collect();
@@ -218,8 +225,8 @@ impl Reading<'_> {
         options.quorum = self.quorum;
         coordinator.check_read_quorum(&view, &options)?;
         let usual = match at.is_linearizable {
-            true => view.read_ring().replicas_wanted() / 2 + 1,
-            false => self.core.read_quorum(&view).get(),
+            true => ScanQuorums::of_registers(&view),
+            false => ScanQuorums::of_objects(self.core, &view, &self.named),
         };
 
         let first = view.current.partition_of(Token(at.token));
@@ -235,12 +242,13 @@ impl Reading<'_> {
             ..Scan::default()
         };
 
-        let needed = self.quorum.unwrap_or(usual);
+        let quorums = usual.with_requested(self.quorum);
         let absent = std::mem::take(&mut self.absent);
-        let gathered = gather(self.core, &view, scan, first.0..=last, needed, absent).await?;
+        let gathered = gather(self.core, &view, scan, first.0..=last, quorums, absent).await?;
         drop(guard);
 
-        self.absent = gathered.absent;
+        self.absent.clone_from(&gathered.absent);
+        self.gaps.extend(gathered.gaps.clone());
         self.page.scanned_bytes += gathered.bytes;
         self.page.version_floor = self.page.version_floor.max(gathered.version_floor);
 
@@ -257,7 +265,15 @@ impl Reading<'_> {
         let present: Vec<_> = present.collect();
         let end = if at.is_linearizable {
             let keys = present.into_iter().map(|(key, ..)| key);
-            self.add_registers(keys.collect()).await?.or(end)
+            let reader = RegisterReader {
+                core: self.core,
+                view: &view,
+                absent: &gathered.absent,
+                gaps: &gathered.gaps,
+                accepts_minority: quorums.needed < quorums.covering,
+                has_failed: false.into(),
+            };
+            self.add_registers(&reader, keys.collect()).await?.or(end)
         } else {
             for (key, settings, states) in present {
                 self.add_object(key, &settings, states)?;
@@ -265,7 +281,7 @@ impl Reading<'_> {
             end
         };
 
-        let last = view.current.range_of(dynamokv_ring::PartitionId(last)).last;
+        let last = view.current.range_of(PartitionId(last)).last;
         Ok(match end {
             Some(end) => Some(Cursor {
                 is_linearizable: at.is_linearizable,
@@ -389,48 +405,48 @@ impl Reading<'_> {
     }
 
     /// Reads registers until the page is full. Returns the last key if others are left.
-    async fn add_registers(&mut self, keys: Vec<ObjectKey>) -> Result<Option<ObjectKey>, Error> {
-        let core = self.core;
-        let options = Options {
-            timeout: Some(TIMEOUT),
-            ..Options::default()
-        };
-        let read = |key: ObjectKey| async move {
-            let request = GetRequest {
-                key: key.clone(),
-                options,
-            };
-            (
-                key,
-                registers::requests::get(&core.registers, request).await,
-            )
-        };
-
+    async fn add_registers(
+        &mut self,
+        reader: &RegisterReader<'_>,
+        keys: Vec<ObjectKey>,
+    ) -> Result<Option<ObjectKey>, Error> {
+        let read = |key: ObjectKey| async move { (reader.read(&key).await, key) };
         let mut reads = stream::iter(keys).map(read).buffered(REGISTERS_AT_ONCE);
-        let mut bytes = 0;
-        while let Some((key, reply)) = reads.next().await {
-            let mut record = named(&key);
-            match reply {
-                Err(error) if error.kind() == ErrorKind::Damaged => self.page.lost.push(record),
-                reply => {
-                    let content = reply?.content;
-                    record.version = content.version;
-                    record.values.extend(record_value(&content.value));
-                    self.page.version_floor = self.page.version_floor.max(record.version);
-                    if let [value] = record.values.as_slice() {
-                        bytes += value.value.len() as u64;
-                        self.page.scanned_bytes += value.value.len() as u64;
-                        self.page.records.push(record);
-                    }
+        let full_at = self.page.scanned_bytes + self.bytes_max;
+
+        while let Some((found, key)) = reads.next().await {
+            match found? {
+                Found::Decided(content) => self.add_register(&key, &content),
+                Found::Unconfirmed(content) => {
+                    self.add_register(&key, &content);
+                    self.gaps
+                        .insert((reader.partition_of(&key), Gap::Unconfirmed));
                 }
+                Found::Missing => {
+                    self.gaps.insert((reader.partition_of(&key), Gap::Missing));
+                }
+                Found::Damaged => self.page.lost.push(named(&key)),
             }
 
             self.given = Some(key);
-            if bytes >= self.bytes_max {
+            if self.page.scanned_bytes >= full_at {
                 return Ok(self.given.clone());
             }
         }
         Ok(None)
+    }
+
+    fn add_register(&mut self, key: &ObjectKey, content: &Versioned) {
+        self.page.version_floor = self.page.version_floor.max(content.version);
+
+        if let Some(value) = record_value(&content.value) {
+            self.page.scanned_bytes += value.value.len() as u64;
+            self.page.records.push(pb::Record {
+                version: content.version,
+                values: vec![value],
+                ..named(key)
+            });
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use futures_util::stream::{self, StreamExt};
 use super::lifetimes::Dated;
 use super::read::shown;
 use super::span::Span;
-use super::{REGISTERS_AT_ONCE, TIMEOUT, elements};
+use super::{REGISTERS_AT_ONCE, TIMEOUT, elements, quorums};
 use crate::cluster::settings::first_use;
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::repair::expiry;
@@ -173,7 +173,11 @@ impl Gate {
             key = key.with_sort(record.sort)?;
         }
 
-        let (settings, later) = core.keyspaces.admit(key.keyspace())?;
+        let (mut settings, later) = core.keyspaces.admit(key.keyspace())?;
+        settings.read_quorum = settings
+            .read_quorum
+            .max(quorums::read_across_zones(core, &key));
+
         if matches!(mode, Mode::Import(_))
             && key.keyspace().as_str() == dynamokv_redis::DEFAULT_KEYSPACE
             && first_use::is_due(&core.keyspaces, key.keyspace())
@@ -220,7 +224,7 @@ impl Gate {
 
         if is_element(&checked.key) && checked.is_live() {
             crdt::admit(core, &settings, checked.key.keyspace())?;
-            elements::check(&mut checked)?;
+            elements::check(core, &mut checked)?;
             self.check_expiry(&checked)?;
         }
 

@@ -1,0 +1,99 @@
+//! How many owners the reads of backups, exports, restores and imports need.
+//!
+//! Any N - W + 1 owners *cover* a partition: one of them has each write that W owners have
+//! acknowledged. That matters with several zones, where one zone may take writes on its own for as
+//! long as it is cut off.
+
+use std::num::NonZeroU32;
+
+use dynamokv_coordinator::quorum::zones::{ZoneQuorum, majority};
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_ring::Placement;
+use dynamokv_storage::{Keyspace, ObjectKey};
+
+use crate::base::Base;
+
+/// Numbers of owners with a whole copy of a partition.
+#[derive(Clone, Copy)]
+pub(super) struct ScanQuorums {
+    /// With fewer, the scan fails.
+    pub(super) needed: usize,
+    /// With fewer, the partition is a gap.
+    pub(super) covering: usize,
+}
+
+impl ScanQuorums {
+    pub(super) fn of_registers(view: &View) -> Self {
+        let covering = majority(view.read_ring().replicas_wanted());
+        Self {
+            needed: covering,
+            covering,
+        }
+    }
+
+    /// Returns those for the ordinary keys of the `named` keyspaces, or of all if that is empty.
+    pub(super) fn of_objects(base: &Base, view: &View, named: &[Keyspace]) -> Self {
+        let ring = view.read_ring();
+        let table = base.keyspaces.table();
+        let wanted = table.by_name.values().filter(|defined| {
+            let is_named = |other: &Keyspace| other.as_str() == defined.keyspace.as_str();
+            named.is_empty() || named.iter().any(is_named)
+        });
+
+        let mut needed = base.read_quorum(view).get();
+        let mut write_quorum = base.write_quorum().get();
+        for defined in wanted {
+            if defined.added.write_quorum == Some(ZoneQuorum::Local) {
+                let smallest = base.smallest_write_quorum(ring).get();
+                write_quorum = write_quorum.min(smallest);
+                needed = needed.max(covering(ring, smallest));
+            } else if let Some(copies) = defined.settings.and_then(|it| it.write_quorum) {
+                write_quorum = write_quorum.min(copies.get() as usize);
+            }
+        }
+
+        let mut neighbours = ring.members().windows(2);
+        let covering = if neighbours.any(|pair| pair[0].zone != pair[1].zone) {
+            covering(ring, write_quorum)
+        } else {
+            1
+        };
+        Self { needed, covering }
+    }
+
+    /// Applies the quorum of a request. With 1, the caller takes all that can be read, so a
+    /// partition without any owner does not stop the scan.
+    pub(super) fn with_requested(self, quorum: Option<usize>) -> Self {
+        let needed = match quorum {
+            None => self.needed,
+            Some(1) => 0,
+            Some(quorum) => quorum,
+        };
+        Self { needed, ..self }
+    }
+}
+
+/// Returns R for the reads that plan the write of a record, if its keyspace has a `local` quorum.
+/// The batches of one command go through nodes of all zones, and an overwrite must replace what
+/// any zone has acknowledged.
+///
+/// Returns `None` while too few owners are live: a zone that is cut off uses the keyspace's own R.
+pub(super) fn read_across_zones(base: &Base, key: &ObjectKey) -> Option<NonZeroU32> {
+    let added = base.keyspaces.added(key.keyspace().as_str());
+    if ![added.read_quorum, added.write_quorum].contains(&Some(ZoneQuorum::Local)) {
+        return None;
+    }
+
+    let view = base.cluster.view();
+    let ring = view.read_ring();
+    let needed = covering(ring, base.smallest_write_quorum(ring).get());
+    let owners = ring.owners(key.token()).iter();
+    let live = owners.filter(|owner| view.live.contains(owner)).count();
+    NonZeroU32::new(needed as u32).filter(|_| live >= needed)
+}
+
+/// W counts as at least 2, or one node that is down would stop all backups.
+fn covering(ring: &dyn Placement, write_quorum: usize) -> usize {
+    let owners = ring.replicas_wanted().min(ring.members().len());
+    owners.saturating_sub(write_quorum.max(2)) + 1
+}
