@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::object::{Object, ObjectTransport};
 use crate::object_store::Objects;
+use crate::zone_quorums::ZoneQuorums;
 use crate::{
     Config, Degrade, Drain, DrainGuard, Error, GetReply, GetRequest, HintSink, Membership, Options,
     PauseDetector, Replica, ReplicaError, ReplicaTransport, Scan, Scanned, View, replication,
@@ -43,6 +44,7 @@ pub(crate) struct Shared<M, T, H> {
     pub(crate) hedges: Semaphore,
     pub(crate) slow_after: Duration,
     pub(crate) ttl_clock: OnceLock<WallClock>,
+    pub(crate) zone_quorums: OnceLock<Arc<dyn ZoneQuorums>>,
     pub(crate) wall_clock: WallClock,
     pub(crate) idempotency_window: Duration,
     pub(crate) pauses: Option<Arc<PauseDetector>>,
@@ -91,6 +93,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 membership,
                 replica,
                 ttl_clock: OnceLock::new(),
+                zone_quorums: OnceLock::new(),
                 last_time: AtomicU64::new(0),
                 keys_issued: AtomicU64::new(0),
                 hedges: Semaphore::new(config.in_flight_max.get().div_ceil(16)),
@@ -148,7 +151,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         degrade: Degrade,
     ) -> BoxStream<'_, (usize, Result<GetReply, Error>)> {
         let reads = requests.map(|request| {
-            let options = replication::Options::from(&request.options);
+            let keyspace = request.key.keyspace().as_str();
+            let options = self.read_options(Some(keyspace), &request.options);
             (request.key, options.degrade(degrade))
         });
 
@@ -170,8 +174,10 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         &self,
         states: impl ExactSizeIterator<Item = (ObjectKey, Delta, Options)>,
     ) -> impl Stream<Item = (usize, Result<(), Error>)> + Send + Unpin {
-        let writes =
-            states.map(|(key, state, options)| (key, Object::Delta(state), (&options).into()));
+        let writes = states.map(|(key, state, options)| {
+            let options = self.write_options(&key, &options);
+            (key, Object::Delta(state), options)
+        });
         let joined = self.shared.general.put_all(writes);
         joined.map(|(index, reply)| (index, reply.map(drop).map_err(Error::from)))
     }
@@ -186,11 +192,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         options: &Options,
         scan: &S,
     ) -> Result<Scanned<S::Answer>, Error> {
-        Ok(self
-            .shared
-            .general
-            .scan(tokens, &options.into(), scan)
-            .await?)
+        let options = self.read_options(scan.keyspace(), options);
+        Ok(self.shared.general.scan(tokens, &options, scan).await?)
     }
 
     /// See [`replication::Coordinator::range`].
@@ -204,7 +207,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         degrade: Degrade,
         scan: &S,
     ) -> Result<replication::Reply<BTreeMap<NodeId, S::Answer>>, Error> {
-        let options = replication::Options::from(options).degrade(degrade);
+        let options = self.read_options(scan.keyspace(), options).degrade(degrade);
         Ok(self.shared.general.range(token, &options, scan).await?)
     }
 

@@ -15,6 +15,8 @@ mod request;
 pub mod testing;
 mod transport;
 mod write;
+#[doc(hidden)]
+pub mod zone_quorums;
 
 pub use config::Config;
 pub use coordinator::{Coordinator, WallClock};

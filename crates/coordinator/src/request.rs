@@ -92,6 +92,9 @@ pub struct Terms {
     /// If the write must be forwarded: the owner to ask first, or this node to ask none. For a
     /// write that cannot be repeated, after a read has shown which owners answer.
     pub coordinator: Option<NodeId>,
+    /// W is `each-zone`, even if the node that coordinates has not learned that setting yet.
+    #[doc(hidden)]
+    pub each_zone: bool,
 }
 
 /// A read.

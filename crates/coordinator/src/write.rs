@@ -94,10 +94,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let kind = AnswerKind::Failed(reason.to_string());
         let view = self.shared.membership.view();
         Error::Unknown {
-            needed: self
-                .shared
-                .general
-                .write_quorum(&view, &(&request.options).into()),
+            needed: self.copies_needed(&view, request),
             answers: vec![Answer { node, kind }],
         }
     }

@@ -18,7 +18,11 @@ mod recipients;
 mod request_id;
 mod retry;
 mod scan;
+#[doc(hidden)]
+pub mod survival;
 mod view;
+#[doc(hidden)]
+pub mod zones;
 
 pub use answer::{Answer, AnswerKind, Degrade, QuorumMode};
 pub use breakers::{Breakers, PeerHealth};

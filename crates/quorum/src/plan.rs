@@ -13,10 +13,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use dynamokv_ring::{NodeId, Token};
+use dynamokv_ring::{NodeId, Token, Zone};
 #[cfg(feature = "planted-bugs")]
 use dynamokv_storage::planted::{self, Bug};
 
+use crate::zones::{ZoneQuorum, majority, missed_zone, owners_by_zone};
 use crate::{Answer, AnswerKind, QuorumError, QuorumMode, View};
 
 /// Role of the coordinating node's own copy.
@@ -37,6 +38,9 @@ pub struct Fallbacks {
     /// `None` if the ranking was given.
     source: Option<RankingSource>,
     with_coordinator: bool,
+    /// With `local`, those of this node's zone come first. With `each-zone`, each replaces only
+    /// owners of its own zone.
+    zone_quorum: Option<ZoneQuorum>,
     ranked: OnceLock<Vec<NodeId>>,
 }
 
@@ -60,6 +64,7 @@ impl Fallbacks {
                 owners,
             }),
             with_coordinator: false,
+            zone_quorum: None,
             ranked: OnceLock::new(),
         }
     }
@@ -89,8 +94,30 @@ impl Fallbacks {
                 true => self.with_coordinator,
                 false => view.live.contains(node),
             });
+            if self.zone_quorum == Some(ZoneQuorum::Local) {
+                ranked.sort_by_cached_key(|node| !view.shares_zone(*node));
+            }
             ranked
         })
+    }
+
+    /// Returns the view of the plan, if the plan is for this quorum.
+    pub(crate) fn view_if(&self, quorum: ZoneQuorum) -> Option<&View> {
+        let source = self.source.as_ref()?;
+        (self.zone_quorum == Some(quorum)).then_some(&source.view)
+    }
+
+    fn zone_of(&self, node: NodeId) -> Option<&Zone> {
+        self.source.as_ref()?.view.zone_of(node)
+    }
+
+    /// Returns whether the copy of a stand-in may count for this owner.
+    pub(crate) fn may_replace(&self, node: NodeId, owner: NodeId) -> bool {
+        #[cfg(feature = "planted-bugs")]
+        if planted::is(Bug::ForeignStandInCounted) {
+            return true;
+        }
+        self.zone_quorum != Some(ZoneQuorum::EachZone) || self.zone_of(node) == self.zone_of(owner)
     }
 
     /// Returns whether the copy of a stand-in may count in the owner set with this index.
@@ -115,6 +142,7 @@ impl From<Vec<NodeId>> for Fallbacks {
         Self {
             source: None,
             with_coordinator: false,
+            zone_quorum: None,
             ranked: ranked.into(),
         }
     }
@@ -159,18 +187,38 @@ impl WritePlan {
         quorums: &[usize],
         mode: QuorumMode,
     ) -> Result<Self, QuorumError> {
+        Self::by_zones(view, token, quorums, mode, None)
+    }
+
+    /// As [`of`](Self::of). With a `zone_quorum`, `quorums` are its
+    /// [`write_quorums`](ZoneQuorum::write_quorums).
+    ///
+    /// # Errors
+    /// As those of [`of`](Self::of).
+    #[doc(hidden)]
+    pub fn by_zones(
+        view: &Arc<View>,
+        token: Token,
+        quorums: &[usize],
+        mode: QuorumMode,
+        zone_quorum: Option<ZoneQuorum>,
+    ) -> Result<Self, QuorumError> {
+        let mut fallbacks =
+            Fallbacks::of(view, token, |view, token| view.write_sets(token).concat());
+        fallbacks.zone_quorum = zone_quorum;
         let sets = view.write_sets(token);
-        let fallbacks = Fallbacks::of(view, token, |view, token| view.write_sets(token).concat());
         let sets: Vec<Vec<NodeId>> = sets.iter().map(|set| set.to_vec()).collect();
 
         // A coordinator that is no owner holds its copy as a hint: for an owner that is down, or
-        // else for the first one.
+        // else for the first one. It prefers those for which its copy counts.
         let owners = || sets.iter().flatten();
         let local = if owners().any(|owner| *owner == view.me) {
             LocalRole::Owner
         } else {
-            let down = owners().find(|owner| !view.live.contains(owner));
-            let target = down.or_else(|| owners().next());
+            let target = owners().min_by_key(|owner| {
+                let counts = fallbacks.may_replace(view.me, **owner);
+                (!counts, view.live.contains(owner))
+            });
             LocalRole::HoldsFor(*target.ok_or(QuorumError::NotMember)?)
         };
 
@@ -204,10 +252,10 @@ impl WritePlan {
         self.local != LocalRole::Owner || self.sets.iter().any(|set| set.contains(&self.me))
     }
 
-    /// Returns the number of live nodes that can stand in for the owners of a set.
-    fn stand_ins(&self, set: usize) -> usize {
+    /// Returns the live nodes that can stand in for the owners of a set.
+    fn stand_ins(&self, set: usize) -> impl Iterator<Item = NodeId> {
         let own_hint = (self.local != LocalRole::Owner).then_some(&self.me);
-        let of_other_set = self.sets.iter().flatten().filter(|node| {
+        let of_other_set = self.sets.iter().flatten().filter(move |node| {
             self.fallbacks.spans_sets()
                 && self.live.contains(node)
                 && !self.sets[set].contains(node)
@@ -220,43 +268,60 @@ impl WritePlan {
             .chain(own_hint)
             .chain(of_other_set);
         nodes
-            .filter(|node| self.fallbacks.counts_in(set, **node))
-            .count()
+            .copied()
+            .filter(move |node| self.fallbacks.counts_in(set, *node))
     }
 
-    /// Checks that the live owners and stand-ins could make up W in each set.
+    /// Checks that the live owners and stand-ins could make up W in each set, and the majority of
+    /// each zone that needs one.
     fn check_reachable(&self, needed: [usize; 2]) -> Result<(), QuorumError> {
-        for (index, (set, needed)) in self.sets.iter().zip(needed).enumerate() {
-            let live = set.iter().filter(|owner| self.live.contains(owner)).count();
-            if live >= needed {
-                continue;
+        for (set, (owners, needed)) in self.sets.iter().zip(needed).enumerate() {
+            if let Some(view) = self.fallbacks.view_if(ZoneQuorum::EachZone) {
+                for (zone, count) in owners_by_zone(view, owners.iter().copied()) {
+                    self.check_copies(set, Some(zone), majority(count))?;
+                }
             }
+            self.check_copies(set, None, needed)?;
+        }
+        Ok(())
+    }
 
-            // Each stand-in can replace one owner that is down.
-            let stand_ins = match self.mode {
-                QuorumMode::Strict => 0,
-                QuorumMode::Sloppy => self.stand_ins(index),
-            };
-
-            let reachable = live + stand_ins.min(set.len() - live);
-            if reachable < needed {
-                let answers = set
-                    .iter()
-                    .filter(|owner| !self.live.contains(owner))
-                    .map(|owner| Answer {
-                        node: *owner,
-                        kind: AnswerKind::Down,
-                    })
-                    .collect();
-                return Err(QuorumError::Unavailable {
-                    needed,
-                    reachable,
-                    answers,
-                });
-            }
+    /// Checks that a set can get so many copies: in one zone, or in all together.
+    fn check_copies(
+        &self,
+        set: usize,
+        zone: Option<&Zone>,
+        needed: usize,
+    ) -> Result<(), QuorumError> {
+        let is_inside = |node: &&NodeId| zone.is_none() || self.fallbacks.zone_of(**node) == zone;
+        let owners = || self.sets[set].iter().filter(is_inside);
+        let live = owners().filter(|owner| self.live.contains(owner)).count();
+        if live >= needed {
+            return Ok(());
         }
 
-        Ok(())
+        // Each stand-in can replace one owner that is down.
+        let down = || owners().filter(|owner| !self.live.contains(owner));
+        let is_useful = |node: &NodeId| down().any(|it| self.fallbacks.may_replace(*node, *it));
+        let stand_ins = match self.mode {
+            QuorumMode::Strict => 0,
+            QuorumMode::Sloppy => self.stand_ins(set).filter(is_useful).count(),
+        };
+        let reachable = live + stand_ins.min(down().count());
+        if reachable >= needed {
+            return Ok(());
+        }
+
+        let answers = down().map(|owner| Answer {
+            node: *owner,
+            kind: AnswerKind::Down,
+        });
+        let missed = zone.map(|zone| missed_zone(self.me, zone));
+        Err(QuorumError::Unavailable {
+            needed,
+            reachable,
+            answers: answers.chain(missed).collect(),
+        })
     }
 }
 
@@ -315,6 +380,19 @@ impl ReadPlan {
             quorum,
             mode,
         }
+    }
+
+    /// Plans a read with R = [`ZoneQuorum::Local`]. A read asks only R nodes until one fails or is
+    /// slow, so their order keeps it in this node's zone.
+    #[doc(hidden)]
+    pub fn local(view: &Arc<View>, token: Token, mode: QuorumMode) -> Self {
+        let quorum = ZoneQuorum::Local.read_quorum(view, view.read_ring().owners(token));
+        let mut plan = Self::new(view, token, quorum, mode);
+
+        plan.first.sort_by_key(|owner| !view.shares_zone(*owner));
+        plan.last.sort_by_key(|owner| !view.shares_zone(*owner));
+        plan.fallbacks.zone_quorum = Some(ZoneQuorum::Local);
+        plan
     }
 }
 

@@ -14,9 +14,12 @@
 //! Each ring gets its stand-ins by itself. So a node that has stored its copy for one ring may be
 //! asked again, to hold it as a hint for the other. It never has two open requests.
 //!
+//! A quorum by name adds a condition to step 3: see [`by_zone`].
+//!
 //! Invariant: no node counts twice towards the W of a ring. A slot counts once, however many copies
 //! it has, and in each ring a node is asked for one slot only.
 
+mod by_zone;
 mod slot;
 
 use std::collections::VecDeque;
@@ -28,6 +31,7 @@ use smallvec::SmallVec;
 
 use self::slot::{CopyState, Request, Sets, Slot};
 use crate::plan::needed;
+use crate::zones::ZoneQuorum;
 use crate::{Answer, AnswerKind, Fallbacks, LocalRole, QuorumMode, WritePlan};
 
 /// An action that the caller must carry out.
@@ -133,8 +137,11 @@ impl PutOp {
                 continue;
             }
             if self.local == LocalRole::HoldsFor(owner) {
-                let own = Request::new(self.me, sets & self.free_sets(self.me));
-                self.slots[at].asked.push(own);
+                let counts_in = match self.stand_ins.may_replace(self.me, owner) {
+                    true => sets & self.free_sets(self.me),
+                    false => 0,
+                };
+                self.slots[at].asked.push(Request::new(self.me, counts_in));
             }
 
             if self.live.contains(&owner) {
@@ -172,17 +179,33 @@ impl PutOp {
 
     /// Reports that replicas are slow. Each slot that still waits gets a stand-in as well.
     pub fn on_slow(&mut self) {
+        self.on_slow_except(|_| false);
+    }
+
+    /// As [`on_slow`](Self::on_slow), but spares each slot that waits for a node which still has
+    /// time. Returns whether there is such a slot.
+    #[doc(hidden)]
+    pub fn on_slow_except(&mut self, has_time: impl Fn(NodeId) -> bool) -> bool {
         // Stand-ins may run out, so the slot for which this node already holds a hint comes last.
         let mut order: SmallVec<[usize; INLINE_CAPACITY]> = (0..self.slots.len()).collect();
         order.sort_by_key(|at| self.local == LocalRole::HoldsFor(self.slots[*at].owner));
 
+        let is_awaited = |request: &Request| request.is_pending() && has_time(request.node);
+        let mut spares_any = false;
         for at in order {
-            let slot = &self.slots[at];
-            if slot.pending() && slot.owner != self.me {
-                self.ask_stand_ins(at, slot.sets_without(Request::is_copied));
+            let slot = &mut self.slots[at];
+            slot.is_late = true;
+
+            let lacking = slot.sets_without(Request::is_copied);
+            if lacking != 0 && slot.asked.iter().any(is_awaited) {
+                spares_any = true;
+            } else if slot.pending() && slot.owner != self.me {
+                self.ask_stand_ins(at, lacking);
             }
         }
+
         self.decide();
+        spares_any
     }
 
     /// Reports that the client waits no longer. It gets its answer, and the write goes on.
@@ -247,7 +270,7 @@ impl PutOp {
     /// Asks the next stand-in of each of these sets for a slot. That is usually one node.
     fn ask_stand_ins(&mut self, at: usize, mut lacking: Sets) {
         while lacking != 0
-            && let Some(node) = self.next_stand_in(lacking)
+            && let Some(node) = self.next_stand_in(self.slots[at].owner, lacking)
         {
             let sets = lacking & self.free_sets(node);
             self.ask(at, node, sets);
@@ -255,10 +278,10 @@ impl PutOp {
         }
     }
 
-    /// Returns the next node that can stand in for one of these sets. While a set lacks its W,
-    /// the nodes with a copy for the other set come first, since they are sure to be reachable.
-    fn next_stand_in(&self, sets: Sets) -> Option<NodeId> {
-        let is_short = |set: &usize| self.count(*set, Request::is_copied) < self.needed[*set];
+    /// Returns the next node that can stand in for `owner` in one of these sets. While a set lacks
+    /// its W, the nodes with a copy for the other set come first, since they are surely reachable.
+    fn next_stand_in(&self, owner: NodeId, sets: Sets) -> Option<NodeId> {
+        let is_short = |set: &usize| self.lacking(*set, Request::is_copied) > 0;
         let short: Sets = (0..self.sets).filter(is_short).map(Slot::bit).sum();
         let with_copy = self.reusable().filter(|node| {
             self.free_sets(*node) & sets & short != 0
@@ -268,7 +291,9 @@ impl PutOp {
         let unasked = self.stand_ins.ranked().iter().copied().filter(|node| {
             self.requests_to(*node).next().is_none() && self.free_sets(*node) & sets != 0
         });
-        with_copy.chain(unasked).next()
+        with_copy
+            .chain(unasked)
+            .find(|node| self.stand_ins.may_replace(*node, owner))
     }
 
     /// Returns the nodes that were asked for one set, and may be asked for the other when they
@@ -315,7 +340,7 @@ impl PutOp {
             return;
         }
 
-        if self.reached() || self.is_hopeless() {
+        if self.reached() && !self.awaits_own_zone() || self.is_hopeless() {
             self.respond();
         }
     }
@@ -327,13 +352,16 @@ impl PutOp {
 
         self.responded = true;
         let applied = self.reached();
-        let answers = self.answers();
+        let mut answers = self.answers();
+        if !applied {
+            answers.extend(self.missed_zone());
+        }
         self.actions
             .push_back(PutAction::Respond(PutVerdict { applied, answers }));
     }
 
     fn reached(&self) -> bool {
-        (0..self.sets).all(|set| self.count(set, Request::is_copied) >= self.needed[set])
+        (0..self.sets).all(|set| self.lacking(set, Request::is_copied) == 0)
     }
 
     fn is_hopeless(&self) -> bool {
@@ -342,9 +370,20 @@ impl PutOp {
                 self.free_sets(*node) & Slot::bit(set) != 0
                     && self.requests_to(*node).any(Request::is_pending)
             });
-            let asked = self.count(set, Request::may_be_copied);
-            asked < self.needed[set] && asked + may_follow.count() < self.needed[set]
+            let unasked = self.lacking(set, Request::may_be_copied);
+            unasked > 0 && may_follow.count() < unasked
         })
+    }
+
+    /// Returns how many more slots of a set need a request that satisfies `is`.
+    fn lacking(&self, set: usize, is: impl Fn(&Request) -> bool) -> usize {
+        let in_all = self.needed[set].saturating_sub(self.count(set, &is));
+        let Some(view) = self.stand_ins.view_if(ZoneQuorum::EachZone) else {
+            return in_all;
+        };
+
+        let in_zones = self.shortages(view, set, is).map(|zone| zone.copies);
+        in_all.max(in_zones.sum())
     }
 
     /// Returns the number of slots with a request that counts in a set, and satisfies `is`.

@@ -238,6 +238,13 @@ impl<V: Merge> ReadOp<V> {
             && (self.counted() >= self.quorum || self.has_degraded_quorum())
     }
 
+    /// Returns the live owners that were asked, and are silent so far.
+    #[doc(hidden)]
+    pub fn silent_owners(&self) -> impl Iterator<Item = NodeId> {
+        let owners = self.live_owners.iter().copied();
+        owners.filter(|owner| self.awaits(&[*owner]))
+    }
+
     /// Answers without the silent nodes, if the read [is answerable](Self::is_answerable).
     pub fn stop_waiting(&mut self) {
         if self.is_answerable() {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, Token, WriteRings};
+use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, Token, WriteRings, Zone};
 #[cfg(feature = "planted-bugs")]
 use dynamokv_storage::planted::{self, Bug};
 use smallvec::SmallVec;
@@ -268,11 +268,15 @@ impl View {
 
     /// Returns whether `node` is a member in the zone of this node.
     pub fn shares_zone(&self, node: NodeId) -> bool {
-        let zone = |node| {
-            let joining = || self.next.as_ref()?.member(node);
-            Some(&self.current.member(node).or_else(joining)?.zone)
-        };
-        zone(node).is_some_and(|theirs| zone(self.me) == Some(theirs))
+        self.zone_of(node)
+            .is_some_and(|theirs| self.zone_of(self.me) == Some(theirs))
+    }
+
+    /// Returns the zone of a member. One that moves has its old zone until the change has ended.
+    #[doc(hidden)]
+    pub fn zone_of(&self, node: NodeId) -> Option<&Zone> {
+        let joining = || self.next.as_ref()?.member(node);
+        Some(&self.current.member(node).or_else(joining)?.zone)
     }
 
     /// Returns whether `node` is a member of the current or the next ring. Only members coordinate,

@@ -3,6 +3,8 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use dynamokv_quorum::zones::ZoneQuorum;
+
 use crate::{Degrade, QuorumMode};
 
 /// The timers of tokio have this resolution.
@@ -23,7 +25,7 @@ pub struct Config {
     /// Time without an answer after which another node is asked as well: the next replica for a
     /// read, a stand-in for a write. After twice this time, a `put` that was answered leaves a hint
     /// instead. The default of 200 ms hides one stalled replica, and does not double the traffic of
-    /// a busy cluster.
+    /// a busy cluster. A node of another zone has three times as long before a stand-in replaces it.
     pub slow_after: Duration,
     /// Greatest number of requests in progress. Further ones are refused as overloaded. Default:
     /// 4,096.
@@ -53,6 +55,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// A node of another zone may be silent for so many times `slow_after`. By default that allows
+    /// for a round trip of 400 ms.
+    #[doc(hidden)]
+    pub const FAR_FACTOR: u32 = 3;
+
     /// Returns the time between two looks at slow nodes. It is never zero, or a request would spin.
     pub(crate) fn tick(&self) -> Duration {
         self.slow_after.max(TICK_MIN)
@@ -75,6 +82,9 @@ impl Config {
 pub struct Options {
     /// R for a read, W for a write.
     pub quorum: Option<usize>,
+    /// The quorum by name, unless `quorum` has a number. Reads know only `local`.
+    #[doc(hidden)]
+    pub zone_quorum: Option<ZoneQuorum>,
     /// Whose answers count. By default only those of the replicas of the key.
     pub mode: QuorumMode,
     /// Whether a sloppy read may be degraded. By default it fails instead.
@@ -87,6 +97,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             quorum: None,
+            zone_quorum: None,
             mode: QuorumMode::Strict,
             degrade: Degrade::Never,
             timeout: None,
@@ -95,6 +106,15 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Returns the quorum by name, if it is in force.
+    pub(crate) fn named(&self) -> Option<ZoneQuorum> {
+        self.zone_quorum.filter(|_| self.quorum.is_none())
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.named() == Some(ZoneQuorum::Local)
+    }
+
     /// Sets R for a read, or W for a write.
     #[must_use]
     pub fn quorum(self, quorum: usize) -> Self {

@@ -139,6 +139,22 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         }
     }
 
+    /// Returns whether distance may explain the silence of a node, so that no stand-in should
+    /// replace it yet. A caller that waits until `deadline` keeps time for the stand-ins.
+    fn is_merely_far(
+        &self,
+        view: &View,
+        node: NodeId,
+        silent_for: Duration,
+        deadline: Option<Instant>,
+    ) -> bool {
+        let ticks = |count| self.config.tick().saturating_mul(count);
+        silent_for < ticks(Config::FAR_FACTOR)
+            && deadline.is_none_or(|deadline| deadline - Instant::now() > ticks(2))
+            && !view.shares_zone(node)
+            && !self.membership.is_avoided(node)
+    }
+
     fn report_timed<R>(
         &self,
         node: NodeId,

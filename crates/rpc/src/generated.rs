@@ -827,7 +827,7 @@ pub struct ControlCall {
     #[prost(string, tag = "2")]
     pub on_behalf_of: ::prost::alloc::string::String,
     /// What to do.
-    #[prost(oneof = "control_call::Operation", tags = "3, 4")]
+    #[prost(oneof = "control_call::Operation", tags = "3, 4, 5")]
     pub operation: ::core::option::Option<control_call::Operation>,
 }
 /// Nested message and enum types in `ControlCall`.
@@ -844,6 +844,9 @@ pub mod control_call {
         /// It changes nothing.
         #[prost(message, tag = "4")]
         FindStranded(super::FindStrandedRequest),
+        /// Tells what the loss of each zone would cost. It changes nothing, and needs no role.
+        #[prost(message, tag = "5")]
+        Survival(super::SurvivalRequest),
     }
 }
 /// The result of an admin command.
@@ -851,7 +854,7 @@ pub mod control_call {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ControlReply {
     /// The case with the name of the operation.
-    #[prost(oneof = "control_reply::Outcome", tags = "1, 2")]
+    #[prost(oneof = "control_reply::Outcome", tags = "1, 2, 3")]
     pub outcome: ::core::option::Option<control_reply::Outcome>,
 }
 /// Nested message and enum types in `ControlReply`.
@@ -866,6 +869,9 @@ pub mod control_reply {
         /// What was found.
         #[prost(message, tag = "2")]
         FindStranded(super::FindStrandedResponse),
+        /// What the loss of each zone would cost.
+        #[prost(message, tag = "3")]
+        Survival(super::SurvivalResponse),
     }
 }
 /// The membership requests to withdraw, whether open or queued.
@@ -941,6 +947,83 @@ pub struct FindStrandedResponse {
     #[prost(bool, tag = "2")]
     pub incomplete: bool,
 }
+/// The ring whose zones are judged.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SurvivalRequest {
+    /// The ring after this change, as for `Admin.PreviewChange`. If unset, the current ring.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<::dynamokv_proto::pb::PreviewChangeRequest>,
+}
+/// What the loss of each zone would cost, while all other nodes are up. Empty if there is one zone.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SurvivalResponse {
+    /// The zones in the order of their names.
+    #[prost(message, repeated, tag = "1")]
+    pub zones: ::prost::alloc::vec::Vec<ZoneLoss>,
+    /// The same as text, in which zones with like effects share a paragraph.
+    #[prost(message, repeated, tag = "2")]
+    pub summary: ::prost::alloc::vec::Vec<Paragraph>,
+    /// A sentence for each risk of the layout. `Admin.PreviewChange` returns them too.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The effects of the loss of one zone.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ZoneLoss {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+    /// Whether the other zones lack the majority of members that admin commands need.
+    #[prost(bool, tag = "2")]
+    pub stops_admin_commands: bool,
+    /// The default quorums of the answering node, linearizable keys, and then at most 8 other rules,
+    /// those with the most keyspaces first.
+    #[prost(message, repeated, tag = "3")]
+    pub rules: ::prost::alloc::vec::Vec<RuleLoss>,
+}
+/// The effects on the keyspaces that have equal quorums. Each effect is a number of partitions.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RuleLoss {
+    /// The quorums, such as `R=2 W=2`, `R=local W=each-zone strict` or `linearizable`.
+    #[prost(string, tag = "1")]
+    pub rule: ::prost::alloc::string::String,
+    /// The first 3 names of the created keyspaces with this rule.
+    #[prost(string, repeated, tag = "2")]
+    pub keyspaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of all of them.
+    #[prost(uint32, tag = "3")]
+    pub keyspace_count: u32,
+    /// Reads fail.
+    #[prost(uint32, tag = "4")]
+    pub stops_reads: u32,
+    /// Reads are degraded.
+    #[prost(uint32, tag = "5")]
+    pub degrades_reads: u32,
+    /// Writes fail.
+    #[prost(uint32, tag = "6")]
+    pub stops_writes: u32,
+    /// An acknowledged write may be only on replicas in the zone.
+    #[prost(uint32, tag = "7")]
+    pub loses_writes: u32,
+    /// An acknowledged write may be only in the zone if stand-ins have counted for it.
+    #[prost(uint32, tag = "8")]
+    pub loses_hinted_writes: u32,
+}
+/// A text for people.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Paragraph {
+    /// Its subject, such as `if zone east is lost`.
+    #[prost(string, tag = "1")]
+    pub heading: ::prost::alloc::string::String,
+    /// One statement each.
+    #[prost(string, repeated, tag = "2")]
+    pub lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Generated client implementations.
 pub mod control_client {
     #![allow(
@@ -952,9 +1035,9 @@ pub mod control_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The admin commands that `Admin` lacks. A caller needs the role `maintain`. Statuses are as for
-    /// `Admin`. A gateway, or a node that does not know the operation, answers UNIMPLEMENTED and has done
-    /// nothing.
+    /// The admin commands that `Admin` lacks. A caller needs the role `maintain`, unless an operation says
+    /// otherwise. Statuses are as for `Admin`. A gateway, or a node that does not know the operation,
+    /// answers UNIMPLEMENTED and has done nothing.
     #[derive(Debug, Clone)]
     pub struct ControlClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1075,9 +1158,9 @@ pub mod control_server {
             request: tonic::Request<super::ControlCall>,
         ) -> std::result::Result<tonic::Response<super::ControlReply>, tonic::Status>;
     }
-    /// The admin commands that `Admin` lacks. A caller needs the role `maintain`. Statuses are as for
-    /// `Admin`. A gateway, or a node that does not know the operation, answers UNIMPLEMENTED and has done
-    /// nothing.
+    /// The admin commands that `Admin` lacks. A caller needs the role `maintain`, unless an operation says
+    /// otherwise. Statuses are as for `Admin`. A gateway, or a node that does not know the operation,
+    /// answers UNIMPLEMENTED and has done nothing.
     #[derive(Debug)]
     pub struct ControlServer<T> {
         inner: Arc<T>,
@@ -4557,6 +4640,9 @@ pub struct PeerCall {
     /// The write must begin before this time on the node's clock, in milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "2")]
     pub deadline_ms: ::core::option::Option<u64>,
+    /// Whether the write needs a majority of the replicas in each zone.
+    #[prost(bool, tag = "3")]
+    pub each_zone: bool,
     /// What to do.
     #[prost(oneof = "peer_call::Operation", tags = "1")]
     pub operation: ::core::option::Option<peer_call::Operation>,

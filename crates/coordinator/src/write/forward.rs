@@ -20,6 +20,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_quorum::zones::ZoneQuorum;
+use dynamokv_replication::Config;
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::crdt;
 use dynamokv_storage::planted::{self, Bug};
@@ -59,6 +61,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             request.idempotency_key = Some(self.issue_idempotency_key());
         }
 
+        let options = self.options_on_terms(&request, admitted.terms);
+        admitted.terms.each_zone = options.zone_quorum == Some(ZoneQuorum::EachZone);
+
         let mut owners = other_live_owners(&*self.shared.membership, &view, request.key.token());
         match admitted.terms.coordinator.take() {
             Some(node) if node == view.me => owners.clear(),
@@ -73,6 +78,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             time: admitted.time,
             terms: admitted.terms,
             has_marks,
+            crosses_zones: self.crosses_zones(&view, &request, admitted.terms),
             owners,
             permit: Some(admitted.permit),
             open: Vec::new(),
@@ -88,6 +94,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             sleep_until(deadline).await;
         }
         verdict
+    }
+
+    /// Returns whether a write needs another zone even if all owners are healthy.
+    fn crosses_zones(&self, view: &View, request: &PutRequest, terms: Terms) -> bool {
+        view.write_sets(request.key.token()).iter().any(|owners| {
+            let near = owners.iter().filter(|it| view.shares_zone(**it)).count();
+            near < owners.len() && (terms.each_zone || near < self.copies_needed(view, request))
+        })
     }
 
     /// Returns a key that no other node or start issues.
@@ -172,6 +186,8 @@ struct Forwarding<'a, M, T, H> {
     time: TimeLimits,
     terms: Terms,
     has_marks: bool,
+    /// Whether each attempt takes a round trip to another zone.
+    crosses_zones: bool,
     /// The owners that were not asked yet.
     owners: VecDeque<NodeId>,
     /// The admission of the write, which the attempt on this node uses up. `None` once no further
@@ -355,7 +371,11 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         // three, since it waits for the silent owners too.
         let shares = u32::try_from(self.owners.len() + 4).unwrap_or(u32::MAX);
         let slow_after = self.coordinator.shared.slow_after;
-        let share = (left / shares).clamp(slow_after / 4, slow_after);
+        let longest = match self.crosses_zones {
+            true => slow_after.saturating_mul(Config::FAR_FACTOR),
+            false => slow_after,
+        };
+        let share = (left / shares).clamp(slow_after / 4, longest);
 
         let bytes = self.request.value.as_ref().map_or(0, Bytes::len);
         let transfer = Duration::from_millis((bytes / BYTES_PER_MS) as u64);

@@ -139,7 +139,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         };
 
         let key = request.key.clone();
-        let options = (&request.options).into();
+        let options = self.coordinator.options_on_terms(request, terms);
         let reserved = (time.deadline, admitted.permit);
         self.writes.apply(at, key, options, reserved, apply)
     }

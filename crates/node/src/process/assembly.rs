@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::base::Base;
 use crate::base::hints::Hints;
+use crate::base::keyspaces::Keyspaces;
 use crate::base::saved_state::{LivenessRecord, SavedMembership};
 use crate::base::transport::DynTransport;
 use crate::base::view::ViewPublisher;
@@ -93,6 +94,8 @@ pub(super) fn assemble(
         Some(Arc::clone(&pauses)),
     );
     coordinator.set_ttl_clock(clock.hand(|time| time.latest_ms));
+    let keyspaces = Arc::new(Keyspaces::default());
+    coordinator.set_zone_quorums(Arc::<Keyspaces>::clone(&keyspaces));
 
     // What the higher parts share.
     let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
@@ -104,7 +107,7 @@ pub(super) fn assemble(
         blocking,
         store,
         cluster,
-        keyspaces: Arc::default(),
+        keyspaces,
         clock,
         transport,
         coordinator,
@@ -121,6 +124,7 @@ pub(super) fn assemble(
     // Repair.
     let anti_entropy = Arc::new(AntiEntropy {
         base: base(),
+        metadata: metadata(),
         trees,
         hints: hints(),
         comparisons: Default::default(),

@@ -98,8 +98,8 @@ fn require_owners_in_minority(core: &DataPath, read: &mut GetRequest) {
     }
 
     let half = view.read_ring().owners(read.key.token()).len().div_ceil(2);
-    let usual = core.read_quorum(&view).get();
-    read.options.quorum = Some(read.options.quorum.unwrap_or(usual).max(half));
+    let usual = core.coordinator.answers_needed(&view, read);
+    read.options.quorum = Some(usual.max(half));
     read.options.mode = QuorumMode::Strict;
 }
 
@@ -128,11 +128,13 @@ async fn replace(
         Degrade::IfInformed
     };
 
-    let r = read.options.quorum;
+    let options = read.options;
     let is_degraded = match ordinary::read(core, keyspace, read, degrade).await {
         Ok(found) if found.is_degraded() && deletes_nothing(&request, terms, &found.state) => {
+            let key = request.key;
+            let read = GetRequest { key, options };
             return Err(Error::Unreadable {
-                needed: r.unwrap_or_else(|| core.read_quorum(&core.cluster.view()).get()),
+                needed: core.coordinator.answers_needed(&core.cluster.view(), &read),
                 answers: found.answers,
             });
         }

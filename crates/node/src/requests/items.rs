@@ -350,6 +350,10 @@ impl Scan for Reading<'_> {
 
     const OWN_FIRST: bool = true;
 
+    fn keyspace(&self) -> Option<&str> {
+        Some(self.key.keyspace().as_str())
+    }
+
     fn is_empty(answer: &ItemStates) -> bool {
         answer.items.is_empty()
     }

@@ -50,8 +50,8 @@ pub(super) async fn list(
     let quorum = options
         .quorum
         .unwrap_or_else(|| core.read_quorum(&view).get());
-    if quorum <= ring.replicas_wanted() && !ring.members().is_empty() {
-        options.quorum = Some(quorum.min(ring.members().len()));
+    if quorum <= ring.replicas_wanted() && (1..quorum).contains(&ring.members().len()) {
+        options.quorum = Some(ring.members().len());
     }
     let limit = request.limit.max(1);
     let first = request.after.as_ref().map_or(Token::MIN, ObjectKey::token);
@@ -363,6 +363,10 @@ struct Reached {
 
 impl Scan for Listing<'_> {
     type Answer = KeyStates;
+
+    fn keyspace(&self) -> Option<&str> {
+        Some(self.request.keyspace.as_str())
+    }
 
     fn ask<'a>(
         &'a self,

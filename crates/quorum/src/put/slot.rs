@@ -17,6 +17,8 @@ pub(super) struct Slot {
     pub(super) asked: SmallVec<[Request; 1]>,
     /// Whether this node keeps a hint for the owner, as a last resort.
     pub(super) marker_kept: bool,
+    /// Whether the owner has had its time, so that a `local` write waits for it no longer.
+    pub(super) is_late: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -41,6 +43,7 @@ impl Slot {
             sets,
             asked: SmallVec::new(),
             marker_kept: false,
+            is_late: false,
         }
     }
 

@@ -8,3 +8,5 @@ mod get_interleavings;
 mod put_during_change;
 mod put_interleavings;
 mod scan_interleavings;
+mod survival;
+mod zone_interleavings;

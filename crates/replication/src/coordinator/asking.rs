@@ -4,7 +4,8 @@
 //! silent owners, whose answers are better, and checks after each `slow_after` whether to give up.
 //!
 //! Invariant: it gives up on them only when they are clearly slower than the nodes that have
-//! answered. So a cluster that is slow everywhere does not degrade its reads.
+//! answered. So a cluster that is slow everywhere does not degrade its reads, and neither does the
+//! distance to another zone.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use super::Shared;
 use super::attempts::{Miss, note_refusal};
 use crate::{
-    Answer, Degrade, Fence, Found, Hints, Membership, Merge, NodeId, ReplicaError, Transport,
+    Answer, Degrade, Fence, Found, Hints, Membership, Merge, NodeId, ReplicaError, Transport, View,
 };
 
 /// Silent owners get at least the timeout of the read, divided by this.
@@ -75,8 +76,17 @@ impl<V: Merge> Asking<V> {
     }
 
     /// Reports that another `slow_after` has passed.
-    pub(super) fn on_slow(&mut self, slow_after: Duration, deadline: Instant) {
-        if self.has_waited_enough(slow_after, deadline) {
+    pub(super) fn on_slow<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
+        &mut self,
+        shared: &Shared<S, M, T>,
+        view: &View,
+        deadline: Instant,
+    ) {
+        let silent_for = self.began.elapsed();
+        let has_time = |owner| shared.is_merely_far(view, owner, silent_for, Some(deadline));
+        if self.has_waited_enough(shared.config.slow_after, deadline)
+            && !self.op.silent_owners().any(has_time)
+        {
             self.op.stop_waiting();
         }
         self.op.on_silence();

@@ -68,7 +68,7 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
 
     /// Reports an alarm before the deadline. Returns whether the operation wants another alarm
     /// after `slow_after`; otherwise the next one is at its deadline.
-    fn on_slow(&mut self, slow_after: Duration) -> bool;
+    fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool;
 
     fn on_deadline(&mut self);
 
@@ -408,7 +408,7 @@ where
             let deadline = slot.operation.deadline();
             if now >= deadline {
                 slot.operation.on_deadline();
-            } else if slot.operation.on_slow(slow_after) {
+            } else if slot.operation.on_slow(self.turn.shared, self.turn.view) {
                 slot.alarm = deadline.min(now + self.turn.shared.config.tick());
             } else {
                 slot.alarm = deadline;

@@ -2,7 +2,11 @@
 //! the number of copies while a request is retried.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 
+use dynamokv_quorum::ReadPlan;
+use dynamokv_quorum::zones::ZoneQuorum;
+use dynamokv_ring::{NodeId, PartitionId, Token};
 use smallvec::SmallVec;
 
 use super::Coordinator;
@@ -19,13 +23,59 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     }
 
     /// Returns R for one attempt. N may have fallen since the request was checked.
-    pub(super) fn attempt_quorum(&self, view: &View, options: &Options) -> usize {
+    fn attempt_quorum(&self, view: &View, options: &Options) -> usize {
         let copies = view.read_ring().replicas_wanted();
         self.read_quorum(view, options).min(copies)
     }
 
+    /// Plans one attempt of a read.
+    #[doc(hidden)]
+    pub fn plan_read(&self, view: &Arc<View>, token: Token, options: &Options) -> ReadPlan {
+        if options.is_local() {
+            return ReadPlan::local(view, token, options.mode);
+        }
+        let quorum = self.attempt_quorum(view, options);
+        ReadPlan::new(view, token, quorum, options.mode)
+    }
+
+    /// Returns one R for all partitions of a scan. Their numbers of owners in a zone differ by one
+    /// at most, so the greatest `local` needs no other zone where their own would not.
+    pub(super) fn scan_quorum(
+        &self,
+        view: &View,
+        partitions: &[(PartitionId, Vec<NodeId>)],
+        options: &Options,
+    ) -> usize {
+        if !options.is_local() {
+            return self.attempt_quorum(view, options);
+        }
+        let owners = partitions.iter().map(|(_, owners)| owners);
+        let quorums = owners.map(|owners| ZoneQuorum::Local.read_quorum(view, owners));
+        quorums.max().unwrap_or_default()
+    }
+
+    /// Returns W of a key for each ring to which writes go.
+    pub(super) fn write_quorums_at(
+        &self,
+        view: &View,
+        token: Token,
+        options: &Options,
+    ) -> SmallVec<[usize; 2]> {
+        match options.named() {
+            Some(quorum) => quorum.write_quorums(view, token).collect(),
+            None => self.write_quorums(view, options),
+        }
+    }
+
+    /// As [`write_quorum`](Self::write_quorum), also for a quorum by name, which depends on the key.
+    #[doc(hidden)]
+    pub fn write_quorum_at(&self, view: &View, token: Token, options: &Options) -> usize {
+        let quorums = self.write_quorums_at(view, token, options);
+        quorums.into_iter().max().unwrap_or_default()
+    }
+
     /// Returns W for each ring to which writes go. If the request does not name it, that of the ring.
-    pub(super) fn write_quorums(&self, view: &View, options: &Options) -> SmallVec<[usize; 2]> {
+    fn write_quorums(&self, view: &View, options: &Options) -> SmallVec<[usize; 2]> {
         let usual = self.shared.config.write_quorum;
         let of_ring = |copies| match options.quorum {
             Some(quorum) => quorum.min(copies),

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dynamokv_quorum::{ReadAction, ReadPlan};
+use dynamokv_quorum::ReadAction;
 use dynamokv_ring::{NodeId, Token};
 use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
@@ -64,7 +64,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             Degrade::Never => QuorumMode::Strict,
             _ => options.mode,
         };
-        let mut plan = ReadPlan::new(view, token, self.attempt_quorum(view, options), mode);
+        let mut plan = self.plan_read(view, token, &Options { mode, ..*options });
         plan.first.sort_by_key(|owner| self.scan_rank(view, *owner));
 
         Asking::start(plan, options.degrade, Instant::now())
@@ -79,8 +79,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         deadline: Instant,
     ) -> Result<Reply<BTreeMap<NodeId, Q::Answer>>, Miss> {
         let partition = view.read_ring().partition_of(token);
-        let slow_after = self.shared.config.slow_after;
-        let mut slow = Instant::now() + slow_after;
+        let mut slow = Instant::now() + self.shared.config.slow_after;
         let mut calls = Calls::new();
         let mut found = BTreeMap::new();
 
@@ -128,7 +127,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 Err(_) if slow < deadline => {
                     slow += self.shared.config.tick();
                     self.shared.suspect(view, calls.nodes());
-                    asking.on_slow(slow_after, deadline);
+                    asking.on_slow(&self.shared, view, deadline);
                 }
                 _ => asking.op.on_deadline(),
             }

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_quorum::{ReadAction, ReadPlan};
+use dynamokv_quorum::ReadAction;
 use futures_util::StreamExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -104,19 +104,24 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         get: Get<S::Key>,
     ) -> ReadAttempt<S::Key, S::Value> {
         // Order the owners: near and fast ones first, avoided ones last.
-        let needed = self.attempt_quorum(view, &get.options);
-        let mut plan = ReadPlan::new(view, get.key.token(), needed, get.options.mode);
+        let mut plan = self.plan_read(view, get.key.token(), &get.options);
+        let needed = plan.quorum;
         let is_probe_due = self.shared.latencies.order(view, &mut plan.first, needed);
         let membership = &self.shared.membership;
         plan.first.sort_by_key(|node| membership.is_avoided(*node));
         let is_own_first = plan.first.first() == Some(&view.me);
+
+        // The answer to a probe counts, so one of another zone could replace a local one.
+        let is_near = |node: &NodeId| view.shares_zone(*node);
+        let probes = is_probe_due
+            && (!get.options.is_local() || plan.first.iter().take(needed + 1).all(is_near));
 
         let mut attempt = ReadAttempt {
             asking: Asking::start(plan, get.options.degrade, began),
             get,
             known: None,
         };
-        if is_probe_due {
+        if probes {
             // This asks one more node, which is the slow one.
             attempt.asking.op.on_slow();
         }
@@ -261,8 +266,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         self.asking.on_answer(shared, node, answer);
     }
 
-    fn on_slow(&mut self, slow_after: Duration) -> bool {
-        self.asking.on_slow(slow_after, self.get.deadline);
+    fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
+        self.asking.on_slow(shared, view, self.get.deadline);
         true
     }
 

@@ -35,6 +35,12 @@ pub trait Scan: Sync {
         true
     }
 
+    /// Returns the name of the keyspace, for a coordinator whose keyspaces have their own quorums.
+    #[doc(hidden)]
+    fn keyspace(&self) -> Option<&str> {
+        None
+    }
+
     /// Sends a request to an owner, which may be this node. `own` is the answer of this node, if it
     /// has come.
     fn ask<'a>(
@@ -80,9 +86,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
         loop {
             let (guard, view) = self.shared.begin();
-            let quorum = self.attempt_quorum(&view, options);
+            let partitions = self.owners(&view, tokens);
+            let quorum = self.scan_quorum(&view, &partitions, options);
             let leader = Q::OWN_FIRST.then_some(view.me);
-            let op = ScanOp::new(self.owners(&view, tokens), quorum, leader);
+            let op = ScanOp::new(partitions, quorum, leader);
             let (scanned, refused_by) = self
                 .run_scan(&view, op, scan, began + patience, deadline)
                 .await;

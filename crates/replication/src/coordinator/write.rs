@@ -181,7 +181,8 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         };
 
         self.applied.push(self.batch.len());
-        let attempt = WriteAttempt::start(put, plan, &quorums, true, self.copies_deadline_min);
+        let mut attempt = WriteAttempt::new(put, plan, &quorums, true, self.copies_deadline_min);
+        attempt.start(&*self.batch.shared.membership);
         self.batch.push(attempt, Some(permit));
         Ok(())
     }
@@ -221,7 +222,8 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
             plan = plan.without_own_hint();
         }
 
-        let attempt = WriteAttempt::start(put, plan, &quorums, false, self.copies_deadline_min);
+        let mut attempt = WriteAttempt::new(put, plan, &quorums, false, self.copies_deadline_min);
+        attempt.start(&*self.batch.shared.membership);
         self.batch.push(attempt, permit);
         Ok(())
     }
@@ -236,8 +238,9 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         // the request.
         check_member(self.view())?;
 
-        let quorums = self.coordinator.write_quorums(self.view(), options);
-        let plan = WritePlan::of(self.view(), token, &quorums, options.mode)?;
+        let view = self.view();
+        let quorums = self.coordinator.write_quorums_at(view, token, options);
+        let plan = WritePlan::by_zones(view, token, &quorums, options.mode, options.named())?;
         Ok((plan, quorums))
     }
 }

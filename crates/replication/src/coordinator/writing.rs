@@ -52,6 +52,8 @@ pub(super) struct WriteAttempt<K, V> {
     unstored: Option<LocalRole>,
     /// How often further stand-ins were asked in place of slow nodes.
     hedges: u8,
+    /// How often `slow_after` has passed.
+    ticks: u8,
     /// A peer that has refused because its view differs from that of this node.
     refused_by: Option<NodeId>,
 }
@@ -59,7 +61,7 @@ pub(super) struct WriteAttempt<K, V> {
 impl<K, V> WriteAttempt<K, V> {
     /// `quorums` has W for each ring to which the write goes. Replicas have at least until
     /// `copies_deadline_min`.
-    pub(super) fn start(
+    pub(super) fn new(
         put: Put<K, V>,
         plan: WritePlan,
         quorums: &[usize],
@@ -68,18 +70,24 @@ impl<K, V> WriteAttempt<K, V> {
     ) -> Self {
         let unstored = (!is_stored && plan.has_own_copy()).then_some(plan.local);
         let needed = plan.quorum;
-        let mut op = PutOp::new(plan).needing(quorums);
-        op.start();
 
         Self {
             copies_deadline: put.deadline.max(copies_deadline_min),
             put,
-            op,
+            op: PutOp::new(plan).needing(quorums),
             needed,
             unstored,
             hedges: 0,
+            ticks: 0,
             refused_by: None,
         }
+    }
+
+    pub(super) fn start(&mut self, membership: &impl Membership) {
+        if self.put.options.is_local() {
+            self.op.expect_late(|owner| membership.is_avoided(owner));
+        }
+        self.op.start();
     }
 }
 
@@ -184,12 +192,18 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         self.op.on_reply(node, answer);
     }
 
-    fn on_slow(&mut self, _: Duration) -> bool {
+    fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
         let is_answered = self.op.responded();
+        self.ticks = self.ticks.saturating_add(1);
+        let silent_for = shared.config.tick().saturating_mul(self.ticks.into());
+        let deadline = (!is_answered).then_some(self.put.deadline);
+        let has_time = |node| shared.is_merely_far(view, node, silent_for, deadline);
+
         let hedges_max = if is_answered { 1 } else { HEDGES_MAX };
         if self.hedges < hedges_max {
-            self.hedges += 1;
-            self.op.on_slow();
+            // The slots that are spared now may need all hedges later.
+            let spares_any = self.op.on_slow_except(has_time);
+            self.hedges += u8::from(!spares_any);
         } else if is_answered && self.put.is_given {
             // Write the hints now: a crash before the deadline would lose them, and nothing else
             // brings a given value to the silent owners.

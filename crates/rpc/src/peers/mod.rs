@@ -483,9 +483,11 @@ impl ReplicaTransport for Peers {
         request.put.options.timeout = Some(deadline::less_response_time(timeout));
         let request = pb::ForwardPutRequest::from((request, terms));
 
-        let call = terms.deadline_ms.map(|deadline_ms| pb::PeerCall {
+        let needs_call = terms.deadline_ms.is_some() || terms.each_zone;
+        let call = needs_call.then(|| pb::PeerCall {
             operation: Some(pb::peer_call::Operation::Forward(request.clone())),
-            deadline_ms: Some(deadline_ms),
+            deadline_ms: terms.deadline_ms,
+            each_zone: terms.each_zone,
         });
         let verdict = if let Some(call) = call
             && let Some(reply) = Box::pin(self.run(to, call, timeout)).await?

@@ -56,6 +56,7 @@ impl<S: PeerService> pb::peer_server::Peer for Handler<S> {
         let write = <(Forwarded, Terms)>::try_from(write);
         let (forwarded, mut terms) = write.map_err(|error| status::of_message(&error))?;
         terms.deadline_ms = call.deadline_ms;
+        terms.each_zone = call.each_zone;
 
         let verdict = self.service.forward_write(forwarded, terms).await;
         Ok(Response::new(forwarded_reply(verdict)))

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use dynamokv_coordinator::quorum::PeerHealth;
+use dynamokv_coordinator::replication::Config;
 use dynamokv_coordinator::{Membership, ReplicaError};
 use dynamokv_ring::NodeId;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -96,7 +97,11 @@ async fn await_live(base: &Base, peer: NodeId) -> bool {
 /// before it counts as unreachable: that decides whether this node is ready.
 async fn ask(base: &Base, peer: NodeId) -> Result<Health, ReplicaError> {
     let limit = Duration::from_millis(base.config.timeout_ms);
-    let late = patience(base) * 2;
+    let late = match base.cluster.view().shares_zone(peer) {
+        true => patience(base) * 2,
+        false => patience(base) * Config::FAR_FACTOR,
+    };
+
     let mut answer = pin!(ProbeHealth(()).ask(base, peer, limit.max(late)));
     if let Ok(answer) = timeout(late, &mut answer).await {
         return answer;

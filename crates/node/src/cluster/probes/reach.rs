@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::num::{NonZeroU32, NonZeroUsize};
 
+use dynamokv_api::added_settings::AddedSettings;
 use dynamokv_coordinator::quorum::PeerHealth;
+use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{Gossip, KeyspaceSettings};
 use dynamokv_ring::{NodeId, PartitionId};
@@ -11,25 +13,44 @@ use tokio::time::Instant;
 
 use crate::base::Base;
 
-/// Checks that this node reaches enough members for its default R and W. O(members).
+/// Checks that this node reaches enough members for its default R and W, or else for the
+/// quorum `local` of some keyspace. O(members) while the former holds.
 pub(crate) fn check_quorums(base: &Base, view: &View) -> Result<(), String> {
     let needed = base.read_quorum(view).max(base.write_quorum()).get();
     let missing = missing(base, view, PeerHealth::Unreachable);
 
     // The founder of a cluster is ready, since tools wait for that before they start the others.
-    check_count(view, &missing, needed.min(view.current.members().len()))
+    let checked = check_count(view, &missing, needed.min(view.current.members().len()));
+    if checked.is_err() && base.keyspaces.has_local() {
+        return check_count(view, &missing, fewest_copies(view, ZoneQuorum::Local));
+    }
+    checked
 }
 
 /// Checks that this node can read or write some key of a keyspace. O(members + partitions).
-pub(crate) fn check_keyspace(base: &Base, keyspace: &KeyspaceSettings) -> Result<(), String> {
+pub(crate) fn check_keyspace(
+    base: &Base,
+    keyspace: &KeyspaceSettings,
+    added: AddedSettings,
+) -> Result<(), String> {
     let view = base.cluster.view();
     let missing = missing(base, &view, PeerHealth::Unreachable);
 
-    let or_usual = |own: Option<NonZeroU32>, usual: NonZeroUsize| {
-        own.map_or(usual.get(), |own| own.get() as usize)
+    let or_usual = |own: Option<NonZeroU32>, named, usual: NonZeroUsize| match named {
+        Some(named) => fewest_copies(&view, named),
+        None => own.map_or(usual.get(), |own| own.get() as usize),
     };
-    let read = or_usual(keyspace.read_quorum, base.read_quorum(&view));
-    let quorum = read.min(or_usual(keyspace.write_quorum, base.write_quorum()));
+    let read = or_usual(
+        keyspace.read_quorum,
+        added.read_quorum,
+        base.read_quorum(&view),
+    );
+    let write = or_usual(
+        keyspace.write_quorum,
+        added.write_quorum,
+        base.write_quorum(),
+    );
+    let quorum = read.min(write);
     if !keyspace.linearizable && !keyspace.strict {
         return check_count(&view, &missing, quorum);
     }
@@ -47,13 +68,19 @@ pub(crate) fn check_keyspace(base: &Base, keyspace: &KeyspaceSettings) -> Result
 
 /// Checks that this node reaches a majority of the owners of its keys wherever other nodes do.
 /// Members that are down for all do not count against it, since no node would serve better.
+///
+/// If a keyspace has the quorum `local`, neither do those of other zones. They seem up in the first
+/// seconds of a cut, and the nodes and clients of a site must not turn away from it then.
 pub(super) fn check_links(base: &Base) -> Result<(), String> {
     let view = base.cluster.view();
     let missing = missing(base, &view, PeerHealth::Silent);
-    let (cut_off, down): (BTreeSet<_>, BTreeSet<_>) = base
-        .cluster
-        .gossip()
-        .with(|gossip| missing.iter().partition(|id| is_heard(gossip, **id)));
+    let has_local = base.keyspaces.has_local();
+    let counts = |id| !has_local || view.shares_zone(id);
+    let (cut_off, down): (BTreeSet<_>, BTreeSet<_>) = base.cluster.gossip().with(|gossip| {
+        missing
+            .iter()
+            .partition(|id| counts(**id) && is_heard(gossip, **id))
+    });
 
     let is_better_elsewhere = |owners: &[NodeId]| {
         owners.contains(&view.me) && !has_majority(owners, &missing) && has_majority(owners, &down)
@@ -87,6 +114,14 @@ fn check_count(view: &View, missing: &BTreeSet<NodeId>, needed: usize) -> Result
         ));
     }
     Ok(())
+}
+
+/// Returns the least number of copies that a quorum needs on this node, among all keys.
+fn fewest_copies(view: &View, quorum: ZoneQuorum) -> usize {
+    let ring = view.current.as_ref();
+    let home = view.zone_of(view.me).cloned().unwrap_or_default();
+    let copies = owner_sets(view).map(|owners| quorum.copies(ring, owners, &home));
+    copies.min().unwrap_or_default()
 }
 
 fn owner_sets(view: &View) -> impl Iterator<Item = &[NodeId]> {

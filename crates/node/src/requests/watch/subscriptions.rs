@@ -88,10 +88,12 @@ impl Table {
         topics.for_each(Topic::wake);
     }
 
-    fn awaits(&self, token: u64) -> bool {
+    fn awaits(&self, token: u64, matters: impl Fn(NodeId) -> bool) -> bool {
         let topic = self.topics.get(&token);
-        let mut owners = topic.into_iter().flat_map(|topic| &topic.owners);
-        owners.any(|owner| self.links.get(owner).is_some_and(|link| link.awaits(token)))
+        let owners = topic.into_iter().flat_map(|topic| &topic.owners);
+        owners
+            .filter(|owner| matters(**owner))
+            .any(|owner| self.links.get(owner).is_some_and(|link| link.awaits(token)))
     }
 }
 
@@ -109,10 +111,14 @@ impl Subscriptions {
     /// for as long as the caller holds it.
     pub(super) async fn subscribe(&self, key: &ObjectKey, read: u128) -> Arc<Feed> {
         let feed = self.feed(key, read);
+
+        // A confirmation wakes the feed, so the wait for it only saves a read.
+        let is_local = self.base.keyspaces.reads_locally(key.keyspace());
+        let matters = |owner| !is_local || self.base.cluster.view().shares_zone(owner);
         let confirmed = async {
             loop {
                 let wakes = feed.wakes();
-                if !self.table.lock().awaits(key.token().0) {
+                if !self.table.lock().awaits(key.token().0, matters) {
                     return;
                 }
                 feed.woken_after(wakes).await;
