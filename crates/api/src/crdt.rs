@@ -1,7 +1,8 @@
 //! Requests for counters, sets and maps: conflict-free replicated data types (CRDTs).
 //!
 //! All three consist of [`Element`]s, so they share their actions. A set has one for each member,
-//! a map one for each field, and a counter a single one, whose name is empty.
+//! a map one for each field, and a counter a single one, whose name is empty. The bytes of that
+//! one are a *string*, which Redis clients set.
 
 use std::fmt;
 use std::time::Duration;
@@ -36,6 +37,9 @@ pub struct Crdt {
     pub action: Action,
     /// The relation of a write to its other attempts. An addition has none.
     pub attempt: Attempt,
+    /// Whether the get of a counter returns a string that is no number, instead of failing.
+    #[doc(hidden)]
+    pub accepts_string: bool,
 }
 
 /// What a [`Crdt`] request does. One for several elements is not atomic.
@@ -82,6 +86,17 @@ pub enum Action {
     },
     /// Sets when the whole key expires. Counts 1 if the key exists; otherwise it changes nothing.
     Expire(Expiry),
+    /// Replaces a counter by a string, and sets when the key expires. Counts 1 if it did. Of
+    /// concurrent strings the last one wins, with its expiry.
+    #[doc(hidden)]
+    Set {
+        /// The string. Additions count on from a decimal number.
+        bytes: Bytes,
+        /// `None` keeps that of the key. The ttl of the keyspace takes the place of `Never`.
+        expiry: Option<Expiry>,
+        /// What the read before must find. The keyspace needs `non-exclusive-nx` for it.
+        must_exist: Option<bool>,
+    },
 }
 
 /// When a whole counter, set or map expires. Of concurrent times the latest wins.
@@ -187,7 +202,7 @@ impl Action {
         match self {
             Self::Get(_) => Method::Get,
             Self::Kinds | Self::List { .. } | Self::Size { .. } => Method::Range,
-            Self::Add { .. } | Self::Put { .. } | Self::Expire(_) => Method::Put,
+            Self::Add { .. } | Self::Put { .. } | Self::Expire(_) | Self::Set { .. } => Method::Put,
             Self::Remove(_) => Method::Delete,
             Self::Delete { .. } => Method::DeleteRange,
         }
@@ -214,7 +229,8 @@ impl Action {
             | Self::List { .. }
             | Self::Size { .. }
             | Self::Delete { .. }
-            | Self::Expire(_) => Vec::new(),
+            | Self::Expire(_)
+            | Self::Set { .. } => Vec::new(),
         }
     }
 }
@@ -226,6 +242,7 @@ impl Crdt {
             kind: kind.into(),
             action,
             attempt: Attempt::default(),
+            accepts_string: false,
         }
     }
 
@@ -248,7 +265,14 @@ impl Crdt {
         let is_retried = self.attempt.repeated || self.attempt.key().is_some();
         let has_bytes = |entry: &Entry| !entry.bytes.is_empty();
         let message = match (self.kind, &self.action) {
-            (_, Action::Expire(Expiry::After(Duration::ZERO))) => {
+            (
+                _,
+                Action::Expire(expiry)
+                | Action::Set {
+                    expiry: Some(expiry),
+                    ..
+                },
+            ) if *expiry == Expiry::After(Duration::ZERO) => {
                 "ttl_ms: 0, but must be at least 1; delete the key, or use `persist` to keep it"
             }
             (_, Action::Kinds | Action::Expire(_)) => return Ok(()),
@@ -261,6 +285,7 @@ impl Crdt {
             (Some(Kind::Set), Action::Put { entries, .. }) if entries.iter().any(has_bytes) => {
                 "value: a member of a set has none; use a map"
             }
+            (Some(Kind::Set | Kind::Map), Action::Set { .. }) => "kind: must be counter for `set`",
             (Some(Kind::Counter), Action::Put { .. }) => "value: a counter has none; add to it",
             (Some(Kind::Counter), _) if names.iter().any(|name| !name.is_empty()) => {
                 "name: a counter has no fields; leave it empty, or use a map"

@@ -39,7 +39,11 @@ pub(crate) fn from_item(mut record: Record) -> Record {
         if value.content_type.as_deref() == Some(NUMBER) {
             element.number = parse_number(&value.bytes);
         } else {
-            element.value = (kind == dynamokv_rows::Kind::Map).then_some(value.bytes);
+            let has_bytes = matches!(
+                kind,
+                dynamokv_rows::Kind::Map | dynamokv_rows::Kind::Counter
+            );
+            element.value = has_bytes.then_some(value.bytes);
             element.expiry = value.expiry;
         }
     }

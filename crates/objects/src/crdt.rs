@@ -52,11 +52,13 @@ impl CrdtCall {
     /// # Errors
     /// [`ValueLength`](StorageError::ValueLength).
     pub fn check_values(&self, limit: usize) -> Result<(), StorageError> {
-        let Action::Put { entries, .. } = &self.crdt.action else {
-            return Ok(());
+        let longest = match &self.crdt.action {
+            Action::Put { entries, .. } => entries.iter().map(|entry| entry.bytes.len()).max(),
+            Action::Set { bytes, .. } => Some(bytes.len()),
+            _ => None,
         };
 
-        match entries.iter().map(|entry| entry.bytes.len()).max() {
+        match longest {
             Some(bytes) if bytes > limit => Err(StorageError::ValueLength { bytes, limit }),
             _ => Ok(()),
         }

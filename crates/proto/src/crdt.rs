@@ -26,6 +26,7 @@ impl TryFrom<pb::CrdtRequest> for Request {
         let mut crdt = Crdt::new(kind, action_of(kind, action)?);
         crdt.attempt.idempotency_key = message.idempotency_key;
         crdt.attempt.repeated = message.repeated;
+        crdt.accepts_string = message.accepts_string;
 
         let request = Self::new(message.keyspace, message.key, crdt);
         let request = with_limits(request, message.quorum, message.timeout_ms);
@@ -54,6 +55,7 @@ impl TryFrom<Request> for pb::CrdtRequest {
             timeout_ms,
             idempotency_key: crdt.attempt.idempotency_key,
             repeated: crdt.attempt.repeated,
+            accepts_string: crdt.accepts_string,
             action: message_of(crdt.action),
         })
     }
@@ -78,13 +80,32 @@ fn action_of(kind: Option<Kind>, message: Message) -> Result<Action, Failure> {
         },
         Message::Remove(listed) => Action::Remove(names(listed)),
         Message::Delete(pb::CrdtRange { from }) => Action::Delete { from },
-        Message::Expire(expire) => Action::Expire(match expire.when {
-            Some(When::TtlMs(ttl_ms)) => Expiry::After(Duration::from_millis(ttl_ms)),
-            Some(When::AtMs(at_ms)) => Expiry::At(at_ms),
-            Some(When::Persist(true)) => Expiry::Never,
-            _ => return Err(Failure::malformed("expire: set ttl_ms, at_ms or persist")),
-        }),
+        Message::Expire(expire) => Action::Expire(expiry_of(expire)?),
+        Message::Set(string) => Action::Set {
+            bytes: string.value,
+            expiry: string.expiry.map(expiry_of).transpose()?,
+            must_exist: string.must_exist,
+        },
     })
+}
+
+fn expiry_of(message: pb::CrdtExpire) -> Result<Expiry, Failure> {
+    match message.when {
+        Some(When::TtlMs(ttl_ms)) => Ok(Expiry::After(Duration::from_millis(ttl_ms))),
+        Some(When::AtMs(at_ms)) => Ok(Expiry::At(at_ms)),
+        Some(When::Persist(true)) => Ok(Expiry::Never),
+        _ => Err(Failure::malformed("expire: set ttl_ms, at_ms or persist")),
+    }
+}
+
+fn message_of_expiry(expiry: Expiry) -> pb::CrdtExpire {
+    let when = match expiry {
+        Expiry::After(ttl) => Some(When::TtlMs(millis(ttl))),
+        Expiry::At(at_ms) => Some(When::AtMs(at_ms)),
+        Expiry::Never => Some(When::Persist(true)),
+        _ => None,
+    };
+    pb::CrdtExpire { when }
 }
 
 fn message_of(action: Action) -> Option<Message> {
@@ -92,7 +113,6 @@ fn message_of(action: Action) -> Option<Message> {
         name: entry.name,
         value: entry.bytes,
     };
-    let expire = |when| Message::Expire(pb::CrdtExpire { when: Some(when) });
 
     Some(match action {
         Action::Kinds => Message::Kinds(pb::CrdtKinds {}),
@@ -106,9 +126,16 @@ fn message_of(action: Action) -> Option<Message> {
         }),
         Action::Remove(names) => Message::Remove(pb::CrdtNames { names }),
         Action::Delete { from } => Message::Delete(pb::CrdtRange { from }),
-        Action::Expire(Expiry::After(ttl)) => expire(When::TtlMs(millis(ttl))),
-        Action::Expire(Expiry::At(at_ms)) => expire(When::AtMs(at_ms)),
-        Action::Expire(Expiry::Never) => expire(When::Persist(true)),
+        Action::Expire(expiry) => Message::Expire(message_of_expiry(expiry)),
+        Action::Set {
+            bytes,
+            expiry,
+            must_exist,
+        } => Message::Set(pb::CrdtString {
+            value: bytes,
+            expiry: expiry.map(message_of_expiry),
+            must_exist,
+        }),
         _ => return None,
     })
 }

@@ -50,7 +50,7 @@ impl<'a> Client<'a> {
             listed: front.connections.add(session),
             arrival: Arrival::within(session.accepted().clone()),
             protocol: Protocol::Resp2,
-            database: Database::first(&front.config),
+            database: Database::first(front),
             bearer: None,
             is_failing: AtomicBool::new(false),
             transaction: None,
@@ -62,7 +62,7 @@ impl<'a> Client<'a> {
     fn reset(&mut self) {
         *self.listed.profile() = Profile::default();
         self.protocol = Protocol::Resp2;
-        self.database = Database::first(&self.front.config);
+        self.database = Database::first(self.front);
         self.bearer = None;
         self.transaction = None;
         self.watch = None;

@@ -9,7 +9,7 @@ use crate::config::is_name;
 use crate::fault::Fault;
 use crate::inquiry::{Inquiry, Size};
 use crate::keyspace::Keyspace;
-use crate::{Config, DEFAULT_KEYSPACE, database_keyspace, database_number};
+use crate::{Config, DEFAULT_KEYSPACE, FrontEnd, database_keyspace, database_number};
 
 /// Uncreated keyspaces of which a port warns.
 const WARNINGS_MAX: usize = 64;
@@ -20,14 +20,14 @@ pub(crate) struct Database {
     pub(crate) number: Option<u32>,
     /// Whether a node has said that the keyspace can serve it. Until then each command asks.
     is_confirmed: AtomicBool,
-    /// What that node has said. Until then: whether the name allows it.
+    /// What that node has said. Until then it is `true`.
     keeps_siblings: AtomicBool,
 }
 
 impl Database {
     fn new(keyspace: String, number: Option<u32>) -> Self {
         Self {
-            keeps_siblings: database_number(&keyspace).is_none().into(),
+            keeps_siblings: true.into(),
             is_confirmed: false.into(),
             keyspace,
             number,
@@ -35,13 +35,20 @@ impl Database {
     }
 
     /// Returns the database of a new connection.
-    pub(crate) fn first(config: &Config) -> Self {
-        let named = config.databases.get(&0);
+    pub(crate) fn first(front: &FrontEnd) -> Self {
+        let named = front.config.databases.get(&0);
         let keyspace = named.map_or(DEFAULT_KEYSPACE, String::as_str);
 
-        let mut first = Self::new(keyspace.to_owned(), Some(0));
-        first.is_confirmed = (!first.may_keep_siblings()).into();
+        let first = Self::new(keyspace.to_owned(), Some(0));
+        if first.is_usual_first() && front.presumes_programs.load(Relaxed) {
+            first.confirm(false);
+        }
         first
+    }
+
+    /// Returns whether this is database 0, in a keyspace that its first write would create.
+    fn is_usual_first(&self) -> bool {
+        self.number == Some(0) && database_number(&self.keyspace).is_some()
     }
 
     pub(crate) fn numbered(config: &Config, number: u32) -> Option<Self> {
@@ -83,10 +90,8 @@ impl Database {
 
     /// Lets the next command ask for the kind of the keyspace again.
     pub(crate) fn forget(&self) {
-        if database_number(&self.keyspace).is_none() {
-            self.keeps_siblings.store(true, Relaxed);
-            self.is_confirmed.store(false, Relaxed);
-        }
+        self.keeps_siblings.store(true, Relaxed);
+        self.is_confirmed.store(false, Relaxed);
     }
 
     /// Returns whether the database would take over a keyspace that has another use.
@@ -100,12 +105,37 @@ impl Database {
 impl Keyspace<'_> {
     /// Fails unless the keyspace can serve its database.
     pub(crate) async fn confirm(&self) -> Result<(), Fault> {
-        if !self.database.is_confirmed.load(Relaxed)
-            && let Some(obstacle) = Box::pin(self.obstacle()).await?
-        {
+        if self.database.is_confirmed.load(Relaxed) {
+            return Ok(());
+        }
+        if self.database.is_usual_first() {
+            return Box::pin(self.confirm_first()).await;
+        }
+
+        if let Some(obstacle) = Box::pin(self.obstacle()).await? {
             // Some libraries hide an `ERR`, as they have hidden that of `SELECT`.
             return Err(Fault::not_applied(obstacle));
         }
+        Ok(())
+    }
+
+    /// Learns the kind of database 0. Nothing has selected it, so a refusal is left to the command.
+    async fn confirm_first(&self) -> Result<(), Fault> {
+        let facts = match self.ask(Inquiry::default()).await {
+            Err(fault)
+                if matches!(
+                    fault.kind(),
+                    Some(ErrorKind::NotApplied | ErrorKind::Overloaded)
+                ) =>
+            {
+                return Err(fault);
+            }
+            answered => answered.unwrap_or_default(),
+        };
+
+        let runs_programs = facts.is_created && !facts.keeps_siblings;
+        self.front.presumes_programs.store(runs_programs, Relaxed);
+        self.database.confirm(facts.keeps_siblings);
         Ok(())
     }
 
@@ -221,7 +251,7 @@ impl Keyspace<'_> {
         for database in due {
             if database.keyspace != self.name {
                 let other = self.of(&database);
-                if !database.may_keep_siblings() || other.obstacle().await?.is_some() {
+                if other.obstacle().await?.is_some() {
                     database.confirm(false);
                 }
                 other.flush().await?;

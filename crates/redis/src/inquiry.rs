@@ -148,7 +148,7 @@ pub fn explain(command: &str, keyspace: &str, is_unused: bool) -> String {
                 .to_owned()
         }
         NEEDS_AGREEMENT => format!(
-            "the keyspace {keyspace} keeps siblings, and so refuses commands such as SET, SPOP and MULTI; give these clients a linearizable keyspace by `redis-databases`"
+            "the keyspace {keyspace} keeps siblings, and so refuses commands such as EVAL, SPOP, MULTI and SET with NX; give these clients a linearizable keyspace by `redis-databases`, or allow the last two by `--non-atomic` and `--non-exclusive-nx`"
         ),
         "watch" => "a transaction can watch one key, and then use only that key".to_owned(),
         "eval" | "eval_ro" => {

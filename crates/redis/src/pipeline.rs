@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::Reason;
 use dynamokv_redis_core::{Command, Group, Received, Reply};
 use dynamokv_serve::Connection;
 use tokio::task::coop::consume_budget;
@@ -262,6 +263,10 @@ impl<S: Connection> Pipeline<'_, S> {
         match &answered {
             Ok(answer) => self.window.width.record_success(1, length(&answer.replies)),
             Err(fault) if program.is_pipeline && fault.may_spare_some() => {
+                return self.run_each(program.commands).await;
+            }
+            // The keyspace was created with siblings since the connection has asked.
+            Err(fault) if !fault.is_unknown() && fault.reason() == Some(Reason::KeyspaceKind) => {
                 return self.run_each(program.commands).await;
             }
             Err(_) => {}

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dynamokv_api::{Slots, Store, adapt_store};
@@ -35,6 +36,9 @@ pub struct FrontEnd {
     pub(crate) reports: Reports,
     /// The uncreated keyspaces of which the log has warned.
     pub(crate) uncreated: Mutex<BTreeSet<String>>,
+    /// Whether a new connection takes the keyspace `redis` for one that runs programs, and so saves
+    /// an inquiry. A [`Server`] waits until a node has said so; the store of a caller may answer none.
+    pub(crate) presumes_programs: AtomicBool,
     pub(crate) cursors: Cursors,
     pub(crate) passes: Passes,
     pub(crate) started: Instant,
@@ -54,6 +58,7 @@ impl FrontEnd {
             connection_limit: None,
             reports: Reports::default(),
             uncreated: Mutex::default(),
+            presumes_programs: true.into(),
             cursors: Cursors::default(),
             passes: Passes::default(),
             started: Instant::now(),
@@ -115,6 +120,7 @@ impl Server {
         let server = server.close_after_pauses(pauses);
         let connections = server.connections();
         front_end.connection_limit = Some(connections.clone());
+        front_end.presumes_programs = false.into();
 
         let running = Running::spawn(|stop| server.serve(listener, front_end, stop));
         Self {

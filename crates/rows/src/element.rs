@@ -12,7 +12,7 @@ pub struct Element {
     pub kind: Kind,
     /// The member, or the name of the field; empty for a counter.
     pub name: Bytes,
-    /// The bytes of a field.
+    /// The bytes of a field, or the string to which a Redis client has set a counter.
     pub value: Option<Bytes>,
     /// The number of a counter or a field. A field has a value, a number, or both.
     pub number: Option<i64>,
@@ -55,7 +55,7 @@ impl Kind {
 
     fn rule(self) -> &'static str {
         match self {
-            Self::Counter => "a counter has a number, and no member, field or value",
+            Self::Counter => "a counter has a number or a value, and no member or field",
             Self::Set => "a row of a set has a member, and no field, number or value",
             Self::Map => "a row of a map has a field with a number or a value, and no member",
             Self::Expiry => "an expiry has a time, and no member, field, number or value",
@@ -91,7 +91,7 @@ impl Parts {
         let has_value = self.value.is_some();
         let is_time = self.expiry != Expiry::Unstated && self.value.iter().all(Bytes::is_empty);
         let name = match (kind, self.member, self.field) {
-            (Kind::Counter, None, None) if has_number && !has_value => Bytes::new(),
+            (Kind::Counter, None, None) if has_number || has_value => Bytes::new(),
             (Kind::Set, Some(member), None) if !has_number && !has_value => member,
             (Kind::Map, None, Some(field)) if has_number || has_value => field,
             (Kind::Expiry, None, None) if is_time && !has_number => Bytes::new(),

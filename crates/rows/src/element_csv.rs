@@ -16,6 +16,8 @@ use crate::{
 
 /// The label of the row that has the number of a field. Other rows have the name of their type.
 const MAP_COUNTER: &str = "map-counter";
+/// The label of the row that has the bytes of a counter.
+const STRING: &str = "string";
 const COLUMNS: [&str; 7] = [
     "key", "type", "member", "field", "number", "value", "expires",
 ];
@@ -30,7 +32,11 @@ pub(crate) fn labelled_rows(element: &Element) -> Vec<(&'static str, Value)> {
             content_type: None,
             expiry: element.expiry,
         };
-        rows.push((element.kind.name(), value));
+        let label = match element.kind {
+            Kind::Counter => STRING,
+            kind => kind.name(),
+        };
+        rows.push((label, value));
     }
 
     if let Some(number) = element.number {
@@ -48,12 +54,13 @@ pub(crate) fn labelled_rows(element: &Element) -> Vec<(&'static str, Value)> {
 }
 
 pub(crate) fn is_label(cell: &str) -> bool {
-    cell == MAP_COUNTER || Kind::named(cell).is_some()
+    cell == MAP_COUNTER || cell == STRING || Kind::named(cell).is_some()
 }
 
-/// Returns whether rows with these labels can be the bytes and the number of one field.
+/// Returns whether rows with these labels can be the bytes and the number of one element.
 pub(crate) fn are_halves(first: &str, second: &str) -> bool {
     Kind::named(first) == Some(Kind::Map) && second == MAP_COUNTER
+        || first == STRING && Kind::named(second) == Some(Kind::Counter)
 }
 
 /// Reverses [`labelled_rows`], whose rows were read as the siblings of an item.
@@ -79,7 +86,7 @@ fn parts_of(label: &str, name: Option<Bytes>, value: Value) -> Result<Parts, Str
         return Err(NOT_PLAIN.into());
     }
 
-    let kind = Kind::named(label);
+    let kind = Kind::named(label).or((label == STRING).then_some(Kind::Counter));
     let mut parts = Parts {
         kind: Some(kind.unwrap_or(Kind::Map).name().into()),
         field: name,
@@ -92,6 +99,7 @@ fn parts_of(label: &str, name: Option<Bytes>, value: Value) -> Result<Parts, Str
             parts.value = Some(value.bytes).filter(|bytes| !bytes.is_empty());
         }
         Some(Kind::Map | Kind::Expiry) => parts.value = Some(value.bytes),
+        Some(Kind::Counter) if label == STRING => parts.value = Some(value.bytes),
         Some(Kind::Counter) | None => parts.number = Some(number(&value.bytes)?),
     }
     Ok(parts)

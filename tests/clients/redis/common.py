@@ -1,4 +1,4 @@
-"""What both scripts need: their arguments, and the libraries from their registries."""
+"""What the scripts need: their arguments, and the libraries from their registries."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def install_python(folder: Path) -> str:
     return python
 
 
-def install_node(folder: Path) -> Path:
-    """Returns a copy of clients.test.js, beside the libraries of package.json."""
+def install_node(folder: Path, script: str) -> Path:
+    """Returns a copy of a script, beside the libraries of package.json."""
     place = folder / "node"
     place.mkdir()
-    for name in ("package.json", "package-lock.json", "clients.test.js"):
+    for name in ("package.json", "package-lock.json", script):
         shutil.copy(HERE / name, place)
     npm = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
     subprocess.run(npm, cwd=place, check=True)
-    return place / "clients.test.js"
+    return place / script

@@ -54,7 +54,11 @@ def main() -> None:
                 str(HERE / "clients_test.py"),
                 "-v",
             ],
-            "Node.js": ["node", "--test-reporter=spec", str(install_node(folder))],
+            "Node.js": [
+                "node",
+                "--test-reporter=spec",
+                str(install_node(folder, "clients.test.js")),
+            ],
         }
         failed = []
         with (

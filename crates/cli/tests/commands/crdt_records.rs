@@ -112,3 +112,23 @@ async fn an_import_writes_nothing_that_has_expired_or_would_be_unreadable() {
     }
     assert_eq!(export(&shell, "carts").await, "");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_string_and_its_expiry_pass_through_files_and_backups() {
+    let session = r#"{"key":"s","type":"expiry","value":"","expires_ms":4102444800000}
+{"key":"s","type":"counter","value_base64":"AP8=","expires_ms":null}
+"#;
+    let (_folder, place) = place();
+    let (_node, shell) = start().await;
+    import(&shell, "default", session).await;
+
+    let csv = shell.text(&["export", "--format", "csv"]).await;
+    import(&shell, "carts", &csv).await;
+    run(&shell, &format!("backup create --to {place}")).await;
+    run(
+        &shell,
+        &format!("backup restore --from {place} --yes --keyspaces carts=copy"),
+    )
+    .await;
+    assert_eq!(export(&shell, "copy").await, session);
+}

@@ -444,7 +444,8 @@ async fn a_keyspace_with_siblings_gets_counters_sets_and_maps() {
         .await;
     scene.repeat(1_100, "'SADD', 's', i").await;
     scene.target.check("SELECT default", "+OK").await;
-    let commands = "GET m; GET text; HGETALL h; SCARD s; TTL s; INCR n; HINCRBY h a 1";
+    let commands =
+        "GET m; GET text; SET text new; HGETALL h; SCARD s; TTL s; INCR n; HINCRBY h a 1";
 
     let output = scene.import("redis://SOURCE -k default", 2).await;
     assert_says(&output, "key \"l\": lists and sorted sets need");

@@ -1,10 +1,10 @@
 //! Answers what the front end for Redis asks about a keyspace.
 
 use dynamokv_api::{Caller, Outcome, Request};
+use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Error, Membership};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::Ran;
-use dynamokv_redis::database_number;
 use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
 use dynamokv_storage::Keyspace;
 use prost::Message;
@@ -59,9 +59,8 @@ impl Gate {
 
         let doubted = |refusal| self.unless_outdated(refusal);
         let (settings, _) = core.keyspaces.admit(&keyspace).map_err(doubted)?;
-        // The usual keyspaces of the databases never give up agreement by a forgotten `--kind`.
-        let keeps_siblings =
-            !settings.linearizable && !settings.last_writer && database_number(name).is_none();
+        let is_intended = first_use::may_keep_siblings(name, core.keyspaces.added(name));
+        let keeps_siblings = !settings.linearizable && !settings.last_writer && is_intended;
         if !(keeps_siblings && inquiry.accepts_siblings) {
             programs::admit(core, &settings, &keyspace).map_err(doubted)?;
         }
@@ -91,7 +90,7 @@ impl Gate {
         Ok(Facts {
             is_foreign: is_foreign(name),
             is_unused: first_use::is_due(&core.keyspaces, &keyspace),
-            copies: self.copies_before_reply(&settings, keeps_siblings),
+            copies: self.copies_before_reply(name, &settings, keeps_siblings),
             keyspaces,
             keeps_siblings,
             is_non_atomic: settings.non_atomic,
@@ -99,11 +98,21 @@ impl Gate {
         })
     }
 
-    fn copies_before_reply(&self, settings: &KeyspaceSettings, keeps_siblings: bool) -> u32 {
+    fn copies_before_reply(
+        &self,
+        name: &str,
+        settings: &KeyspaceSettings,
+        keeps_siblings: bool,
+    ) -> u32 {
+        let replicas = self.core.cluster.view().current.replicas_wanted();
+        let is_named = self.core.keyspaces.added(name).write_quorum.is_some();
+
         match settings.write_quorum {
             Some(quorum) => quorum.get(),
+            // The least number, whichever zone has taken the write.
+            None if is_named => local_copies(0, replicas) as u32,
             None if settings.last_writer || keeps_siblings => self.core.write_quorum().get() as u32,
-            None => self.core.cluster.view().current.replicas_wanted() as u32 / 2 + 1,
+            None => replicas as u32 / 2 + 1,
         }
     }
 }

@@ -3,6 +3,9 @@
 use std::process::Stdio;
 
 use dynamokv::api::{Action, Put, Request, Store, Trusted, Values};
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::rpc::AdminService;
+use dynamokv_testkit::setting_changes;
 use tempfile::TempDir;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -17,7 +20,10 @@ const FORMS: &str = "INCR k;DECR k;INCRBY k v;DECRBY k v;GET k;MGET k k;SADD k n
     SSCAN k x;HSET k n v;HSET k n v n v;HSET k n v n;HMSET k n v;HINCRBY k n v;HINCRBY k n v;\
     HGET k n;HMGET k n n n;HDEL k n n;HEXISTS k n;HSTRLEN k n;HLEN k;HKEYS k;HVALS k;HGETALL k;\
     HSCAN k 0 MATCH ?;HSCAN k 0 COUNT v;DEL k;UNLINK k k;EXISTS k k;TOUCH k;TYPE k;\
-    EXPIRE k 900;EXPIRE k 800 NX;PEXPIRE k 700000 XX;EXPIRE k 0;EXPIREAT k 1;EXPIRE k 9 n;PERSIST k";
+    EXPIRE k 900;EXPIRE k 800 NX;PEXPIRE k 700000 XX;EXPIRE k 0;EXPIREAT k 1;EXPIRE k 9 n;PERSIST k;\
+    SET k v;SET k v;SET k v EX 900;SET k v PX 800000 NX;SET k v XX;SET k v KEEPTTL;SET k v PXAT 1;\
+    SET k v XX KEEPTTL;SET k v EX 0;SET k v NX XX;SET k v n;SETEX k 900 v;PSETEX k n v;SETNX k v;\
+    MSET k v k v;MSET k v k;STRLEN k;GETRANGE k 1 -1;GET k;PERSIST k;SET k \"\\x00\\xff\"";
 const VALUES: &str = "0 1 7 -3 007 text '' 9223372036854775807 -9223372036854775808";
 
 async fn cluster() -> Vec<TestNode> {
@@ -37,6 +43,20 @@ async fn cluster() -> Vec<TestNode> {
 
 async fn at(node: &TestNode) -> Redis {
     Redis::connect(node.running().redis_address()).await
+}
+
+async fn allow_nx(nodes: &[TestNode], keyspace: &str) {
+    let client = nodes[0].client();
+    client.await_setting("format-9", Some("on")).await;
+    let name = KeyspaceSettings::name_of(keyspace);
+    let change = setting_changes(&[(&name, Some("non-atomic non-exclusive-nx"))]);
+    nodes[0]
+        .running()
+        .parts()
+        .service()
+        .change_settings(change)
+        .await
+        .unwrap();
 }
 
 fn command(rng: &mut SeededRng) -> String {
@@ -112,6 +132,7 @@ async fn random_pipelines_get_the_replies_of_redis() {
     let mut oracle = Redis::over(connect().await.unwrap());
 
     let nodes = cluster().await;
+    allow_nx(&nodes, "carts").await;
     let gateway = gateway(&nodes).await;
     let mut clients = [
         at(&nodes[0]).await,
@@ -120,7 +141,7 @@ async fn random_pipelines_get_the_replies_of_redis() {
     clients[1].check("SELECT carts", "+OK").await;
 
     let mut rng = SeededRng::new("REDIS_SEED");
-    for round in 0..60 {
+    for round in 0..80 {
         let ours = &mut clients[round % 2];
         let hello = format!("HELLO {}", 2 + rng.below(2));
         ours.say(&hello).await;
@@ -192,6 +213,10 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
             "$5 plain; +string; -ERR…siblings",
         ),
         ("INCR k000; SADD k000 m", "-WRONGTYPE…; -WRONGTYPE…"),
+        (
+            "SET k000 v; SET k001 v PXAT 1; STRLEN k000",
+            "-WRONGTYPE…plain value; -WRONGTYPE…; :5",
+        ),
         ("TYPE k100; EXISTS k000 k001 k100 items", "+set; :3"),
         ("DEL k001 k100 items; EXISTS k001 k100", ":2; :0"),
         ("SELECT 1; FLUSHALL; SELECT 0; DBSIZE", "+OK; +OK; +OK; :0"),
@@ -220,9 +245,20 @@ async fn a_set_is_listed_while_its_replicas_differ() {
 async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     let nodes = cluster().await;
     let mut redis = at(&nodes[0]).await;
-    for sent in ["SET k 1", "SETNX k 1", "SPOP k", "RENAME k l", "WATCH k"] {
+    for sent in [
+        "SET k 1 GET",
+        "EVAL x 1 k",
+        "SETNX k 1",
+        "SPOP k",
+        "RENAME k l",
+        "WATCH k",
+    ] {
         redis.check(sent, "-ERR…--kind linearizable").await;
     }
+
+    redis
+        .check("SET k 1 XX", "-ERR…create carts --non-exclusive-nx")
+        .await;
 
     let transaction = "UNWATCH; MULTI; INCR k; SADD s m; EXEC";
     let expected = "+OK; +OK; -ERR…transaction=False; -ERR…create carts --non-atomic; -EXECABORT…";
@@ -293,5 +329,37 @@ async fn each_type_expires_with_the_replies_of_redis() {
         ("INCR k; TTL k; EXPIRE k -1; EXISTS k", ":1; :-1; :1; :0"),
     ] {
         redis.check(sent, expected).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn database_0_keeps_siblings_if_its_settings_say_so() {
+    let nodes = cluster_with(1, |_, config| {
+        config.redis_listen = Some("127.0.0.1:0".to_owned());
+        memory()
+    })
+    .await;
+    let mut early = at(&nodes[0]).await;
+    eventually("the node serves", async || {
+        early.say("GET k").await == ["$-1"]
+    })
+    .await;
+
+    allow_nx(&nodes, "redis").await;
+    early.check("SET k 1 NX", "+OK").await;
+
+    // Any command may be the first of its connection.
+    let gateway = gateway(&nodes).await;
+    for address in [nodes[0].running().redis_address(), gateway.redis_address()] {
+        for (sent, expected) in [
+            ("KEYS *", "*1 $1 k"),
+            ("MGET k l", "*2 $1 1 $-1"),
+            (
+                "MULTI; SET k 0; INCR k; EXEC",
+                "+OK; +QUEUED; +QUEUED; *2 +OK :1",
+            ),
+        ] {
+            Redis::connect(address).await.check(sent, expected).await;
+        }
     }
 }

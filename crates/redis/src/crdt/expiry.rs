@@ -53,12 +53,7 @@ impl Run<'_> {
 
     /// Returns whether the key still exists.
     async fn expire_crdt(&mut self, expiry: Expiry) -> Result<bool, Fault> {
-        let expiry = match expiry {
-            Expiry::After(ms) => crdt::Expiry::After(Duration::from_millis(ms)),
-            Expiry::At(ms) => crdt::Expiry::At(ms),
-            _ => crdt::Expiry::Never,
-        };
-        Ok(self.send(Action::Expire(expiry)).await?.count > 0)
+        Ok(self.send(Action::Expire(requested(expiry))).await?.count > 0)
     }
 
     /// Returns whether the key still exists.
@@ -78,6 +73,15 @@ impl Run<'_> {
     }
 }
 
-fn placeholder(expires_ms: Option<u64>) -> Entry {
+/// Returns the expiry of a command as a request states it.
+pub(super) fn requested(expiry: Expiry) -> crdt::Expiry {
+    match expiry {
+        Expiry::After(ms) => crdt::Expiry::After(Duration::from_millis(ms)),
+        Expiry::At(ms) => crdt::Expiry::At(ms),
+        _ => crdt::Expiry::Never,
+    }
+}
+
+pub(super) fn placeholder(expires_ms: Option<u64>) -> Entry {
     Entry::new(Bytes::new(), None, expires_ms)
 }

@@ -7,7 +7,6 @@ use dynamokv_api::{Delete, DeleteKey, Deleted, Get, Mutation, Reason, Values};
 use dynamokv_redis_core::Reply;
 
 use super::Run;
-use super::read::{self, Parts};
 use crate::fault::Fault;
 use crate::keyspace::Keyspace;
 
@@ -25,36 +24,6 @@ impl Keyspace<'_> {
 }
 
 impl Run<'_> {
-    pub(super) async fn string(&mut self) -> Result<Reply, Fault> {
-        if let Some(counter) = self.element(&Bytes::new()).await? {
-            return Ok(read::value(Some(&counter)));
-        }
-
-        let plain = self.plain().await?;
-        match &plain.values[..] {
-            [] => Ok(Reply::Null),
-            [value] if !plain.more => Ok(Reply::Bulk(value.bytes.clone())),
-            _ => Err(Fault::new(
-                "ERR the key has siblings, which one string cannot show; merge them in the \
-                 console, or by `dynamokv get` and `dynamokv put`",
-            )),
-        }
-    }
-
-    /// Runs an `MGET` that names the key so many times.
-    pub(super) async fn strings(&mut self, times: usize) -> Result<Bytes, Fault> {
-        let string = match self.string().await {
-            Err(fault) if fault.reason() == Some(Reason::WrongType) => Reply::Null,
-            read => read?,
-        };
-
-        let mut parts = Parts::new(self.keyspace);
-        for _ in 0..times {
-            parts.push(&string).await?;
-        }
-        Ok(parts.behind(format!("*{times}")).await)
-    }
-
     /// Returns the reply to `TYPE`; `None` if the key does not exist.
     pub(super) async fn type_name(&self) -> Result<Option<&'static str>, Fault> {
         Ok(match self.keyspace.kinds(self.key).await?.first() {
@@ -98,6 +67,11 @@ impl Run<'_> {
                 .await?;
         }
 
+        self.delete_kinds(kinds).await?;
+        Ok(Reply::Integer(self.has_written.into()))
+    }
+
+    pub(super) async fn delete_kinds(&mut self, kinds: Vec<Kind>) -> Result<(), Fault> {
         for kind in kinds {
             self.kind = kind;
             let mut next = Some(Bytes::new());
@@ -109,7 +83,7 @@ impl Run<'_> {
                 };
             }
         }
-        Ok(Reply::Integer(self.has_written.into()))
+        Ok(())
     }
 
     pub(super) async fn change_plain(&mut self, action: dynamokv_api::Action) -> Result<(), Fault> {
@@ -122,7 +96,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn has_plain(&self) -> Result<bool, Fault> {
+    pub(super) async fn has_plain(&self) -> Result<bool, Fault> {
         Ok(!self.plain().await?.values.is_empty())
     }
 

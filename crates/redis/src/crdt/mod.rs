@@ -1,4 +1,4 @@
-//! Commands in a keyspace with siblings, where keys are counters, sets and maps.
+//! Commands in a keyspace with siblings, where keys are strings, counters, sets and maps.
 //!
 //! No node runs a program there. Each command becomes requests for [elements](Elements), which
 //! follow each other. So each has its own outcome, and every layer can tell an addition, which it
@@ -8,6 +8,7 @@ mod cursors;
 mod expiry;
 mod keys;
 mod read;
+mod strings;
 mod write;
 
 use std::time::Duration;
@@ -25,10 +26,10 @@ use crate::inquiry::NEEDS_AGREEMENT;
 use crate::keyspace::Keyspace;
 
 /// The commands on keys that such a keyspace serves.
-pub(crate) const COMMANDS: &str = "decr decrby del exists expire expireat expiretime get hdel \
-    hexists hget hgetall hincrby hkeys hlen hmget hmset hscan hset hstrlen hvals incr incrby mget \
-    persist pexpire pexpireat pexpiretime pttl sadd scard sismember smembers smismember srem sscan \
-    touch ttl type unlink";
+pub(crate) const COMMANDS: &str = "decr decrby del exists expire expireat expiretime get getrange \
+    hdel hexists hget hgetall hincrby hkeys hlen hmget hmset hscan hset hstrlen hvals incr incrby \
+    mget mset persist pexpire pexpireat pexpiretime psetex pttl sadd scard set setex setnx \
+    sismember smembers smismember srem sscan strlen substr touch ttl type unlink";
 
 /// Limits of the arguments in one request, which must end within one timeout.
 const BATCH_ELEMENTS_MAX: usize = 256;
@@ -90,6 +91,9 @@ impl Keyspace<'_> {
             Some(Reason::WrongType) => {
                 Fault::new("WRONGTYPE Operation against a key holding the wrong kind of value")
             }
+            Some(Reason::NotANumber) if run.kind == Kind::Counter => {
+                Fault::new("ERR value is not an integer or out of range")
+            }
             Some(Reason::NotANumber) => Fault::new("ERR hash value is not an integer"),
             Some(Reason::OutOfBounds) => Fault::new("ERR increment or decrement would overflow"),
             _ => fault,
@@ -103,13 +107,17 @@ impl Keyspace<'_> {
         }
 
         self.report(NEEDS_AGREEMENT).await;
-        Err(refusal(format!(
+        Err(self.lacks_agreement(command))
+    }
+
+    fn lacks_agreement(&self, command: &str) -> Fault {
+        refusal(format!(
             "'{command}' is not served in the keyspace {}, which keeps siblings: without agreement \
-             between the replicas, counters, sets and hashes can only be read, added to, removed \
-             from and expired; use a keyspace of \
+             between the replicas, strings, counters, sets and hashes can only be read, set, added \
+             to, removed from and expired; use a keyspace of \
              `dynamokv keyspace create NAME --kind linearizable`",
             self.name
-        )))
+        ))
     }
 
     /// Returns whether a transaction goes step by step, because the keyspace keeps siblings. Fails
@@ -172,7 +180,8 @@ impl Run<'_> {
             ("hgetall", _) => return self.all(Shown::Both).await,
             ("sscan" | "hscan", [cursor, options @ ..]) => return self.scan(cursor, options).await,
 
-            ("get", _) => self.string().await?,
+            ("set" | "setex" | "psetex" | "setnx" | "mset", _) => self.set(command).await?,
+            ("get" | "strlen" | "getrange" | "substr", _) => self.read_string(command).await?,
             ("mget", _) => return self.strings(1 + arguments.len()).await,
             ("type", _) => Reply::status(self.type_name().await?.unwrap_or("none")),
             ("exists" | "touch", _) => {
@@ -202,6 +211,7 @@ impl Run<'_> {
 
         let is_write = action.method().is_write();
         let mut crdt = Crdt::new(self.kind, action);
+        crdt.accepts_string = self.kind == Kind::Counter;
         if is_write && crdt.action.is_repeatable() {
             crdt.attempt.idempotency_key = self.idempotency_key();
         }

@@ -72,6 +72,8 @@ fn element() -> impl Strategy<Value = Record> {
     // The type, and whether it has a value and a number.
     let forms = vec![
         (Kind::Counter, false, true),
+        (Kind::Counter, true, false),
+        (Kind::Counter, true, true),
         (Kind::Set, false, false),
         (Kind::Map, true, false),
         (Kind::Map, false, true),

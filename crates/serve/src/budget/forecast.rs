@@ -103,24 +103,25 @@ impl Forecast {
     }
 
     fn of_crdt(&self, key: u64, crdt: &Crdt) -> Estimate {
+        let of_write = |written: usize| {
+            let bytes = if written > SMALL_BYTES {
+                2 * written
+            } else {
+                0
+            };
+            self.of_value(Some(bytes), None)
+        };
         let mut estimate = match &crdt.action {
-            crdt::Action::Get(names) if crdt.kind == Some(Kind::Map) => {
+            crdt::Action::Get(names) if crdt.kind == Some(Kind::Map) || crdt.accepts_string => {
                 let subject = names
                     .iter()
                     .fold(key, |seed, name| xxh3_64_with_seed(name, seed));
                 self.of_value(self.size(subject), Some(subject))
             }
             crdt::Action::Put { entries, .. } => {
-                let written: usize = entries.iter().map(|entry| entry.bytes.len()).sum();
-                self.of_value(
-                    Some(if written > SMALL_BYTES {
-                        2 * written
-                    } else {
-                        0
-                    }),
-                    None,
-                )
+                of_write(entries.iter().map(|entry| entry.bytes.len()).sum())
             }
+            crdt::Action::Set { bytes, .. } => of_write(bytes.len()),
             crdt::Action::Get(_) | crdt::Action::Add { .. } | crdt::Action::Remove(_) => {
                 self.of_value(Some(0), None)
             }

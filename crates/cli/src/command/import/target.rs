@@ -29,7 +29,7 @@ const TTL_MAX: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);
 pub(super) struct Target {
     keyspace: String,
     pub(super) value_bytes_max: usize,
-    /// Whether integers, sets and hashes become counters, sets and maps.
+    /// Whether strings, sets and hashes become counters, sets and maps.
     pub(super) keeps_siblings: bool,
     /// The time of the cluster shortly before `probed_at`, since the Unix epoch.
     time: Duration,
@@ -140,12 +140,12 @@ impl Target {
                 .into_iter()
                 .map(|(name, bytes)| element(sort_key(kind, &name), bytes, None))
                 .collect(),
-            Form::Whole { body, .. } if self.keeps_siblings && parse_number(&body).is_some() => {
-                vec![element(
-                    sort_key(Kind::Counter, b""),
-                    body,
-                    Some(NUMBER.to_owned()),
-                )]
+            Form::Whole {
+                body,
+                media_type: None,
+            } if self.keeps_siblings => {
+                let content_type = parse_number(&body).map(|_| NUMBER.to_owned());
+                vec![element(sort_key(Kind::Counter, b""), body, content_type)]
             }
             Form::Whole { body, media_type } => {
                 vec![record(

@@ -3,11 +3,13 @@
 //! The check takes no lock, so concurrent writes can give a key several types. Each of them then
 //! works as if it were alone.
 
+use bytes::Bytes;
 use dynamokv_api::crdt::Kind;
 use dynamokv_api::{DataType, ErrorKind, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership};
 use dynamokv_objects::crdt::{all_elements, element_of, lifetime_and_elements, range_of};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
+use futures_util::future::join;
 
 use super::Run;
 use super::read::Purpose;
@@ -17,6 +19,19 @@ use crate::requests::{items, ordinary};
 
 /// A read for a check leaves most of the time to the write after it.
 const CHECK_SHARES: u32 = 4;
+
+/// What a request has gathered for the check.
+#[derive(Default)]
+pub(super) struct Evidence {
+    has_own_elements: Option<bool>,
+    survey: Option<Box<Survey>>,
+}
+
+/// What a quorum has of a key.
+struct Survey {
+    search: Search,
+    has_plain_value: bool,
+}
 
 impl Run<'_> {
     pub(super) async fn kinds(&mut self) -> Result<(), Error> {
@@ -60,33 +75,87 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let core = self.core;
-        let view = core.cluster.view();
-        let needs_quorum = purpose == Purpose::Write && self.may_inherit_end();
-        if view.answers(self.key.token()) && !needs_quorum {
-            let own = async { items::has_live(core, &self.key, &range_of(kind, b"")) };
-            if core.blocking.run(own).await {
-                return Ok(());
-            }
+        let is_write = purpose == Purpose::Write;
+        let needs_quorum = is_write && self.may_inherit_end();
+        if !needs_quorum && self.has_own_elements(kind).await {
+            return Ok(());
         }
 
+        // A survey beside the read knew no start. It may also have missed the elements of a new end.
+        let hides_none = self.lifetime.current.start_ms == 0;
+        let holds = |it: &Survey| !needs_quorum && (hides_none || it.search.types.is_empty());
+        let survey = match self.evidence.survey.take() {
+            Some(survey) if holds(&survey) => Some(survey),
+            _ => Box::pin(self.survey(kind, is_write)).await,
+        };
+
         // Only a type that is seen is refused: a failure here must not make the key unwritable.
-        let Ok(found) = Box::pin(self.find_kinds(all_elements(), Some(kind), CHECK_SHARES)).await
-        else {
+        let Some(survey) = survey else {
             return Ok(());
         };
+        let found = self.note_kinds(&survey.search);
         let other = match found.first() {
             Some(other) if !found.contains(&kind) => other.name(),
             // Its writer would expect a counter to go on from the plain number.
-            None if purpose == Purpose::Write && Box::pin(self.has_plain_value()).await? => {
-                "plain value"
-            }
+            None if survey.has_plain_value => "plain value",
             _ => return Ok(()),
         };
         Err(self.wrong_type(other, kind))
     }
 
-    fn wrong_type(&self, other: &str, kind: Kind) -> Error {
+    /// Returns whether this node knows of no element of the type, so that the check will probably
+    /// need a survey.
+    pub(super) async fn may_be_new(&mut self, kind: Kind) -> bool {
+        let witnesses = &self.core.witnesses;
+        if self.has_checked_kind || witnesses.sort_key(&self.key).is_some() {
+            return false;
+        }
+
+        if kind == Kind::Counter
+            && let Ok(counter) = self.key_of(kind, &Bytes::new())
+        {
+            witnesses.remember(&counter, &State::new());
+        }
+        !self.has_own_elements(kind).await
+    }
+
+    async fn has_own_elements(&mut self, kind: Kind) -> bool {
+        if let Some(is_found) = self.evidence.has_own_elements {
+            return is_found;
+        }
+
+        let core = self.core;
+        let own = async { items::has_live(core, &self.key, &range_of(kind, b"")) };
+        let is_found =
+            core.cluster.view().answers(self.key.token()) && core.blocking.run(own).await;
+        *self.evidence.has_own_elements.insert(is_found)
+    }
+
+    /// Surveys the key in the round trip of the read before a write.
+    pub(super) async fn survey_during<T>(
+        &mut self,
+        kind: Kind,
+        read: impl Future<Output = T>,
+    ) -> T {
+        let (replies, survey) = join(read, self.survey(kind, true)).await;
+        self.has_checked_kind |= survey.is_none();
+        self.evidence.survey = survey;
+        replies
+    }
+
+    /// Reads the types of the key, and for a write its plain value. Returns `None` if that fails.
+    async fn survey(&self, kind: Kind, is_write: bool) -> Option<Box<Survey>> {
+        let search = self.search(all_elements(), Some(kind), CHECK_SHARES);
+        let plain = async { is_write && self.has_plain_value().await.unwrap_or(false) };
+        let (search, has_plain_value) = join(search, plain).await;
+
+        Some(Box::new(Survey {
+            search: search.ok()?,
+            has_plain_value,
+        }))
+    }
+
+    pub(super) fn wrong_type(&self, other: &str, kind: Kind) -> Error {
         let message = format!(
             "not applied: the key is a {other}, not a {kind}; use another key, or delete the \
              {other} first"
@@ -131,6 +200,17 @@ impl Run<'_> {
         wanted: Option<Kind>,
         shares: u32,
     ) -> Result<Vec<Kind>, Error> {
+        let found = self.search(range, wanted, shares).await?;
+        self.lifetime.current = found.lifetime;
+        Ok(self.note_kinds(&found))
+    }
+
+    async fn search(
+        &self,
+        range: ItemRange,
+        wanted: Option<Kind>,
+        shares: u32,
+    ) -> Result<Search, Error> {
         let search = Search {
             wanted: wanted.map(DataType::Crdt),
             lifetime: self.lifetime.current,
@@ -138,18 +218,19 @@ impl Run<'_> {
             ..Search::default()
         };
         let options = self.read_options(shares)?;
-        let found = search
+        search
             .run(self.core, self.keyspace, &self.key, range, options)
-            .await?;
+            .await
+    }
 
+    fn note_kinds(&mut self, found: &Search) -> Vec<Kind> {
         if let Some((element, state)) = &found.example {
             self.core.witnesses.remember(element, state);
         }
         self.response.degraded |= found.is_degraded;
-        self.lifetime.current = found.lifetime;
         self.lifetime.is_vacant = found.types.is_empty() && !found.is_degraded;
 
         let is_found = |kind: &Kind| found.types.contains(&DataType::Crdt(*kind));
-        Ok(Kind::ALL.iter().copied().filter(is_found).collect())
+        Kind::ALL.iter().copied().filter(is_found).collect()
     }
 }

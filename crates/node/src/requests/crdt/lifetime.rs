@@ -8,18 +8,19 @@ use std::time::Duration;
 
 use dynamokv_api::crdt::Expiry;
 use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
+use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::{
-    Degrade, Error, GetReply, GetRequest, Membership, QuorumMode, ReplicaAnswer, ReplicaRead,
-    ReplicaTransport, Terms,
+    Degrade, Error, GetReply, GetRequest, Membership, PutRequest, QuorumMode, ReplicaAnswer,
+    ReplicaRead, ReplicaTransport, Terms,
 };
 use dynamokv_objects::crdt::{all_elements, check_ttl};
-use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime};
+use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime, siblings};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, State, join_states};
+use dynamokv_storage::{ObjectKey, State, Value, join_states};
 use futures_util::future::join_all;
 
 use super::expired::{Removal, lifetime_write};
-use super::read::Purpose;
+use super::read::{Purpose, Seen};
 use super::{Run, admit_expiry};
 use crate::base::lost;
 use crate::base::relayed::reported;
@@ -132,6 +133,9 @@ impl Run<'_> {
 
         let mut others = view.read_ring().ranking(self.key.token());
         others.retain(|node| *node != view.me && view.live.contains(node));
+        if self.stays_in_zone() {
+            others.retain(|node| view.shares_zone(*node));
+        }
         others.truncate(ASKED_MAX);
 
         let ask = |node| core.transport.read(node, read.clone(), timeout);
@@ -146,12 +150,18 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Returns whether the request must not wait for other zones, whose extensions it may so miss.
+    fn stays_in_zone(&self) -> bool {
+        let added = self.core.keyspaces.added(self.key.keyspace().as_str());
+        self.options.quorum.is_none() && added.write_quorum == Some(ZoneQuorum::Local)
+    }
+
     /// Returns whether a write must learn if the key is vacant.
     pub(super) fn may_inherit_end(&self) -> bool {
         self.lifetime.current.end != End::Unset && self.sliding_ttl().is_none()
     }
 
-    fn sliding_ttl(&self) -> Option<Duration> {
+    pub(super) fn sliding_ttl(&self) -> Option<Duration> {
         self.core.metadata.crdt_ttl(self.key.keyspace())
     }
 
@@ -162,17 +172,7 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let known = &self.lifetime;
-        let kept = if known.is_vacant {
-            End::Unset
-        } else {
-            known.current.end
-        };
-        let end = match self.sliding_ttl() {
-            Some(ttl) if kept == End::Never => self.end_after(ttl)?,
-            Some(ttl) => self.end_after(ttl)?.max(kept),
-            None => kept,
-        };
+        let end = self.renewed_end()?;
         self.lifetime.is_vacant = false;
         if end == self.lifetime.current.end && !self.lifetime.has_ended {
             return Ok(());
@@ -182,17 +182,38 @@ impl Run<'_> {
             Box::pin(self.store(self.lifetime.current.ending(end), Attempt::default())).await;
         stored.map_err(|error| self.before_the_write(error))?;
 
-        if self.lifetime.has_ended && !planted::is(Bug::ExpiredKeyKept) {
-            // The new start hides what a failure leaves, until the sweep removes it.
-            let _ = Box::pin(self.remove_expired()).await;
-        }
+        self.remove_expired().await;
         Ok(())
+    }
+
+    /// Returns the end that the key has after a write which states none.
+    pub(super) fn renewed_end(&self) -> Result<End, Error> {
+        let kept = match self.lifetime.is_vacant {
+            true => End::Unset,
+            false => self.lifetime.current.end,
+        };
+
+        match self.sliding_ttl() {
+            Some(ttl) if kept == End::Never => self.end_after(ttl),
+            Some(ttl) => Ok(self.end_after(ttl)?.max(kept)),
+            None => Ok(kept),
+        }
+    }
+
+    /// Keeps the end of a vacant key if that belongs to a string which is still on its way.
+    pub(super) fn await_string(&mut self, counter: &Seen) {
+        let lifetime = self.lifetime.current;
+        let is_earlier = |sibling: &Value| sibling.time.millis() < lifetime.string_ms;
+        if lifetime.has_string() && siblings(&counter.state).all(is_earlier) {
+            self.lifetime.is_vacant = false;
+        }
     }
 
     /// Lets a key whose elements were all removed begin without its old end.
     pub(super) async fn vacate(&mut self) -> Result<(), Error> {
         // A concurrent addition has found the expiry, so its caller will set no new one.
-        if self.lifetime.current.end == End::Unset
+        let current = self.lifetime.current;
+        if current.end == End::Unset && !current.has_string()
             || !self.find_kinds(all_elements(), None, 2).await?.is_empty()
         {
             return Ok(());
@@ -203,11 +224,19 @@ impl Run<'_> {
             .sliding_ttl()
             .map(|ttl| self.end_after(ttl))
             .transpose()?;
-        let lifetime = self.lifetime.current.ending(end.unwrap_or_default());
+        let lifetime = current.without_string().ending(end.unwrap_or_default());
         unless_full(self.store(lifetime, Attempt::default()).await)
     }
 
-    async fn remove_expired(&self) -> Result<(), Error> {
+    /// Removes the elements of a key that was found expired. The new start hides what is left, until
+    /// the sweep removes it. That asks all zones, so an extension in another one keeps the key whole.
+    pub(super) async fn remove_expired(&self) {
+        if self.lifetime.has_ended && !self.stays_in_zone() && !planted::is(Bug::ExpiredKeyKept) {
+            let _ = Box::pin(self.remove_pages()).await;
+        }
+    }
+
+    async fn remove_pages(&self) -> Result<(), Error> {
         let mut rest = Some(all_elements());
         while let Some(range) = rest {
             rest = self.removal(4)?.page(range).await?;
@@ -270,7 +299,7 @@ impl Run<'_> {
     }
 
     /// Returns the end that a caller asks for, if cluster and keyspace allow it.
-    fn check_expiry(&self, expiry: Expiry) -> Result<End, Error> {
+    pub(super) fn check_expiry(&self, expiry: Expiry) -> Result<End, Error> {
         admit_expiry(self.core)?;
 
         let ttl = match expiry {
@@ -302,7 +331,7 @@ impl Run<'_> {
     }
 
     /// Counts from the latest time that it may be, so that the key never expires early.
-    fn end_after(&self, ttl: Duration) -> Result<End, Error> {
+    pub(super) fn end_after(&self, ttl: Duration) -> Result<End, Error> {
         let clock = &self.core.clock;
         expiry::hidden_until_ms(clock)?;
 
@@ -314,14 +343,19 @@ impl Run<'_> {
         Ok(End::At(from_ms.saturating_add(ttl.as_millis() as u64)))
     }
 
-    /// Replaces the lifetime that was read. A later write that replaces this `attempt` replaces the
-    /// other attempts of its call too.
-    async fn store(&mut self, lifetime: Lifetime, attempt: Attempt) -> Result<(), Error> {
+    pub(super) fn replacement_of_lifetime(&self, lifetime: Lifetime) -> Result<PutRequest, Error> {
         let mut write = lifetime_write(&self.key, lifetime, self.time.limit(self.options)?)?;
-        write.idempotency_key = attempt.key();
         if let Some(state) = &self.lifetime.state {
             write.context = state.context().clone();
         }
+        Ok(write)
+    }
+
+    /// Replaces the lifetime that was read. A later write that replaces this `attempt` replaces the
+    /// other attempts of its call too.
+    async fn store(&mut self, lifetime: Lifetime, attempt: Attempt) -> Result<(), Error> {
+        let mut write = self.replacement_of_lifetime(lifetime)?;
+        write.idempotency_key = attempt.key();
 
         let mut terms = Terms::default();
         terms.repeated = attempt.repeated;

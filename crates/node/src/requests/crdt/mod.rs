@@ -9,6 +9,7 @@ pub(super) mod expired;
 mod kinds;
 mod lifetime;
 mod read;
+mod string;
 pub(crate) mod sweep;
 pub(super) mod witnesses;
 mod write;
@@ -70,13 +71,22 @@ pub(super) fn admit(
 
 /// Checks that the cluster can keep the expiry of a whole key.
 pub(super) fn admit_expiry(core: &DataPath) -> Result<(), Error> {
+    require_format_9(core, "counters, sets and maps cannot expire")
+}
+
+/// Checks that the cluster can keep a [`string`].
+pub(super) fn admit_strings(core: &DataPath) -> Result<(), Error> {
+    require_format_9(core, "a keyspace with siblings cannot keep strings")
+}
+
+fn require_format_9(core: &DataPath, obstacle: &str) -> Result<(), Error> {
     if core.metadata.has_format_9() {
         return Ok(());
     }
 
     let message = format!(
-        "counters, sets and maps cannot expire until all members know how; upgrade all nodes, and \
-         wait or run `dynamokv settings {FORMAT_9}=on`"
+        "{obstacle} until all members know how; upgrade all nodes, and wait or run \
+         `dynamokv settings {FORMAT_9}=on`"
     );
     let failure = Failure::new(Error::ExpiryOff.kind(), Reason::FeatureOff, message);
     Err(reported(core.me, failure))
@@ -106,6 +116,7 @@ pub(super) async fn run(
         kind,
         action,
         mut attempt,
+        accepts_string,
         ..
     } = call.crdt;
     attempt.deadline_ms = attempt.deadline_ms.filter(|_| action.has_deadline());
@@ -114,6 +125,7 @@ pub(super) async fn run(
 
     let mut run = Run::new(core, keyspace, call.key, attempt, call.options, r);
     run.kind = kind;
+    run.accepts_string = accepts_string;
     run.filling = filling;
 
     // An addition must not pay for moving the futures of the other actions.
@@ -171,6 +183,7 @@ struct Run<'a> {
     key: ObjectKey,
     /// The type that the request names.
     kind: Option<Kind>,
+    accepts_string: bool,
     attempt: Attempt,
     time: TimeLeft<'a>,
     /// Those of the request. For a write they have W and the ttl.
@@ -179,6 +192,7 @@ struct Run<'a> {
     filling: Filling,
     lifetime: lifetime::Known,
     has_checked_kind: bool,
+    evidence: kinds::Evidence,
     has_written: bool,
     response: Elements,
     only_state: Option<State>,
@@ -198,6 +212,7 @@ impl<'a> Run<'a> {
             keyspace,
             key,
             kind: None,
+            accepts_string: false,
             attempt,
             time: TimeLeft::of(core, &options),
             options,
@@ -205,6 +220,7 @@ impl<'a> Run<'a> {
             filling: Filling::default(),
             lifetime: lifetime::Known::default(),
             has_checked_kind: false,
+            evidence: kinds::Evidence::default(),
             has_written: false,
             response: Elements::default(),
             only_state: None,
@@ -216,6 +232,14 @@ impl<'a> Run<'a> {
         match (self.kind, action) {
             (_, Action::Kinds) => self.kinds().await,
             (_, Action::Expire(expiry)) => self.expire(expiry).await,
+            (
+                _,
+                Action::Set {
+                    bytes,
+                    expiry,
+                    must_exist,
+                },
+            ) => self.set(bytes, expiry, must_exist).await,
             (Some(kind), Action::Get(names)) => self.get(kind, names).await,
             (Some(kind), Action::List { from, limit }) => self.list(kind, from, limit).await,
             (Some(kind), Action::Size { from }) => self.size(kind, from).await,

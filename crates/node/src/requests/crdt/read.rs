@@ -8,7 +8,7 @@ use dynamokv_coordinator::{
 };
 use dynamokv_objects::ItemsRequest;
 use dynamokv_objects::crdt::{element_of, range_of};
-use dynamokv_storage::crdt::{Content, Lifetime, siblings};
+use dynamokv_storage::crdt::{Content, Lifetime, parse_number, siblings};
 use dynamokv_storage::{ItemRange, ObjectKey, State, Value};
 use futures_util::StreamExt;
 use futures_util::future::join;
@@ -73,8 +73,11 @@ impl Seen {
 
         let mut element = Element::default();
         element.name = name;
-        element.bytes = self.content.bytes.clone().filter(|_| kind == Kind::Map);
+        element.bytes = self.content.bytes.clone().filter(|_| kind != Kind::Set);
         element.number = self.content.clamped_number();
+        if kind == Kind::Counter && element.number.is_none() {
+            element.number = element.bytes.as_deref().and_then(parse_number);
+        }
         element.expires_ms = self.content.expires_ms;
         self.content.is_present().then_some(element)
     }
@@ -93,7 +96,13 @@ impl Run<'_> {
         for some in names.chunks(AT_ONCE) {
             for seen in self.read(kind, some, Purpose::Answer).await? {
                 bytes += seen.content.bytes.as_ref().map_or(0, Bytes::len);
-                self.response.elements.extend(seen.element());
+                let element = seen.element();
+                let lacks_number = element.as_ref().is_some_and(|it| it.number.is_none());
+                if kind == Kind::Counter && lacks_number && !self.accepts_string {
+                    return Err(self.wrong_type("string", kind));
+                }
+
+                self.response.elements.extend(element);
                 self.only_state = (names.len() == 1).then_some(seen.state);
             }
 
@@ -258,11 +267,12 @@ impl Run<'_> {
             .filter(|key| !keys.contains(key));
         let wanted = keys.iter().chain(&witness).chain(&lifetime).cloned();
         let reads = Vec::from_iter(wanted.map(|key| GetRequest { key, options }));
-        let mut replies: Vec<_> = core
-            .coordinator
-            .read_all(reads.into_iter(), degrade)
-            .collect()
-            .await;
+        let may_be_new = purpose == Purpose::Write && self.may_be_new(kind).await;
+        let replies = core.coordinator.read_all(reads.into_iter(), degrade);
+        let mut replies: Vec<_> = match may_be_new {
+            true => Box::pin(self.survey_during(kind, replies.collect())).await,
+            false => replies.collect().await,
+        };
         replies.sort_by_key(|(index, _)| *index);
 
         if lifetime.is_some()

@@ -126,7 +126,8 @@ impl Sweeper<'_> {
         }
 
         let lifetime = Lifetime::of(&state).at(ripe_ms);
-        let has_expired = lifetime.start_ms > 0 && !lifetime.is_swept;
+        let is_deleted_string = lifetime.start_ms.checked_sub(lifetime.string_ms) == Some(1);
+        let has_expired = lifetime.start_ms > 0 && !lifetime.is_swept && !is_deleted_string;
         let removal = Removal {
             core,
             keyspace: &core.keyspaces.get(key.keyspace()),

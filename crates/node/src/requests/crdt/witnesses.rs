@@ -1,12 +1,13 @@
 //! Remembers one element of each set or map that this node has lately written without owning it.
 //!
 //! The read before a write takes that *witness* along, in the same messages. If it still exists, the
-//! key has its type, and no range must be read to check that. An outdated witness, or one of another
-//! key, is not found and proves nothing.
+//! key has its type, and no range must be read to check that. An outdated witness is not found,
+//! and proves nothing. A counter is its own witness, which only says that the key is not new.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dynamokv_ring::Token;
 use dynamokv_storage::{ObjectKey, State};
 use parking_lot::Mutex;
 
@@ -16,13 +17,20 @@ const SLOTS: u64 = 16_384;
 /// Limit of the sort key and values of a witness, which must be cheap to keep and to read.
 const BYTES_MAX: usize = 1_024;
 
-/// The sort key of the witness in each slot.
+struct Witness {
+    token: Token,
+    sort: Bytes,
+}
+
+/// The witness in each slot.
 #[derive(Default)]
-pub(crate) struct Witnesses(Mutex<BTreeMap<u64, Bytes>>);
+pub(crate) struct Witnesses(Mutex<BTreeMap<u64, Witness>>);
 
 impl Witnesses {
     pub(super) fn sort_key(&self, key: &ObjectKey) -> Option<Bytes> {
-        self.0.lock().get(&slot(key)).cloned()
+        let slots = self.0.lock();
+        let witness = slots.get(&slot(key))?;
+        (witness.token == key.token()).then(|| witness.sort.clone())
     }
 
     /// Makes an element the witness of its key. If it is too large, the key has none.
@@ -32,8 +40,12 @@ impl Witnesses {
 
         let mut slots = self.0.lock();
         match element.sort().filter(|_| bytes <= BYTES_MAX) {
-            // The copy releases the message that the sort key came in.
-            Some(sort) => slots.insert(slot(element), Bytes::copy_from_slice(sort)),
+            Some(sort) => {
+                // The copy releases the message that the sort key came in.
+                let sort = Bytes::copy_from_slice(sort);
+                let token = element.token();
+                slots.insert(slot(element), Witness { token, sort })
+            }
             None => slots.remove(&slot(element)),
         };
     }

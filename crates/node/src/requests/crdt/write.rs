@@ -118,6 +118,13 @@ impl Run<'_> {
 
         for mut seen in self.read(kind, &names, Purpose::Write).await? {
             self.foresee(&mut seen, amount)?;
+            if kind == Kind::Counter {
+                // A string hides the number of concurrent additions from its readers.
+                if seen.content.bytes.is_some() {
+                    return Err(Error::NotANumber);
+                }
+                self.await_string(&seen);
+            }
 
             // The coordinator would count on from the totals that have expired.
             if let Some(stored) = seen.expired.take() {
@@ -198,7 +205,7 @@ impl Run<'_> {
     }
 
     /// A tombstone that was read is written again, since it may be on fewer than W nodes.
-    async fn remove_seen(&mut self, seen: &[Seen]) -> Result<(), Error> {
+    pub(super) async fn remove_seen(&mut self, seen: &[Seen]) -> Result<(), Error> {
         self.response.count += count_present(seen);
 
         let known = seen
@@ -210,7 +217,11 @@ impl Run<'_> {
     }
 
     /// Returns the write of a value, or of a tombstone, in place of all that was seen.
-    fn replacement(&self, seen: &Seen, value: Option<Bytes>) -> Result<PutRequest, Error> {
+    pub(super) fn replacement(
+        &self,
+        seen: &Seen,
+        value: Option<Bytes>,
+    ) -> Result<PutRequest, Error> {
         let content_type = crdt::replacing(None, crdt::siblings(&seen.state))?;
 
         Ok(PutRequest {
@@ -230,7 +241,7 @@ impl Run<'_> {
 
     /// Checks the quotas for the whole request, so that they never stop it halfway. Only if its
     /// elements would not fit as new ones, they are read to see what they replace.
-    async fn check_room(
+    pub(super) async fn check_room(
         &mut self,
         kind: Kind,
         names: &[Bytes],
@@ -256,7 +267,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn terms(&self, write: &PutRequest) -> Terms {
+    pub(super) fn terms(&self, write: &PutRequest) -> Terms {
         let mut terms = Terms::default();
         terms.repeated = self.attempt.repeated;
         if write.value.is_none() {

@@ -1,7 +1,8 @@
 //! The elements of counters, sets and maps as records of plain values, for export and import.
 //!
-//! A member or the bytes of a field are a value without a content type. A counter is its decimal
-//! number, with the content type [`NUMBER`]. Writing that sets the counter, and so can be repeated.
+//! A member, a string or the bytes of a field are a value without a content type. A counter is its
+//! decimal number, with the content type [`NUMBER`]. Writing that sets the counter, and so can be
+//! repeated.
 
 use dynamokv_api::Failure;
 use dynamokv_api::crdt::Kind;
@@ -11,6 +12,8 @@ use dynamokv_storage::crdt::{self, Content, NUMBER};
 use dynamokv_storage::{Error, State};
 
 use super::write::Checked;
+use crate::requests::crdt::admit_strings;
+use crate::requests::data_path::DataPath;
 
 /// Returns the values of an element whose expired siblings are hidden.
 pub(super) fn values(state: &State) -> Result<Vec<RecordValue>, Error> {
@@ -33,8 +36,8 @@ pub(super) fn values(state: &State) -> Result<Vec<RecordValue>, Error> {
     Ok(bytes.into_iter().chain(number).collect())
 }
 
-/// Checks that the values of a record suit its type, and gives its numbers no ttl.
-pub(super) fn check(record: &mut Checked) -> Result<(), Failure> {
+/// Checks that the values of a record suit its type, and gives its numbers and strings no ttl.
+pub(super) fn check(core: &DataPath, record: &mut Checked) -> Result<(), Failure> {
     let kind = record
         .key
         .sort()
@@ -45,6 +48,10 @@ pub(super) fn check(record: &mut Checked) -> Result<(), Failure> {
         let is_valid = match (kind, value.content_type.as_deref()) {
             (Some(Kind::Set), None) => value.value.is_empty(),
             (Some(Kind::Map), None) => true,
+            (Some(Kind::Counter), None) => {
+                admit_strings(core)?;
+                *value.expires_ms.get_or_insert(0) == 0
+            }
             (Some(Kind::Counter | Kind::Map), Some(NUMBER)) => {
                 *value.expires_ms.get_or_insert(0) == 0
                     && crdt::parse_number(&value.value).is_some()
@@ -53,8 +60,8 @@ pub(super) fn check(record: &mut Checked) -> Result<(), Failure> {
         };
         if !is_valid {
             return Err(Failure::malformed(
-                "value: a counter has a number of 64 bits and no expiry, a member has no value, \
-                 and a field has no content type",
+                "value: a counter has a number of 64 bits or a string and no expiry, a member has \
+                 no value, and a field has no content type",
             ));
         }
     }

@@ -6,6 +6,7 @@
 //!
 //! Each sibling of the item has an empty body, and the content type
 //! `crdt/lifetime;START;END;SWEPT`: a time, then a time, `unset` or `never`, then `true` or `false`.
+//! Once the key has had a string, `;` and the time of that follow.
 //! A tombstone has it too, and so hides old copies until it is collected.
 
 use std::sync::Arc;
@@ -56,6 +57,9 @@ pub struct Lifetime {
     pub end: End,
     /// Whether all members have removed what was written before the start.
     pub is_swept: bool,
+    /// When the key was last set to a string; 0 if it was not. The last string wins, so this
+    /// overrides the lifetimes that were written earlier.
+    pub string_ms: u64,
 }
 
 impl Lifetime {
@@ -69,7 +73,16 @@ impl Lifetime {
     /// Merges the siblings of the item. A state without any gives a lifetime that hides nothing.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let all = || siblings(state).filter_map(Self::decode);
+        let dated = || siblings(state).filter_map(|it| Some((Self::decode(it)?, it.time)));
+        let string_ms = dated().map(|(it, _)| it.string_ms).max().unwrap_or(0);
+        let remains = dated().filter_map(|(it, written)| it.overridden(written, string_ms));
+        let least_start_ms = remains.max().unwrap_or(0);
+
+        let all = || {
+            dated()
+                .filter(|(it, written)| it.overridden(*written, string_ms).is_none())
+                .map(|(it, _)| it)
+        };
         let last_start_ms = all().map(|it| it.start_ms).max().unwrap_or(0);
 
         // An extension beyond the last start shows that the key had not expired then.
@@ -78,6 +91,7 @@ impl Lifetime {
         let current = || all().filter(is_current);
 
         let start_ms = current().map(|it| it.start_ms).min().unwrap_or(0);
+        let start_ms = start_ms.max(least_start_ms);
         let ends = current().map(|it| it.end);
         let end = match planted::is(Bug::EarliestExpiryWins) {
             true => ends.filter(|end| *end != End::Unset).min(),
@@ -87,7 +101,15 @@ impl Lifetime {
             start_ms,
             end: end.unwrap_or_default(),
             is_swept: all().any(|it| it.is_swept && it.start_ms >= start_ms),
+            string_ms,
         }
+    }
+
+    /// Returns the start that remains of a sibling which a later string overrides: what had expired
+    /// before that string stays hidden. Returns `None` if the string is not later.
+    fn overridden(self, written: HybridTime, string_ms: u64) -> Option<u64> {
+        let is_earlier = written.millis().max(self.string_ms) < string_ms;
+        is_earlier.then(|| self.at(string_ms).start_ms.min(string_ms))
     }
 
     /// Returns the lifetime that holds at a time. One that has ended is followed by one without an end.
@@ -96,6 +118,7 @@ impl Lifetime {
         match self.end {
             End::At(end_ms) if end_ms <= now_ms => Self {
                 start_ms: end_ms.max(self.start_ms),
+                string_ms: self.string_ms,
                 ..Self::default()
             },
             _ => self,
@@ -106,6 +129,23 @@ impl Lifetime {
     #[must_use]
     pub fn ending(self, end: End) -> Self {
         Self { end, ..self }
+    }
+
+    /// Returns the lifetime after a delete. It hides the last string, which may still be on its way
+    /// and would otherwise arrive without its end.
+    #[must_use]
+    pub fn without_string(mut self) -> Self {
+        if self.has_string() {
+            self.start_ms = self.string_ms.saturating_add(1);
+            self.is_swept = false;
+        }
+        self
+    }
+
+    /// Returns whether a string was set within this lifetime.
+    #[must_use]
+    pub fn has_string(self) -> bool {
+        self.string_ms >= self.start_ms.max(1)
     }
 
     /// Returns when the key expires, if it does.
@@ -162,7 +202,15 @@ impl Lifetime {
             End::At(end_ms) => end_ms.to_string(),
             End::Never => "never".to_owned(),
         };
-        format!("{LIFETIME}{};{end};{}", self.start_ms, self.is_swept).into()
+        let string = match self.string_ms {
+            0 => String::new(),
+            string_ms => format!(";{string_ms}"),
+        };
+        format!(
+            "{LIFETIME}{};{end};{}{string}",
+            self.start_ms, self.is_swept
+        )
+        .into()
     }
 
     /// Returns from when on the item has something to remove: elements, or else itself. Returns
@@ -182,8 +230,15 @@ impl Lifetime {
     }
 
     /// Returns whether a sibling adds nothing to a merge that has this one.
-    pub(super) fn includes(self, other: Self) -> bool {
-        self.start_ms == other.start_ms && self.end >= other.end && self.is_swept >= other.is_swept
+    pub(super) fn includes(self, other: Self, written: HybridTime) -> bool {
+        if let Some(start_ms) = other.overridden(written, self.string_ms) {
+            return start_ms <= self.start_ms;
+        }
+
+        self.start_ms == other.start_ms
+            && self.end >= other.end
+            && self.is_swept >= other.is_swept
+            && self.string_ms >= other.string_ms
     }
 
     pub(super) fn decode(sibling: &Value) -> Option<Self> {
@@ -198,6 +253,7 @@ impl Lifetime {
                 end_ms => End::At(end_ms.parse().ok()?),
             },
             is_swept: fields.next()?.parse().ok()?,
+            string_ms: fields.next().unwrap_or("0").parse().ok()?,
         })
     }
 }
@@ -234,6 +290,7 @@ mod tests {
                 start_ms,
                 end,
                 is_swept,
+                string_ms: 0,
             }
         })
     }
@@ -250,6 +307,20 @@ mod tests {
                 "crdt/lifetime;0;never;false"
             ]
         );
+    }
+
+    #[test]
+    fn the_last_string_has_its_own_end_and_revives_nothing() {
+        let string = |string_ms, end| Lifetime {
+            string_ms,
+            end,
+            ..Lifetime::default()
+        };
+        let last = string(5, End::At(7));
+        assert_eq!(&*last.content_type(), "crdt/lifetime;0;7;false;5");
+
+        assert_eq!(merged(&[string(1, End::At(9)), last]), last);
+        assert_eq!(merged(&[string(1, End::At(3)), last]).start_ms, 3);
     }
 
     proptest! {
@@ -273,7 +344,7 @@ mod tests {
         #[test]
         fn a_sibling_that_another_includes_changes_no_merge(all in vec(any_lifetime(), 2..8)) {
             let (first, others) = all.split_first().unwrap();
-            if others.iter().any(|other| other.includes(*first)) {
+            if others.iter().any(|other| other.includes(*first, HybridTime(0))) {
                 prop_assert_eq!(merged(&all), merged(others));
             }
         }

@@ -4,7 +4,7 @@
 //! merge it like any other. Its siblings say what it holds:
 //!
 //! - A member is present while it has a value. So an add wins over a remove that has not seen it.
-//! - Of the bytes of a field, the last ones win.
+//! - Of the bytes of a field, the last ones win. Those of a counter are a *string* of Redis.
 //! - A counter is the sum of the additions that no remove has seen. The coordinator of an addition
 //!   raises the totals of its own actor, under the lock by which it issues the dot.
 //!
@@ -134,7 +134,8 @@ pub(crate) fn widen(
             return matches!(Form::of(sibling), Form::Totals | Form::Tombstone);
         }
         if let Some(lifetime) = Lifetime::decode(write) {
-            return Lifetime::decode(sibling).is_some_and(|other| lifetime.includes(other))
+            return Lifetime::decode(sibling)
+                .is_some_and(|other| lifetime.includes(other, sibling.time))
                 && Form::of(sibling) == Form::of(write);
         }
 

@@ -1,0 +1,153 @@
+//! Sets the string of a Redis client: the bytes of a counter, and the lifetime of its key.
+//!
+//! These are two writes with one time, so the string that wins a merge has its own expiry.
+//!
+//! Invariant: no string that should expire is left without an end, whichever write fails. An end is
+//! stored before the new string, and removed only after the old one is replaced.
+
+use std::slice;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::crdt::{Expiry, Kind};
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_coordinator::{Error, PutRequest};
+use dynamokv_storage::crdt::End;
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_vclock::HybridTime;
+
+use super::read::{Purpose, Seen};
+use super::{Run, admit_strings};
+use crate::base::keyspaces;
+use crate::base::relayed::reported;
+
+impl Run<'_> {
+    /// Serves [`Action::Set`](dynamokv_api::crdt::Action::Set).
+    pub(super) async fn set(
+        &mut self,
+        bytes: Bytes,
+        expiry: Option<Expiry>,
+        must_exist: Option<bool>,
+    ) -> Result<(), Error> {
+        admit_strings(self.core)?;
+        if must_exist.is_some() {
+            self.admit_condition()?;
+        }
+
+        // A caller that is told of another type may delete that, so all other refusals come first.
+        let names = [Bytes::new()];
+        self.end_of_string(expiry)?;
+        self.check_room(Kind::Counter, &names, slice::from_ref(&bytes))
+            .await?;
+
+        for seen in self.read(Kind::Counter, &names, Purpose::Write).await? {
+            let is_own = self.attempt.repeated && seen.content.bytes.as_ref() == Some(&bytes);
+            if must_exist == Some(!seen.content.is_present()) && !is_own {
+                return Ok(());
+            }
+
+            self.await_string(&seen);
+            self.replace_string(&seen, bytes.clone(), expiry).await?;
+            self.response.count = 1;
+        }
+        Ok(())
+    }
+
+    fn admit_condition(&self) -> Result<(), Error> {
+        let keyspaces = &self.core.keyspaces;
+        let name = self.key.keyspace().as_str();
+        if keyspaces.added(name).non_exclusive_nx {
+            return Ok(());
+        }
+
+        let verb = if keyspaces.is_created(name) {
+            "update"
+        } else {
+            "create"
+        };
+        let message = format!(
+            "NX and XX exclude no other client in the keyspace {name}, which keeps siblings: two \
+             clients could both get one lock; keep locks in a keyspace of `--kind linearizable`, \
+             and for sessions and caches run `dynamokv keyspace {verb} {name} --non-exclusive-nx`"
+        );
+        Err(self.refusal(ErrorKind::Invalid, Reason::KeyspaceKind, message))
+    }
+
+    /// Returns the end that the caller states or keeps, or else that of the keyspace.
+    fn end_of_string(&self, expiry: Option<Expiry>) -> Result<End, Error> {
+        let end = match expiry {
+            None => self.renewed_end()?,
+            Some(Expiry::Never) => End::Unset,
+            Some(expiry) => self.check_expiry(expiry)?,
+        };
+
+        let of_values = keyspaces::ttl_or_default(self.keyspace, None).filter(|ttl| !ttl.is_zero());
+        match self.sliding_ttl().or(of_values) {
+            Some(ttl) if end == End::Unset => self.end_after(ttl),
+            _ => Ok(end),
+        }
+    }
+
+    async fn replace_string(
+        &mut self,
+        seen: &Seen,
+        bytes: Bytes,
+        expiry: Option<Expiry>,
+    ) -> Result<(), Error> {
+        let end = self.end_of_string(expiry)?;
+        if matches!(expiry, Some(Expiry::At(_))) && end <= self.end_after(Duration::ZERO)? {
+            self.remove_seen(slice::from_ref(seen)).await?;
+            return self.vacate().await;
+        }
+
+        // A retry is a new pair of writes: a mark could disarm one of them without the other.
+        let mut string = self.replacement(seen, Some(bytes))?;
+        string.idempotency_key = None;
+        if planted::is(Bug::StringKeepsTotal) {
+            string.content_type = None;
+        }
+
+        // The time lies within the lifetime that holds when the string is stored.
+        let before = self.lifetime.current;
+        let mut after = before.ending(end);
+        let has_end = after.expires_ms().is_some();
+        let within = if has_end { after } else { before };
+        let now_ms = self.core.clock.now_ms().max(before.string_ms);
+        let time = within
+            .time_of_write(now_ms)
+            .unwrap_or(HybridTime::new(now_ms, 0));
+        after.string_ms = time.millis();
+
+        // An end that was not read must be kept too, so nothing overrides it.
+        if expiry.is_none() && !has_end {
+            self.renew().await?;
+            return self.write_at(string, time).await;
+        }
+
+        let lifetime = self.replacement_of_lifetime(after)?;
+        let [first, second] = if has_end {
+            [lifetime, string]
+        } else {
+            [string, lifetime]
+        };
+        self.write_at(first, time).await?;
+        self.write_at(second, time).await.map_err(|error| {
+            let failure =
+                Failure::from(error).unknown_since("only the string or its expiry is set");
+            reported(self.core.me, failure)
+        })?;
+
+        self.lifetime.current = after;
+        self.lifetime.is_vacant = false;
+        self.remove_expired().await;
+        Ok(())
+    }
+
+    async fn write_at(&self, mut write: PutRequest, time: HybridTime) -> Result<(), Error> {
+        write.options = self.time.limit(self.options)?;
+
+        let mut terms = self.terms(&write);
+        terms.time = Some(time);
+        self.core.coordinator.write(write, terms).await.map(drop)
+    }
+}
