@@ -59,7 +59,8 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
         }
 
         let view = registers.cluster.view();
-        let led = view.current.partition_ids().filter(|id| {
+        let own = registers.cluster.own_partitions.under(&view);
+        let led = own.in_any_ring().filter(|id| {
             let mut owners = view.read_ring().owners_of(*id).iter();
             owners.find(|node| view.live.contains(node)) == Some(&registers.me)
         });

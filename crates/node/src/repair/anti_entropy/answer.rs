@@ -1,13 +1,13 @@
 //! Answers the requests of an anti-entropy exchange. Keeps no state between them.
 
 use dynamokv_antientropy::{
-    Difference, ExchangeRequest, ExchangeResponse, Listing, ListingDiff, Prefix, SubtreeHash, Sums,
-    leads,
+    Difference, ExchangeRequest, ExchangeResponse, Listing, ListingDiff, Sums,
 };
 use dynamokv_coordinator::{Membership, Refusal, ReplicaError, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 
+use super::partition_sums::{led_by, sum_of};
 use super::{AntiEntropy, join};
 use crate::base::Base;
 
@@ -22,9 +22,12 @@ pub(crate) async fn answer(
     question: ExchangeRequest<Entry>,
 ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
     match question {
-        ExchangeRequest::Overview { from, sum } => Ok(ExchangeResponse::Same(
-            sum_led_by(part, view, from) == Some(sum),
-        )),
+        ExchangeRequest::Overview { from, sum } => {
+            let led = led_by(part, view, from, view.me);
+            Ok(ExchangeResponse::Same(
+                sum_of(part, view, &led) == Some(sum),
+            ))
+        }
         ExchangeRequest::Sums(parents) => {
             let sums = part.trees.sums(&parents);
             let sums = sums.map_err(|error| ReplicaError::Failed(error.to_string()))?;
@@ -55,25 +58,6 @@ pub(crate) async fn answer(
             Ok(ExchangeResponse::Taken)
         }
     }
-}
-
-/// Returns the hash of all partitions that both nodes own and whose exchange `from` leads; `None`
-/// if this node cannot tell.
-fn sum_led_by(part: &AntiEntropy, view: &View, from: NodeId) -> Option<u128> {
-    let ring = view.current.as_ref();
-    let shared = |partition: &PartitionId| {
-        ring.owns(view.me, *partition)
-            && ring.owns(from, *partition)
-            && leads(from, view.me, *partition)
-    };
-    ring.partition_ids().filter(shared).try_fold(0, |sum, id| {
-        let range = ring.range_of(id);
-        check_may_answer(part, view, range).ok()?;
-        match part.trees.hash_of(Prefix::covering(range)?) {
-            SubtreeHash::Sum(of) => Some(sum ^ of),
-            SubtreeHash::TooFine | SubtreeHash::NotReady => None,
-        }
-    })
 }
 
 /// Checks whether this node may answer for a range: it must own it and not be refilled. If several

@@ -85,6 +85,11 @@ impl ComparisonStats {
         self.rows.lock().entry(pair).or_default().compared = Some(now);
     }
 
+    /// Records that a difference is repaired, although no comparison has found the replicas equal.
+    pub(super) fn repaired(&self, pair: Pair) {
+        self.rows.lock().entry(pair).or_default().differs_since = None;
+    }
+
     pub(super) fn moved(&self, peer: NodeId, moved: TransferCounts) {
         self.moved.lock().entry(peer).or_default().add(moved);
     }

@@ -20,8 +20,8 @@ use super::peer::{ANSWER_TIMEOUT, ExchangePeer, unexpected_response};
 use super::repair::messages;
 
 /// Limits of a page.
-const PAGE_ITEMS: usize = 1_000;
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_ITEMS: usize = 1_000;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 impl ExchangePeer<'_> {
     /// Compares a page of the items of the partition key of `item`, and sends both sides what they

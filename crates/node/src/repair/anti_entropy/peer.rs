@@ -10,8 +10,17 @@ use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, PartitionId};
 
 use super::AntiEntropy;
+use crate::base::question::Question;
 
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The answer to a question with hashes.
+#[derive(prost::Message)]
+pub(crate) struct Matches {
+    /// For each hash, whether the receiver is certain to have the same.
+    #[prost(bool, repeated, tag = "1")]
+    pub(super) is_same: Vec<bool>,
+}
 
 /// A peer, under one view of the cluster.
 pub(super) struct ExchangePeer<'a> {
@@ -34,6 +43,24 @@ impl ExchangePeer<'_> {
             .await;
         self.part.coordinator.report(self.id, &answer);
         Ok(answer?)
+    }
+
+    /// Sends a question with so many hashes. Returns for each whether the peer has the same.
+    pub(super) async fn matches(
+        &self,
+        question: impl Question<Answer = Matches>,
+        hashes: usize,
+        timeout: Duration,
+    ) -> Result<Vec<bool>, crate::Error> {
+        self.check_fence()?;
+        let answer = question.ask(self.part, self.id, timeout).await;
+        self.part.coordinator.report(self.id, &answer);
+
+        let Matches { is_same } = answer?;
+        if is_same.len() != hashes {
+            return Err(unexpected_response());
+        }
+        Ok(is_same)
     }
 
     /// Fails if the cluster has changed since the comparison began.

@@ -1,7 +1,7 @@
 //! Repairs partitions that differ. The hash trees narrow the difference to ranges; then both sides
 //! compare lists of hashes, page by page, and send each other what is missing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use dynamokv_antientropy::{
@@ -11,10 +11,11 @@ use dynamokv_antientropy::{
 use dynamokv_coordinator::Membership;
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{PartitionId, Token, TokenRange};
-use dynamokv_storage::{ItemRange, ObjectKey, ObjectStore, StateHash, WriteSeq};
+use dynamokv_storage::{ObjectKey, ObjectStore, StateHash, WriteSeq};
 use tokio::time::Instant;
 
 use super::comparison_stats::TransferCounts;
+use super::item_sums::ItemDiff;
 use super::peer::{ExchangePeer, unexpected_response};
 use super::{AntiEntropy, Pair, SharedState, join};
 
@@ -37,6 +38,10 @@ pub(super) async fn repair_partitions(
     let differing = partitions.iter().zip(verdicts);
     let differing = differing.filter(|(_, verdict)| *verdict == Verdict::Differs);
     let partitions: Vec<(PartitionId, Prefix)> = differing.map(|(place, _)| *place).collect();
+    let hashes_before = partitions
+        .iter()
+        .map(|(_, prefix)| part.trees.hash_of(*prefix));
+    let hashes_before = Vec::from_iter(hashes_before);
 
     // Descend the hash trees to the ranges that differ.
     let prefixes = partitions.iter().map(|(_, prefix)| *prefix);
@@ -53,6 +58,7 @@ pub(super) async fn repair_partitions(
     let mut mended = false;
     let mut newest = None;
     let mut apart = BTreeSet::new();
+    let mut items_read: BTreeMap<PartitionId, usize> = BTreeMap::new();
     while !left.is_empty() {
         wait_for_rate_limit(exchanges).await;
         let (listing, end, mut items) = list(&part.store, &left)?;
@@ -87,13 +93,20 @@ pub(super) async fn repair_partitions(
         items.sort();
         items.dedup_by(|one, other| (one.keyspace(), one.key()) == (other.keyspace(), other.key()));
         for item in items {
-            let mut range = Some(ItemRange::default());
+            let mut diff = ItemDiff::new(peer, &item);
+            let mut range = diff.next().await?;
             while let Some(page) = range {
                 wait_for_rate_limit(exchanges).await;
                 let (moved, joined, rest) = peer.repair_items(&item, page).await?;
                 note(moved, joined);
-                range = rest;
+                range = match rest {
+                    Some(rest) => Some(rest),
+                    None => diff.next().await?,
+                };
             }
+
+            let partition = peer.view.current.partition_of(item.token());
+            *items_read.entry(partition).or_default() += diff.items;
         }
         left = rest;
     }
@@ -116,20 +129,23 @@ pub(super) async fn repair_partitions(
 
     // Record the partitions as compared, except those with a large object, which is sent separately
     // and has not arrived yet.
-    let is_whole = |prefix: &Prefix| {
+    let mut whole = Vec::new();
+    for ((partition, prefix), hash) in partitions.into_iter().zip(hashes_before) {
         let TokenRange { first, last } = prefix.range();
-        apart.range(first..=last).next().is_none()
-    };
-    let whole = partitions.iter().filter(|(_, prefix)| is_whole(prefix));
-    let whole: Vec<PartitionId> = whole.map(|(partition, _)| *partition).collect();
+        if apart.range(first..=last).next().is_some() {
+            continue;
+        }
 
-    for partition in &whole {
         let pair = Pair {
-            partition: *partition,
+            partition,
             peer: peer.id,
         };
+        let items = items_read.get(&partition).copied().unwrap_or(0);
         part.comparisons.compared(pair, Instant::now());
+        exchanges.busy.lock().repaired(pair, prefix, hash, items);
+        whole.push(partition);
     }
+
     let mut refill = exchanges.refill.lock();
     refill.compared(part, peer.id, &whole, peer.view);
     Ok(())
