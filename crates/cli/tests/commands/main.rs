@@ -21,6 +21,7 @@ mod linearizable;
 mod losses;
 #[cfg(target_os = "linux")]
 mod memory;
+mod named_quorums;
 mod names;
 mod operators;
 mod orders;

@@ -585,8 +585,10 @@ async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
         assert!(refused.message().contains(earlier), "{refused}");
         assert_eq!(value(first, "format-9").await.unwrap(), "off");
         assert!(disks.iter().all(|disk| data_format(disk) < 9));
-        let refused = set(first, "keyspace/k", "crdt-ttl-s=9").await.unwrap_err();
-        assert!(refused.message().contains("format-9=on"), "{refused}");
+        for word in ["crdt-ttl-s=9", "write-quorum=local", "non-exclusive-nx"] {
+            let refused = set(first, "keyspace/k", word).await.unwrap_err();
+            assert!(refused.message().contains("format-9=on"), "{refused}");
+        }
 
         set(first, earlier, "on").await.unwrap();
     }

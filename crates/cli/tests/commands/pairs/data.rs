@@ -30,6 +30,9 @@ axis! {
         /// A [Redis](redis.md) hash in a linearizable keyspace. Sets, sorted sets and lists are
         /// stored in the same way, as one encoded value.
         Collection = "Redis collection",
+        /// A Redis string in a keyspace with siblings. Other interfaces list, expire and delete it
+        /// as a counter.
+        RedisString = "Redis string",
     }
 }
 
@@ -42,7 +45,7 @@ impl Data {
             | Self::Increments
             | Self::Collection => DataType::Value,
             Self::Items => DataType::Items,
-            Self::Counter => DataType::Crdt(Kind::Counter),
+            Self::Counter | Self::RedisString => DataType::Crdt(Kind::Counter),
             Self::Set => DataType::Crdt(Kind::Set),
             Self::MapOfBytes | Self::MapOfNumbers => DataType::Crdt(Kind::Map),
         }
@@ -54,7 +57,7 @@ impl Data {
 
     /// Returns whether each write can be removed by itself.
     pub(crate) fn has_parts(self) -> bool {
-        self.data_type() != DataType::Value && self != Self::Counter
+        self.data_type() != DataType::Value && !matches!(self, Self::Counter | Self::RedisString)
     }
 
     /// The settings of its keyspace.
@@ -70,7 +73,9 @@ impl Data {
     pub(crate) fn after(self, writes: &[u8]) -> String {
         let all = writes.iter().copied();
         let kept = match self {
-            Self::LastWriter | Self::Linearizable => Vec::from_iter(writes.last().copied()),
+            Self::LastWriter | Self::Linearizable | Self::RedisString => {
+                Vec::from_iter(writes.last().copied())
+            }
             Self::Increments | Self::Counter => vec![all.sum()],
             Self::Siblings
             | Self::Items

@@ -46,6 +46,10 @@ axis! {
         SetCrdtTtl = "Set `--crdt-ttl`",
         /// The keyspace gets `--last-writer`, and loses it again. The data stays readable.
         SetLastWriter = "Set `--last-writer`",
+        /// The keyspace gets `local` and `each-zone`. The data can still be read, written and deleted.
+        SetQuorumNames = "Quorums by name",
+        /// The keyspace gets `--non-exclusive-nx`. The data can still be read and written.
+        SetNonExclusiveNx = "Set `--non-exclusive-nx`",
         /// The keyspace gets its other settings, with limits that the data fits. The data can still
         /// be read and written.
         SetOthers = "Other settings",
@@ -78,6 +82,8 @@ impl Event {
             Self::SetTtl => set_ttl(keys).await,
             Self::SetCrdtTtl => set_crdt_ttl(keys).await,
             Self::SetLastWriter => set_last_writer(keys).await,
+            Self::SetQuorumNames => set_quorum_names(keys).await,
+            Self::SetNonExclusiveNx => set_non_exclusive_nx(keys).await,
             Self::SetOthers => set_others(keys).await,
         }
     }
@@ -234,6 +240,21 @@ async fn set_last_writer(keys: &Trial<'_>) {
         keys.update(change).await;
         keys.hold(&[1, 2]).await;
     }
+}
+
+async fn set_quorum_names(keys: &Trial<'_>) {
+    keys.update("--read-quorum local --write-quorum local")
+        .await;
+    go_on(keys).await;
+
+    keys.update("--write-quorum each-zone").await;
+    keys.take(Call::DeleteKey).await;
+    begin_anew(keys).await;
+}
+
+async fn set_non_exclusive_nx(keys: &Trial<'_>) {
+    keys.update("--non-exclusive-nx").await;
+    go_on(keys).await;
 }
 
 async fn set_others(keys: &Trial<'_>) {

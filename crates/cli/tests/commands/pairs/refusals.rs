@@ -23,19 +23,21 @@ impl Refusal {
 pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
     use Data::{
         Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
-        Set, Siblings,
+        RedisString, Set, Siblings,
     };
 
     let is_redis = door == Door::Redis;
     match event {
         Event::Write | Event::Quota => match data {
-            Siblings if is_redis => Some(SIBLINGS_IN_REDIS),
+            Siblings if is_redis && event == Event::Write => Some(SIBLINGS_IN_REDIS),
             Items if is_redis => Some(ITEMS_IN_REDIS),
             Collection if !is_redis => Some(ONLY_REDIS),
+            RedisString if !is_redis => Some(STRING_OF_REDIS),
             _ => None,
         },
         Event::Read => match data {
-            Siblings if is_redis => Some(SIBLINGS_IN_REDIS),
+            RedisString if !is_redis => Some(STRING_OF_REDIS),
+            Siblings if is_redis && event == Event::Write => Some(SIBLINGS_IN_REDIS),
             Items if is_redis => Some(ITEMS_IN_REDIS),
             _ => None,
         },
@@ -43,6 +45,7 @@ pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
             _ if is_redis => Some(RETRY_IN_REDIS),
             Counter | MapOfNumbers => Some(RETRY_OF_ADDITION),
             Collection => Some(ONLY_REDIS),
+            RedisString => Some(STRING_OF_REDIS),
             _ => None,
         },
         Event::DeleteKey | Event::Remove | Event::List => {
@@ -50,21 +53,28 @@ pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
         }
         Event::DeleteValue => match data {
             Items if is_redis => Some(ITEMS_IN_REDIS),
-            Items | Counter | Set | MapOfBytes | MapOfNumbers if !is_redis => Some(REMAINS),
+            Items | Counter | Set | MapOfBytes | MapOfNumbers | RedisString if !is_redis => {
+                Some(REMAINS)
+            }
             _ => None,
         },
         Event::Expire => (data == Items).then_some(EXPIRY_OF_ITEMS),
-        Event::Watch => is_redis.then_some(WATCH_IN_REDIS),
+        Event::Watch if is_redis => Some(WATCH_IN_REDIS),
+        Event::Watch => (data == RedisString).then_some(STRING_OF_REDIS),
         Event::SetTtl => matches!(data, Counter | MapOfNumbers).then_some(TTL_STRANDS),
         Event::SetCrdtTtl => match data {
             LastWriter | Linearizable | Increments | Collection => Some(NO_CRDTS),
-            Siblings | Items | Counter | Set | MapOfBytes | MapOfNumbers => None,
+            Siblings | Items | Counter | Set | MapOfBytes | MapOfNumbers | RedisString => None,
         },
         Event::SetLastWriter => match data {
-            Siblings | Counter | Set | MapOfBytes | MapOfNumbers => Some(LAST_WRITER_STRANDS),
+            Siblings | Counter | Set | MapOfBytes | MapOfNumbers | RedisString => {
+                Some(LAST_WRITER_STRANDS)
+            }
             Linearizable | Increments | Collection => Some(KIND_IS_FIXED),
             LastWriter | Items => None,
         },
+        Event::SetQuorumNames => (data.settings() == "linearizable").then_some(ALWAYS_MAJORITY),
+        Event::SetNonExclusiveNx => (!data.settings().is_empty()).then_some(NEEDS_SIBLINGS),
         Event::ExportAndImport
         | Event::Restore
         | Event::Merge
@@ -85,6 +95,10 @@ const ITEMS_IN_REDIS: Refusal = Refusal {
 const ONLY_REDIS: Refusal = Refusal {
     words: &[NO_CALL],
     reason: "Only Redis commands change a collection. Other interfaces see its encoded value.",
+};
+const STRING_OF_REDIS: Refusal = Refusal {
+    words: &[NO_CALL, "string"],
+    reason: "Only Redis commands set a string. Other interfaces read it only if it is a number.",
 };
 const RETRY_IN_REDIS: Refusal = Refusal {
     words: &[NO_CALL],
@@ -117,6 +131,14 @@ const NO_CRDTS: Refusal = Refusal {
 const LAST_WRITER_STRANDS: Refusal = Refusal {
     words: &["with --last-writer"],
     reason: "`--last-writer` would hide this data, so the command asks first.",
+};
+const ALWAYS_MAJORITY: Refusal = Refusal {
+    words: &["always needs a majority"],
+    reason: "A linearizable key always needs a majority of all its replicas.",
+};
+const NEEDS_SIBLINGS: Refusal = Refusal {
+    words: &["has an exclusive `NX`", "takes no `NX`"],
+    reason: "The setting is for keyspaces with siblings. A linearizable one has an exclusive `NX`.",
 };
 const KIND_IS_FIXED: Refusal = Refusal {
     words: &["a linearizable keyspace has one value"],

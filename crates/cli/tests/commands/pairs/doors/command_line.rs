@@ -1,6 +1,6 @@
 //! The program `dynamokv`.
 
-use std::process::Output;
+use std::process::{Output, Stdio};
 
 use futures_util::{StreamExt, stream};
 use serde_json::Value as Json;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
-    Set, Siblings,
+    RedisString, Set, Siblings,
 };
 use crate::pairs::data::name_of;
 use crate::program::{Dynamokv, exit};
@@ -32,7 +32,7 @@ fn command(place: &Place, call: Call) -> Option<String> {
             Counter | Set => format!("{own} add {key} {digit}"),
             MapOfBytes => format!("map set {key} {} {digit}", name_of(digit)),
             MapOfNumbers => format!("map add {key} {} {digit}", name_of(digit)),
-            Collection => return None,
+            Collection | RedisString => return None,
         },
         (Call::Attempt(digit, first_sent), _) => {
             let write = command(place, Call::Write(digit))?;
@@ -44,7 +44,7 @@ fn command(place: &Place, call: Call) -> Option<String> {
         }
 
         (Call::Read, Items) => format!("range {key}"),
-        (Call::Read, Counter) => format!("counter get {key}"),
+        (Call::Read, Counter | RedisString) => format!("counter get {key}"),
         (Call::Read, Set) => format!("set members {key}"),
         (Call::Read, MapOfBytes | MapOfNumbers) => format!("map fields {key}"),
         (Call::Read, _) => format!("get {key}"),
@@ -82,13 +82,20 @@ pub(super) async fn call(shell: &Dynamokv, place: &Place, call: Call) -> Answer 
 
 pub(super) fn watch<'a>(shell: &Dynamokv, place: &Place) -> States<'a> {
     let command = format!("watch {} --type {}", place.key, place.watch_type());
-    let mut child = shell.command(&arguments(&command, place)).spawn().unwrap();
+    let mut child = shell
+        .command(&arguments(&command, place))
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
 
     // The process ends with the stream that owns it.
-    let states = stream::unfold((child, lines), async |(child, mut lines)| {
-        let json = serde_json::from_str(&lines.next_line().await.unwrap()?).unwrap();
-        Some((Ok(content_in(&json)), (child, lines)))
+    let states = stream::try_unfold((child, lines), async |(child, mut lines)| {
+        let Some(line) = lines.next_line().await.unwrap() else {
+            return outcome(&child.wait_with_output().await.unwrap()).map(|_| None);
+        };
+        let json = serde_json::from_str(&line).unwrap();
+        Ok(Some((content_in(&json), (child, lines))))
     });
     states.boxed_local()
 }

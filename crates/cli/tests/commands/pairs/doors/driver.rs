@@ -16,7 +16,7 @@ use super::{
 };
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
-    Set, Siblings,
+    RedisString, Set, Siblings,
 };
 use crate::pairs::data::{Data, name_of};
 
@@ -37,7 +37,7 @@ fn step(data: Data, call: Call) -> Option<Json> {
                 Set => json!({"do": own, "call": "add", "names": [text]}),
                 MapOfBytes => json!({"do": own, "call": "set", "name": name, "value": text}),
                 MapOfNumbers => json!({"do": own, "call": "add", "name": name, "amount": digit}),
-                Collection => return None,
+                Collection | RedisString => return None,
             }
         }
         (Call::Attempt(..), Counter | MapOfNumbers) => return None,
@@ -48,7 +48,7 @@ fn step(data: Data, call: Call) -> Option<Json> {
         }
 
         (Call::Read, Items) => json!({"do": "range"}),
-        (Call::Read, Counter) => json!({"do": own, "call": "get"}),
+        (Call::Read, Counter | RedisString) => json!({"do": own, "call": "get"}),
         (Call::Read, Set) => json!({"do": own, "call": "members"}),
         (Call::Read, MapOfBytes | MapOfNumbers) => json!({"do": own, "call": "fields"}),
         (Call::Read, _) => json!({"do": "get"}),

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
-    Set, Siblings,
+    RedisString, Set, Siblings,
 };
 use crate::pairs::data::{content, name_of};
 use crate::support::http;
@@ -31,7 +31,7 @@ fn request(Place { data, key, .. }: &Place, call: Call) -> Option<String> {
             (Set, _) => format!("PUT {own}?member={digit}"),
             (MapOfBytes, name) => format!("PUT {own}?field={name} {digit}"),
             (MapOfNumbers, name) => format!("POST {own}?field={name}&add={digit}"),
-            (Collection, _) => return None,
+            (Collection | RedisString, _) => return None,
         },
         (Call::Read, _) => format!("GET {own}"),
         (Call::List, _) => format!("GET keys?types=true&prefix={key}"),
@@ -41,7 +41,7 @@ fn request(Place { data, key, .. }: &Place, call: Call) -> Option<String> {
         }
         (Call::Remove(digit), Set) => format!("DELETE {own}?member={digit}"),
         (Call::Remove(digit), _) => format!("DELETE {own}?field={}", name_of(digit)),
-        (Call::RemoveAll, Items | Counter) => format!("DELETE {own}"),
+        (Call::RemoveAll, Items | Counter | RedisString) => format!("DELETE {own}"),
         (Call::RemoveAll, Set | MapOfBytes | MapOfNumbers) => format!("DELETE {own}?all"),
         (Call::RemoveAll | Call::DeleteValue, _) => format!("DELETE keys/{key}?replace=true"),
         (Call::DeleteKey, _) => format!("DELETE keys/{key}?all=true"),

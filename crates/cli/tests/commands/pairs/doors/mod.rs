@@ -73,7 +73,7 @@ impl Entrance {
     /// Returns an entrance that can write, read and delete this data.
     pub(crate) fn home_of(data: Data) -> Self {
         let door = match data {
-            Data::Collection => Door::Redis,
+            Data::Collection | Data::RedisString => Door::Redis,
             _ => Door::Rust,
         };
         Self {

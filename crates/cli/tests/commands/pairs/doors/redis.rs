@@ -5,7 +5,7 @@ use futures_util::{StreamExt, stream};
 use super::{Answer, Call, NO_CALL, NO_VALUE, Place, States};
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
-    Set, Siblings,
+    RedisString, Set, Siblings,
 };
 use crate::pairs::data::{content, name_of};
 use crate::support::Redis;
@@ -15,6 +15,7 @@ fn command(Place { data, key, .. }: &Place, call: Call) -> Option<String> {
         (Call::Attempt(..), _) | (Call::Read | Call::Remove(_), Items) => return None,
         (Call::Write(digit), _) => match data {
             Siblings | LastWriter | Linearizable => format!("SET {key} {digit}"),
+            RedisString => format!("SET {key} text{digit}"),
             Increments | Counter => format!("INCRBY {key} {digit}"),
             Set => format!("SADD {key} {digit}"),
             MapOfBytes | Collection => format!("HSET {key} {} {digit}", name_of(digit)),

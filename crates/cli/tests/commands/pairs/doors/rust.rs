@@ -10,7 +10,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use super::{Answer, Call, IDEMPOTENCY_KEY, NO_CALL, NO_VALUE, Place, States, unless_remaining};
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
-    Set, Siblings,
+    RedisString, Set, Siblings,
 };
 use crate::pairs::data::{content, name_of};
 
@@ -47,7 +47,7 @@ async fn perform(client: Client, place: &Place, call: Call) -> Outcome {
         (Call::Remove(digit), Set) => _ = set.remove([digit.to_string()]).await?,
         (Call::Remove(digit), _) => _ = map.remove([name(digit)]).await?,
         (Call::RemoveAll, Items) => _ = items.delete_range(ItemRange::default()).await?,
-        (Call::RemoveAll, Counter) => _ = client.counter(key()).delete().await?,
+        (Call::RemoveAll, Counter | RedisString) => _ = client.counter(key()).delete().await?,
         (Call::RemoveAll, Set) => _ = set.delete().await?,
         (Call::RemoveAll, MapOfBytes | MapOfNumbers) => _ = map.delete().await?,
         (Call::RemoveAll | Call::DeleteValue, _) => {
@@ -62,7 +62,7 @@ async fn perform(client: Client, place: &Place, call: Call) -> Outcome {
         (Call::Expire { seconds }, data) => {
             let ttl = Duration::from_secs(seconds);
             let exists = match data {
-                Counter => client.counter(key()).expire(ttl).await?,
+                Counter | RedisString => client.counter(key()).expire(ttl).await?,
                 Set => set.expire(ttl).await?,
                 MapOfBytes | MapOfNumbers => map.expire(ttl).await?,
                 _ => client.with_ttl(ttl)?.touch(key()).await?.is_some(),
@@ -87,7 +87,7 @@ async fn write(client: &Client, place: &Place, digit: u8) -> Outcome<()> {
         Set => _ = client.set(key).add([text]).await?,
         MapOfBytes => _ = client.map(key).set(name, text).await?,
         MapOfNumbers => _ = client.map(key).add(name, digit.into()).await?,
-        Collection => return Err(NO_CALL.into()),
+        Collection | RedisString => return Err(NO_CALL.into()),
     }
     Ok(())
 }
@@ -99,7 +99,7 @@ async fn read(client: &Client, place: &Place) -> Outcome {
             let items = client.items_of(key).range(ItemRange::default());
             of_items(&items.try_collect::<Vec<_>>().await?)
         }
-        Counter => of_number(client.counter(key).get().await?),
+        Counter | RedisString => of_number(client.counter(key).get().await?),
         Set => {
             let set = client.set(key);
             let members = set.page("", PAGE).await?.elements;
@@ -135,7 +135,7 @@ pub(super) fn watch<'a>(client: &Client, place: &Place) -> States<'a> {
                 .watch_range(&ItemRange::default(), PAGE);
             pages.map_ok(|page| of_items(&page.items)).boxed()
         }
-        Counter => client.counter(key).watch().map_ok(of_number).boxed(),
+        Counter | RedisString => client.counter(key).watch().map_ok(of_number).boxed(),
         Set => {
             let pages = client.set(key).watch("", PAGE);
             pages.map_ok(|page| of_elements(&page.elements)).boxed()

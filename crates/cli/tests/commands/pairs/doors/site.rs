@@ -7,13 +7,14 @@ use dynamokv_rpc::pb::{ChangeSettingsRequest, SettingChange};
 
 use super::driver::Driver;
 use super::{Answer, Call, Door, Entrance, Place, Server, States, command_line, http, redis, rust};
-use crate::pairs::data::Data;
 use crate::program::Dynamokv;
 use crate::support::{
     PATIENCE, TestNode, cluster_with, eventually, gateway_config, memory, start_gateway,
 };
 
 const ANY_PORT: &str = "127.0.0.1:0";
+/// A keyspace keeps these settings unless a command removes them.
+const REMOVALS: &str = "-crdt-ttl-s -non-exclusive-nx -read-quorum -write-quorum";
 
 pub(crate) struct Site {
     nodes: Vec<TestNode>,
@@ -96,7 +97,7 @@ impl Site {
             value: Some(value.to_owned()),
         };
         let request = ChangeSettingsRequest {
-            changes: vec![change("clear"), change(&format!("{settings} -crdt-ttl-s"))],
+            changes: vec![change("clear"), change(&format!("{settings} {REMOVALS}"))],
             without_other_keyspaces: true,
             wait_ms: 60_000,
         };
@@ -108,7 +109,7 @@ impl Site {
     /// Writes to all replicas where it can, since the search for stranded data asks only one.
     pub(crate) async fn fill(&self, place: &Place, digit: u8) -> Answer {
         let write = Call::Write(digit);
-        if place.data == Data::Collection {
+        if Entrance::home_of(place.data).door == Door::Redis {
             return redis::call(&self.of_node.redis, place, write).await;
         }
 
