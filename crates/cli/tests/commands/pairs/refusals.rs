@@ -37,7 +37,7 @@ pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
         },
         Event::Read => match data {
             RedisString if !is_redis => Some(STRING_OF_REDIS),
-            Siblings if is_redis && event == Event::Write => Some(SIBLINGS_IN_REDIS),
+            Siblings if is_redis => Some(SIBLINGS_IN_REDIS),
             Items if is_redis => Some(ITEMS_IN_REDIS),
             _ => None,
         },
