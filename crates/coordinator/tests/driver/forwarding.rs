@@ -132,8 +132,9 @@ async fn no_attempt_outlasts_the_deadline_of_the_caller() {
 #[tokio::test(start_paused = true)]
 async fn few_writes_are_sent_again_when_all_owners_are_slow() {
     let (cluster, ranking) = cluster(5);
+    // Each node is a zone, so an owner may take a sixth of the timeout for its two calls.
     for node in &ranking {
-        cluster.fault(*node, Some(Fault::Delayed(Duration::from_millis(150))));
+        cluster.fault(*node, Some(Fault::Delayed(Duration::from_millis(200))));
     }
 
     let through = cluster.coordinator(ranking[4]);
