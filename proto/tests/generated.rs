@@ -44,7 +44,7 @@ const EXTENSIBLE: [&str; 6] = [
 fn the_generated_code_is_current() {
     let all = protox::compile(CLIENTS.iter().chain(&NODES), [env!("CARGO_MANIFEST_DIR")]).unwrap();
     let of_clients = |file: &FileDescriptorProto| CLIENTS.contains(&file.name());
-    let (clients, nodes): (Vec<_>, Vec<_>) = all.file.iter().cloned().partition(of_clients);
+    let (clients, mut nodes): (Vec<_>, Vec<_>) = all.file.iter().cloned().partition(of_clients);
 
     let derived = "#[derive(Eq, Hash)]";
     let code = tonic_prost_build::configure()
@@ -67,6 +67,12 @@ fn the_generated_code_is_current() {
             code = code.extern_path(from, to);
         }
     }
+
+    // The generator looks into imported messages to choose what it derives, but does not write them.
+    nodes.extend(clients.into_iter().map(|file| FileDescriptorProto {
+        service: Vec::new(),
+        ..file
+    }));
     check("crates/rpc/src/generated.rs", &generate(code, nodes));
     check("crates/rpc/src/descriptors.bin", &all.encode_to_vec());
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use dynamokv_client::{ClientConfig, ClientSecurity};
 use dynamokv_rpc::host_port;
-use dynamokv_rpc::operator::{Link, fail_over};
+use dynamokv_rpc::operator::{self, Link, fail_over};
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::keyspaces_client::KeyspacesClient;
 use dynamokv_rpc::pb::monitor_client::MonitorClient;
@@ -17,7 +17,8 @@ use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{
     CountKeyspacesRequest, IdentifyRequest, KeyLocator, ListWorkersRequest, Member, MembersRequest,
     NodeStatus, PreviewChangeRequest, PreviewChangeResponse, RingRequest, RingResponse,
-    SettingsRequest, SettingsResponse, StatusRequest, StatusResponse, WorkerStatus,
+    SettingsRequest, SettingsResponse, StatusRequest, StatusResponse, SurvivalResponse,
+    WorkerStatus,
 };
 use dynamokv_settings::items;
 use futures_util::future::join_all;
@@ -357,6 +358,15 @@ impl Admin {
     ) -> Result<PreviewChangeResponse> {
         let call = async |mut client: Client, request| client.preview_change(request).await;
         self.query(change, call).await
+    }
+
+    /// Fetches what the loss of each zone would cost: now, or after a membership change.
+    pub(crate) async fn survival(
+        &self,
+        after: Option<PreviewChangeRequest>,
+    ) -> Result<SurvivalResponse> {
+        let call = |_, request| operator::survival(self.link.channel(), request);
+        self.query(after, call).await
     }
 
     /// Fetches the cluster settings, and those of all keyspaces if they are wanted.

@@ -5,8 +5,9 @@ import { call, load } from "./api.js";
 import { Canceller } from "./cancel.js";
 import { h, redraw, submitted } from "./dom.js";
 import { count, counted, quoted, size } from "./format.js";
-import { Window, badge, bar, card, choice, commands, empty, field, memberField, names, note, stateBadge, table, when } from "./parts.js";
+import { Window, bar, card, choice, commands, empty, field, memberField, names, note, stateBadge, table, when } from "./parts.js";
 import { isAway, swatch } from "./ring.js";
+import { zoneLosses } from "./survival.js";
 
 const STAGES = ["announced", "writes go to both rings", "data is moved", "reads use the new ring", "writes use the new ring", "finished"];
 
@@ -14,7 +15,7 @@ const STAGES = ["announced", "writes go to both rings", "data is moved", "reads 
  * A bar for each node: the partitions that it keeps, gains and loses.
  * @type {(cluster: Cluster, preview: Preview, window: Window) => Child}
  */
-function moves(cluster, { moves, bytes, keys, warnings, nodes }, window) {
+function moves(cluster, { moves, bytes, keys, nodes, ...survival }, window) {
   const most = Math.max(1, ...nodes.map((node) => node.partitions + node.gains));
   const row = (/** @type {Preview["nodes"][0]} */ { node, partitions, gains, losses }) => [
     h("b", {}, cluster.members.find((member) => member.id === node)?.name ?? "the new node"),
@@ -27,7 +28,7 @@ function moves(cluster, { moves, bytes, keys, warnings, nodes }, window) {
   const ends = [...sorted.filter((node) => node.losses === node.partitions), ...sorted.filter((node) => node.losses !== node.partitions)];
   return [
     h("p", {}, h("b", {}, `${counted(moves, "copy", "copies")} of partitions move`), `: about ${size(bytes)} in ${counted(keys, "key")}.`),
-    warnings.map((warning) => h("p", {}, badge("warn", "warning"), " ", commands(warning))),
+    zoneLosses(survival, "after the change, "),
     h("p.legend", {}, [["faint", "kept"], ["c2", "handed over"], ["c1", "received"]].map(([kind = "", text]) => h("span", {}, swatch(kind), text))),
     window.show(ends, (some) => table("What moves", ["Node", "Partitions", ">Gains", ">Loses", ">Then has"], some.map(row))),
   ];

@@ -1,12 +1,14 @@
 // The first page: health, ring, members and load.
 
-/** @import { Child, Cluster, Member, Page } from "./types.js" */
+/** @import { Child, Cluster, Loaded, Member, Page, Survival } from "./types.js" */
+import { call, load } from "./api.js";
 import { chart } from "./chart.js";
 import { h, redraw, valueOf } from "./dom.js";
 import { eventTable } from "./events.js";
 import { count, counted, latency, list, rate, size, span, time } from "./format.js";
 import { Window, badge, card, choice, commands, empty, note, stateBadge, table } from "./parts.js";
 import { COLOURS, isAway, ringWithLegend } from "./ring.js";
+import { zoneLosses } from "./survival.js";
 
 /** @type {(cluster: Cluster, member: Member) => string} */
 function since({ now_ms }, { down_since_ms }) {
@@ -90,12 +92,15 @@ function charts(cluster) {
 export function overview() {
   let [colours, filter] = ["nodes", ""];
   const [members, problems] = [new Window(12), new Window(4)];
+  /** @type {Loaded<Survival>} */
+  const survival = {};
   const oninput = (/** @type {Event} */ event) => {
     filter = valueOf(event).trim();
     redraw();
   };
   return {
     title: "Overview",
+    load: () => load(survival, call("/api/survival")),
     view(cluster) {
       const isLarge = cluster.members.length > COLOURS;
       const wanted = cluster.members
@@ -117,6 +122,7 @@ export function overview() {
           ),
         ),
         card("The last hour", h("a", { href: "#/data" }, "Which keys cause it?"), charts(cluster)),
+        survival.value && survival.value.zone_losses.length > 0 && card("What the cluster survives", null, zoneLosses(survival.value)),
         card("Latest events", h("a", { href: "#/events" }, "All events"), eventTable(cluster, cluster.events.slice(-5).reverse())),
       ];
     },

@@ -137,11 +137,15 @@ export interface Outcome {
   problem?: { detail: string };
 }
 
-export interface Preview {
+export interface Survival {
+  zone_losses: { heading: string; lines: string[] }[];
+  warnings: string[];
+}
+
+export interface Preview extends Survival {
   moves: number;
   bytes: number;
   keys: number;
-  warnings: string[];
   nodes: { node: string; partitions: number; gains: number; losses: number }[];
 }
 

@@ -19,6 +19,7 @@ test("a page goes on when its node is killed", async (t) => {
   await world.node("n3", "--seed", n1.address);
   await reloaded;
   await see("All 3 nodes are up");
+  assert.equal(await page.getByText("What the cluster survives").count(), 0);
   await n1.kill();
   await see("n1 is down; each key still has 2 of 3 replicas.");
   await see(/through 127\.0\.0\.1:\d+/);
@@ -32,6 +33,26 @@ test("a page goes on when its node is killed", async (t) => {
   await see("Written.");
   assert.equal(await run("get", "cart", "--node", n2.address), "tea\n");
   await eventually("n2 has logged the crash", () => n2.said.log.includes("n1 is down"));
+});
+
+test("the overview and a preview tell what the loss of a zone costs", async (t) => {
+  const world = new World(t);
+  const n1 = await world.node("n1", "--bootstrap", "--zone", "east");
+  await world.node("n2", "--seed", n1.address, "--zone", "east");
+  await world.node("n3", "--seed", n1.address, "--zone", "west");
+  await eventually("all have joined", async () => JSON.parse(await run("ring", "--output", "json", "--node", n1.address)).members.length === 3);
+  const { page, inspect } = await world.open(n1.url);
+  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  await see("have most of their replicas in zone east");
+  await see("linearizable keys: reads and writes stop; the latest writes can be lost");
+  await inspect("overview-zones");
+
+  await page.getByRole("link", { name: "Changes", exact: true }).click();
+  await page.getByLabel("Zone").fill("north");
+  await page.getByRole("button", { name: "Preview" }).click();
+  await see("after the change, if zone north or west is lost");
+  assert.equal(await page.getByText("most of their replicas").count(), 0);
+  await inspect("changes-zones");
 });
 
 test("users' bytes stay text, and a write replaces only what was seen", async (t) => {

@@ -106,11 +106,13 @@ impl Console {
             is_playground: self.is_playground,
             overview: Mutex::default(),
             top: Mutex::default(),
+            survival: Mutex::default(),
         };
         let routes = Router::new()
             .route("/api/viewer", get(viewer))
             .route("/api/cluster", get(overview))
             .route("/api/top", get(top))
+            .route("/api/survival", get(survival))
             .route("/api/copies", get(key))
             .route("/api/preview", get(preview))
             .route("/api/cancel", post(cancel))
@@ -128,6 +130,7 @@ struct Shared {
     is_playground: bool,
     overview: Mutex<(Overview, Recent<Bytes>)>,
     top: Mutex<Recent<Arc<Top>>>,
+    survival: Mutex<Recent<Value>>,
 }
 
 impl Shared {
@@ -207,6 +210,19 @@ async fn top(State(shared): With, Extension(access): Extension<Access>) -> Answe
     })))
 }
 
+async fn survival(State(shared): With) -> Answer {
+    let ask = async {
+        let survival = shared.cluster.ask_any(None, operator::survival).await?;
+        Ok(json!({"zone_losses": zone_losses(&survival), "warnings": survival.warnings}))
+    };
+    Ok(Json(shared.survival.lock().await.or(ask).await?))
+}
+
+fn zone_losses(survival: &pb::SurvivalResponse) -> Value {
+    let paragraph = |of: &pb::Paragraph| json!({"heading": of.heading, "lines": of.lines});
+    survival.summary.iter().map(paragraph).collect()
+}
+
 /// Key and sort key are in base64.
 #[derive(Deserialize)]
 struct Named {
@@ -269,8 +285,9 @@ async fn preview(State(shared): With, Query(planned): Query<Planned>) -> Answer 
     let is_in_progress = request == pb::PreviewChangeRequest::default();
     let cluster = &shared.cluster;
     let mut of = cluster
-        .ask_any(request, method!(AdminClient::preview_change))
+        .ask_any(request.clone(), method!(AdminClient::preview_change))
         .await?;
+    let survival = cluster.ask_any(Some(request), operator::survival).await?;
 
     // A change in progress has used a part of the room that it needs.
     if !is_in_progress {
@@ -284,7 +301,7 @@ async fn preview(State(shared): With, Query(planned): Query<Planned>) -> Answer 
     let share = |of: &pb::PlannedShare| json!({"node": of.node, "partitions": of.partitions, "gains": of.gains, "losses": of.losses});
     Ok(Json(json!({
         "moves": of.moves, "bytes": of.bytes, "keys": of.keys, "warnings": of.warnings,
-        "nodes": Vec::from_iter(of.nodes.iter().map(share)),
+        "nodes": Vec::from_iter(of.nodes.iter().map(share)), "zone_losses": zone_losses(&survival),
     })))
 }
 

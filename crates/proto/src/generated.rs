@@ -2768,7 +2768,8 @@ pub struct SettingChange {
     /// `clear`; or `discard`, for its late keys. A certificate takes `denied`, a token `revoked`.
     ///
     /// A keyspace keeps `crdt-ttl-s=N` until a command has `-crdt-ttl-s`. Responses have it as the
-    /// setting `crdt-ttl-s/NAME`.
+    /// setting `crdt-ttl-s/NAME`. The same holds for `non-exclusive-nx`, and for a quorum by name, such
+    /// as `write-quorum=local`, which a number also replaces.
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -4453,8 +4454,14 @@ pub struct CrdtRequest {
     /// Whether an earlier attempt with this idempotency key has an unknown outcome.
     #[prost(bool, tag = "8")]
     pub repeated: bool,
+    /// Whether the get of a counter returns a string that is no number, instead of failing.
+    #[prost(bool, tag = "19")]
+    pub accepts_string: bool,
     /// What to do.
-    #[prost(oneof = "crdt_request::Action", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17")]
+    #[prost(
+        oneof = "crdt_request::Action",
+        tags = "9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+    )]
     pub action: ::core::option::Option<crdt_request::Action>,
 }
 /// Nested message and enum types in `CrdtRequest`.
@@ -4491,7 +4498,24 @@ pub mod crdt_request {
         /// Sets when the whole key expires. Counts 1 if the key exists; otherwise it changes nothing.
         #[prost(message, tag = "17")]
         Expire(super::CrdtExpire),
+        /// Replaces a counter by a string, as `SET` of Redis does. Counts 1 if it did.
+        #[prost(message, tag = "18")]
+        Set(super::CrdtString),
     }
+}
+/// A string. Of concurrent ones the last wins, with its expiry.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtString {
+    /// The bytes. Additions count on from a decimal number.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub value: ::prost::bytes::Bytes,
+    /// Unset keeps that of the key. The TTL of the keyspace takes the place of `persist`.
+    #[prost(message, optional, tag = "2")]
+    pub expiry: ::core::option::Option<CrdtExpire>,
+    /// What the read before must find. The keyspace needs `non-exclusive-nx` for it.
+    #[prost(bool, optional, tag = "3")]
+    pub must_exist: ::core::option::Option<bool>,
 }
 /// The expiry of a whole counter, set or map. Of concurrent times the latest wins.
 #[non_exhaustive]
@@ -4685,7 +4709,8 @@ pub struct ReadRecordsRequest {
     /// Approximate number of bytes to scan for the page, at most 4 MiB; 0 means 1 MiB.
     #[prost(uint32, tag = "7")]
     pub bytes_max: u32,
-    /// Number of replicas with a whole copy that must answer, 1 to N; by default R of the node.
+    /// Number of replicas with a whole copy that must answer, 1 to N; by default R of the node, or more
+    /// for a keyspace with `local` writes. With 1, the page has all that can be read; see `lost`.
     #[prost(uint32, optional, tag = "8")]
     pub r: ::core::option::Option<u32>,
 }
@@ -4707,7 +4732,9 @@ pub struct ReadRecordsResponse {
     /// The members that are down or have failed. Writes that only they have are missing.
     #[prost(message, repeated, tag = "5")]
     pub absent: ::prost::alloc::vec::Vec<Answer>,
-    /// Keys whose only copies are damaged. They have no values.
+    /// Keys whose only copies are damaged. They have no values. A record with the key `partition NUMBER`
+    /// and the value `missing`, `outdated` or `unconfirmed` says that too few replicas of that partition
+    /// have answered.
     #[prost(message, repeated, tag = "6")]
     pub lost: ::prost::alloc::vec::Vec<Record>,
     /// Above the versions that linearizable keys of the page have had, also deleted ones; otherwise 0.

@@ -128,6 +128,36 @@ pub async fn cancel(
     }
 }
 
+/// Asks what the loss of each zone would cost: in the current ring, or after a change. The answer of
+/// an earlier release is empty. This is a method for [`Link::call`].
+///
+/// # Errors
+/// The status of the node or of the connection.
+pub async fn survival(
+    channel: Channel,
+    after: Request<Option<pb::PreviewChangeRequest>>,
+) -> Result<Response<pb::SurvivalResponse>, Status> {
+    let call = after.map(|after| pb::ControlCall {
+        operation: Some(pb::control_call::Operation::Survival(pb::SurvivalRequest {
+            after,
+        })),
+        ..pb::ControlCall::default()
+    });
+    let reply = pb::control_client::ControlClient::new(channel)
+        .run(call)
+        .await;
+
+    match reply.map(|reply| reply.into_inner().outcome) {
+        Ok(Some(pb::control_reply::Outcome::Survival(response))) => Ok(Response::new(response)),
+        Ok(_) => Err(Status::unknown("the reply has no outcome")),
+        // An earlier release checks for the role `maintain` before it looks at the operation.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            Ok(Response::new(pb::SurvivalResponse::default()))
+        }
+        Err(status) => Err(status),
+    }
+}
+
 /// A pool with one link for each address.
 #[derive(Debug, Default)]
 pub struct Links(Mutex<BTreeMap<String, LinkState>>);

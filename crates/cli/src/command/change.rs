@@ -280,7 +280,8 @@ impl Plan<'_> {
         screen: &Screen,
     ) -> Result<Option<Ordered>> {
         let replicas = request.replicas;
-        let mut preview = self.admin.preview(request).await?;
+        let mut preview = self.admin.preview(request.clone()).await?;
+        let survival = self.admin.survival(Some(request)).await?;
         let shortages = self.room.shortages(self.members, &preview.nodes).await?;
         preview
             .warnings
@@ -291,7 +292,7 @@ impl Plan<'_> {
             node: self.subject.node.clone(),
             name: self.subject.name.clone(),
             replicas,
-            preview: Preview::new(preview, self.members),
+            preview: Preview::new(preview, survival, self.members),
             ordered: false,
             finished: false,
             postponed: false,

@@ -31,7 +31,8 @@ pub(super) async fn ring(connect: &Connect, screen: &Screen) -> Result<()> {
     let admin = connect.admin().await?;
     let ring = admin.ring(None).await?;
     let members = admin.members().await?;
-    printed(screen.show(&Ring::new(ring, members)))
+    let survival = admin.survival(None).await?;
+    printed(screen.show(&Ring::new(ring, survival, members)))
 }
 
 pub(super) async fn locate(args: &LocateArgs, screen: &Screen) -> Result<()> {

@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
-use dynamokv_rpc::pb::{Member, PreviewChangeResponse};
+use dynamokv_rpc::pb::{Member, PreviewChangeResponse, SurvivalResponse};
 use serde::Serialize;
 
+use super::survival::Survival;
 use super::{bytes, counted, name_of};
 use crate::output::{Ink, Tone, View, lines};
 
@@ -21,6 +22,8 @@ pub(crate) struct Preview {
     partitions_short: u32,
     nodes: Vec<Share>,
     crowded_zones: Vec<Crowded>,
+    #[serde(flatten)]
+    survival: Survival,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -41,7 +44,11 @@ struct Crowded {
 }
 
 impl Preview {
-    pub(crate) fn new(preview: PreviewChangeResponse, members: &[Member]) -> Self {
+    pub(crate) fn new(
+        preview: PreviewChangeResponse,
+        survival: SurvivalResponse,
+        members: &[Member],
+    ) -> Self {
         let known = |node: &str| members.iter().any(|member| member.node == node);
         let nodes = preview.nodes.into_iter().map(|share| Share {
             name: if known(&share.node) {
@@ -71,6 +78,7 @@ impl Preview {
             partitions_short: preview.partitions_short,
             nodes: nodes.collect(),
             crowded_zones: crowded.collect(),
+            survival: Survival::new(survival),
             warnings: preview.warnings,
         }
     }
@@ -104,6 +112,7 @@ impl View for Preview {
             text.push_str(&lines(table));
         }
 
+        text.push_str(&self.survival.text("after the change, "));
         for warning in &self.warnings {
             let _ = writeln!(
                 text,

@@ -20,6 +20,7 @@ mod restore;
 mod ring;
 mod settings;
 mod status;
+mod survival;
 #[cfg(test)]
 mod tests;
 mod transfers;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use dynamokv_rpc::pb::{Member, OpenChange, RingResponse};
+use dynamokv_rpc::pb::{Member, OpenChange, RingResponse, SurvivalResponse};
 use serde::Serialize;
 
+use super::survival::Survival;
 use super::{by_name, name_of, names_of, percent};
 use crate::output::{Ink, Tone, View, lines};
 
@@ -20,6 +21,9 @@ pub(crate) struct Ring {
     balance: f64,
     members: Vec<Share>,
     zones: Vec<Zone>,
+    #[serde(flatten)]
+    survival: Survival,
+    warnings: Vec<String>,
     open: Option<Open>,
     pending: Vec<Pending>,
     #[serde(skip)]
@@ -71,7 +75,7 @@ struct Pending {
 }
 
 impl Ring {
-    pub(crate) fn new(ring: RingResponse, known: Vec<Member>) -> Self {
+    pub(crate) fn new(ring: RingResponse, survival: SurvivalResponse, known: Vec<Member>) -> Self {
         let of = |node: &str| known.iter().find(|member| member.node == node);
         let weight = |node: &str| of(node).map_or(0, |member| member.weight);
         let all: u64 = ring
@@ -114,6 +118,8 @@ impl Ring {
             fingerprint: ring.fingerprint,
             balance,
             zones: zones(&members),
+            warnings: survival.warnings.clone(),
+            survival: Survival::new(survival),
             members,
             open: ring.open.map(Open::from),
             pending: pending.collect(),
@@ -193,6 +199,12 @@ impl View for Ring {
             ]);
         }
         text.push_str(&lines(table));
+
+        text.push_str(&self.survival.text(""));
+        for warning in &self.warnings {
+            let line = format!("warning: {warning}");
+            let _ = writeln!(text, "{}", ink.paint(Tone::Warn, &line));
+        }
 
         self.changes(&mut text, ink);
         text

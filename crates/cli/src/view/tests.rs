@@ -303,7 +303,7 @@ fn ordered() -> Ordered {
         node: B.to_owned(),
         name: "n2".to_owned(),
         replicas: None,
-        preview: Preview::new(preview, &members()),
+        preview: Preview::new(preview, SurvivalResponse::default(), &members()),
         ordered: true,
         finished: false,
         postponed: false,
@@ -529,7 +529,10 @@ fn examples() -> Vec<(String, String)> {
         "members",
         &Members::new("127.0.0.1:7071", members(), false),
     ));
-    examples.extend(both("ring", &Ring::new(ring(), members())));
+    examples.extend(both(
+        "ring",
+        &Ring::new(ring(), super::survival::example(), members()),
+    ));
     examples.extend(both("locate", &located()));
     examples.extend(both("hints", &hints()));
     examples.extend(both("transfers", &transfers()));
@@ -620,7 +623,7 @@ fn colours_do_not_change_the_text() {
     let views: [&dyn Fn(Ink) -> String; 3] = [
         &|ink| Statuses::all(answers(status)).human(ink),
         &|ink| located().human(ink),
-        &|ink| Ring::new(ring(), members()).human(ink),
+        &|ink| Ring::new(ring(), super::survival::example(), members()).human(ink),
     ];
     for view in views {
         let coloured = view(Ink { colours: true });

@@ -1,8 +1,12 @@
 //! The role that runs the cluster without reaching its data.
 
+use dynamokv::rpc::operator::cancel_call;
+use dynamokv::rpc::pb::cancel_request::Scope;
+use dynamokv::rpc::pb::control_call::Operation;
+use dynamokv::rpc::pb::control_client::ControlClient;
 use dynamokv::rpc::pb::keyspaces_client::KeyspacesClient;
 use dynamokv::rpc::pb::{
-    CountKeyspacesRequest, CreateTokenRequest, ReadLocalRequest, RevokeTokenRequest,
+    ControlCall, CountKeyspacesRequest, CreateTokenRequest, ReadLocalRequest, RevokeTokenRequest,
     SetPlaceRequest, TokensRequest,
 };
 use tonic::Code;
@@ -101,4 +105,37 @@ async fn the_cursor_of_a_count_names_no_key() {
     let plain = count("admin maintain read", "".into()).await.unwrap().next;
     let refused = count("duty maintain", plain).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_report_on_zones_needs_no_role_in_control() {
+    let certificates = Certificates::new();
+    let node = single(certificates.issue("n1 node"), |_| {}).await;
+    let run = async |identity, operation| {
+        let channel = certificates
+            .client(identity)
+            .channel(&endpoint(node.address()).unwrap());
+        let mut call = ControlCall::default();
+        call.operation = operation;
+        let reply = ControlClient::new(channel).run(call).await;
+        reply.map_or_else(|status| status.code(), |_| Code::Ok)
+    };
+
+    let survival = Some(Operation::Survival(Default::default()));
+    assert_eq!(run("shop write", survival).await, Code::Ok);
+
+    for operation in [
+        cancel_call(Scope::All(true), false).operation,
+        Some(Operation::FindStranded(Default::default())),
+        None,
+    ] {
+        assert_eq!(
+            run("shop write", operation.clone()).await,
+            Code::PermissionDenied
+        );
+        assert_ne!(
+            run("duty maintain", operation).await,
+            Code::PermissionDenied
+        );
+    }
 }

@@ -53,6 +53,7 @@ const MAINTENANCE: [&str; 7] = [
 ];
 
 /// Returns what a request to `path`, `/service/method`, needs. Probes and reflection need nothing.
+/// [`control`](super::control) checks the role for each of its operations.
 fn need(path: &str) -> Need {
     let method = || path.rsplit('/').next().unwrap_or_default();
     if serves_peers(path) {
@@ -61,9 +62,10 @@ fn need(path: &str) -> Need {
         || serves(path, WORKERS)
         || serves(path, MONITOR)
         || serves(path, RESOURCES)
+        || serves(path, CONTROL)
     {
         Need::Identity
-    } else if serves(path, KEYSPACES) || serves(path, CONTROL) {
+    } else if serves(path, KEYSPACES) {
         Need::Role(Role::Maintain)
     } else if serves(path, BACKUPS) || serves(path, RECOVERY) {
         match method() {
@@ -108,6 +110,8 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
             return Either::Right(refuse.boxed());
         }
     };
+    let may_be_order =
+        matches!(need, Need::Role(Role::Maintain | Role::Operate)) || serves(path, CONTROL);
     let is_stream = STREAMS.iter().any(|name| path.ends_with(name));
     // A guard that does not check this request has not accepted its token.
     let token = (is_stream && access.identity().is_some()).then(|| header(TOKEN_HEADER));
@@ -117,7 +121,7 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
         let stopping: Stopping = session.stopping().boxed().shared();
         request.extensions_mut().insert(stopping);
     }
-    if matches!(need, Need::Role(Role::Maintain | Role::Operate)) {
+    if may_be_order {
         // For the audit event: the access to an open server has no address.
         request.extensions_mut().insert(session.caller().clone());
     }
@@ -216,7 +220,6 @@ mod tests {
             ("Backups/ReadTokens", Role::Operate),
             ("Backups/RestoreRecords", Role::Operate),
             ("Recovery/RestoreBatch", Role::Operate),
-            ("Control/Run", Role::Maintain),
             ("RawKV/RawGet", Role::Read),
             ("RawKV/RawScan", Role::Read),
             ("RawKV/RawPut", Role::Write),

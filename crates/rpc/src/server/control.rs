@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
+use dynamokv_security::{Access, Role, audit};
 use tonic::{Request, Response, Status};
 
 use super::admin::Handler;
 use super::order::{Order, describe, one};
-use crate::AdminService;
 use crate::pb::cancel_request::Scope;
 use crate::pb::control_call::Operation;
 use crate::pb::control_server::{Control, SERVICE_NAME};
 use crate::pb::{ControlCall, ControlReply};
+use crate::{AdminService, RequestId, status, status_of};
 
 #[tonic::async_trait]
 impl<S: AdminService> Control for Handler<S> {
     async fn run(&self, request: Request<ControlCall>) -> Result<Response<ControlReply>, Status> {
+        authorize(&request)?;
         if request.get_ref().operation.is_none() {
             return Err(Status::unimplemented(
                 "operation: is unset, or of a later release",
@@ -27,6 +29,29 @@ impl<S: AdminService> Control for Handler<S> {
     }
 }
 
+/// Checks the role of the caller, which depends on the operation and so is not known by the path.
+fn authorize(request: &Request<ControlCall>) -> Result<(), Status> {
+    let unknown = || status_of(status::denied("no server has identified the caller"));
+    let access: &Access = request.extensions().get().ok_or_else(unknown)?;
+    let Some(identity) = access.identity() else {
+        return Ok(());
+    };
+
+    // It tells only what every identity can derive from the ring and the settings.
+    let is_for_all = matches!(request.get_ref().operation, Some(Operation::Survival(_)));
+    if is_for_all || identity.has_for_all(Role::Maintain) {
+        return Ok(());
+    }
+
+    let name = identity.name();
+    let reason = format!("{name} does not have the role `maintain`");
+    let method = format!("/{SERVICE_NAME}/{}", ControlCall::METHOD);
+    let id = RequestId::current();
+    let id = id.as_ref().map(RequestId::as_str);
+    audit(access.caller(), Some(name), id, &method, &reason);
+    Err(status_of(status::denied(reason)))
+}
+
 impl Order for ControlCall {
     type Response = ControlReply;
     const SERVICE: &str = SERVICE_NAME;
@@ -36,7 +61,7 @@ impl Order for ControlCall {
         let (subject, change) = match &self.operation {
             Some(Operation::Cancel(cancel)) if cancel.dry_run => return Vec::new(),
             Some(Operation::Cancel(cancel)) => (subject_of(cancel.scope.as_ref()), "cancel"),
-            Some(Operation::FindStranded(_)) | None => return Vec::new(),
+            Some(Operation::FindStranded(_) | Operation::Survival(_)) | None => return Vec::new(),
         };
 
         match self.on_behalf_of.as_str() {

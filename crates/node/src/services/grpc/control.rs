@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use dynamokv_coordinator::Membership;
 use dynamokv_rpc::pb::control_call::Operation;
 use dynamokv_rpc::pb::control_reply::Outcome;
 use dynamokv_rpc::{AdminError, pb};
 
 use super::admin_fields::node_id;
 use super::admin_settings::wait;
-use super::stranded;
+use super::{preview, stranded, survival};
 use crate::membership::cancel::{self, Request, Scope};
 use crate::requests::data_path::DataPath;
 
@@ -22,12 +23,23 @@ pub(super) async fn run(
         Some(Operation::FindStranded(request)) => {
             Outcome::FindStranded(stranded::find(core, request, within).await?)
         }
+        Some(Operation::Survival(request)) => Outcome::Survival(survival(core, &request)?),
         _ => return Err(unset("operation")),
     };
 
     let mut reply = pb::ControlReply::default();
     reply.outcome = Some(outcome);
     Ok(reply)
+}
+
+fn survival(
+    core: &DataPath,
+    request: &pb::SurvivalRequest,
+) -> Result<pb::SurvivalResponse, AdminError> {
+    Ok(match &request.after {
+        Some(change) => survival::report(core, &preview::ring_after(core, change)?),
+        None => survival::report(core, core.cluster.view().current.as_ref()),
+    })
 }
 
 async fn cancel(

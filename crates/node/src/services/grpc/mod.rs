@@ -24,6 +24,7 @@ mod questions;
 mod records;
 mod snapshot;
 mod stranded;
+mod survival;
 mod topology;
 
 use std::sync::Arc;

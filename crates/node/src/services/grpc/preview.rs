@@ -12,6 +12,7 @@ use dynamokv_storage::ObjectStore;
 
 use super::admin_fields::{node_id, weight, zone};
 use super::admin_format::{count, names};
+use super::survival;
 use crate::local::config::Quorums;
 use crate::membership::cancel::{self, Scope};
 use crate::requests::data_path::DataPath;
@@ -22,6 +23,78 @@ pub(super) fn preview(
     core: &DataPath,
     request: &pb::PreviewChangeRequest,
 ) -> Result<pb::PreviewChangeResponse, AdminError> {
+    let Change {
+        facts,
+        live,
+        removals,
+        gives_up_join,
+        before,
+        target,
+    } = change(core, request)?;
+
+    let current = ring_of(&facts, &before)?;
+    let next = ring_of(&facts, &target)?;
+    let forecast =
+        Forecast::of(&current, &next).map_err(|error| AdminError::Failed(error.to_string()))?;
+    let view = core.cluster.view();
+    let density = Density::sample(&core.store, view.current.as_ref(), core.me)
+        .map_err(|error| AdminError::Failed(error.to_string()))?;
+
+    let quorums = core.config.quorums();
+    let write_quorum = quorums.write_of(target.replicas).get();
+    let mut warnings = Vec::from_iter(too_few(&target, write_quorum));
+    warnings.extend(survival::report(core, &next).warnings);
+    let allows_absence = core.metadata.allows_absent_members();
+    if !gives_up_join {
+        warnings.extend(down(&before, &target, &live, allows_absence));
+    }
+    warnings.extend(postponed(&target, request));
+    if target.replicas != before.replicas {
+        warnings.extend(other_copies(&target, quorums));
+    }
+
+    let going = removed_by(request)?;
+    if !going.is_empty() && !gives_up_join {
+        let removed = &removals | &going;
+        warnings.extend(minority(&facts.current, &removed));
+
+        let ring = view.read_ring();
+        let acknowledged = core.smallest_write_quorum(ring).get();
+        warnings.extend(data_loss(ring, &removed, acknowledged, &density));
+    }
+
+    for warning in &mut warnings {
+        *warning = core.cluster.with_names(warning);
+    }
+    Ok(answer(&current, &next, &forecast, &density, warnings))
+}
+
+/// Returns the ring that the change of a [`preview`] leads to.
+pub(super) fn ring_after(
+    core: &DataPath,
+    request: &pb::PreviewChangeRequest,
+) -> Result<PartitionRing, AdminError> {
+    let change = change(core, request)?;
+    ring_of(&change.facts, &change.target)
+}
+
+fn ring_of(facts: &ClusterFacts, members: &RingMembers) -> Result<PartitionRing, AdminError> {
+    let ring = facts.ring_of(members);
+    ring.map_err(|error| AdminError::Failed(error.to_string()))
+}
+
+/// The members before and after a change, and the state of the cluster from which they follow.
+struct Change {
+    facts: ClusterFacts,
+    live: BTreeSet<NodeId>,
+    /// The nodes whose removal was requested earlier.
+    removals: BTreeSet<NodeId>,
+    gives_up_join: bool,
+    before: RingMembers,
+    target: RingMembers,
+}
+
+fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change, AdminError> {
     let wait = || AdminError::Precondition("this node is waiting to join a cluster".to_owned());
     let (facts, live) = core
         .cluster
@@ -61,38 +134,14 @@ pub(super) fn preview(
         )
     };
 
-    let failed = |error: dynamokv_gossip::Error| AdminError::Failed(error.to_string());
-    let current = facts.ring_of(&before).map_err(failed)?;
-    let next = facts.ring_of(&target).map_err(failed)?;
-    let forecast =
-        Forecast::of(&current, &next).map_err(|error| AdminError::Failed(error.to_string()))?;
-    let view = core.cluster.view();
-    let density = Density::sample(&core.store, view.current.as_ref(), core.me)
-        .map_err(|error| AdminError::Failed(error.to_string()))?;
-
-    let quorums = core.config.quorums();
-    let write_quorum = quorums.write_of(target.replicas).get();
-    let mut warnings = warnings(&target, &forecast, write_quorum);
-    let allows_absence = core.metadata.allows_absent_members();
-    if !gives_up_join {
-        warnings.extend(down(&before, &target, &live, allows_absence));
-    }
-    warnings.extend(postponed(&target, request));
-    if target.replicas != before.replicas {
-        warnings.extend(other_copies(&target, quorums));
-    }
-
-    let going = removed_by(request)?;
-    if !going.is_empty() && !gives_up_join {
-        let removed = &removals | &going;
-        warnings.extend(minority(&facts.current, &removed));
-        warnings.extend(data_loss(view.read_ring(), &removed, &density));
-    }
-
-    for warning in &mut warnings {
-        *warning = core.cluster.with_names(warning);
-    }
-    Ok(answer(&current, &next, &forecast, &density, warnings))
+    Ok(Change {
+        facts,
+        live,
+        removals,
+        gives_up_join,
+        before,
+        target,
+    })
 }
 
 /// Returns whether a request only removes nodes whose join can still be taken back. The members
@@ -227,30 +276,16 @@ fn placed(member: Member, node: &pb::PlannedNode) -> Result<Member, AdminError> 
     Ok(member.with_weight(asked).with_zone(stands))
 }
 
-fn warnings(target: &RingMembers, forecast: &Forecast, write_quorum: usize) -> Vec<String> {
+/// Warns if there would be fewer members than W or N.
+fn too_few(target: &RingMembers, write_quorum: usize) -> Option<String> {
     let members = target.members.len();
     let wanted = target.replicas;
-    let mut warnings = Vec::new();
     if members < write_quorum {
-        warnings.push(format!(
+        return Some(format!(
             "{members} members cannot accept a write: W is {write_quorum}"
         ));
-    } else if members < wanted {
-        warnings.push(format!(
-            "{members} members cannot keep {wanted} copies of each key"
-        ));
     }
-
-    // With a single zone, several copies in it are expected.
-    let zones: BTreeSet<&Zone> = target.members.iter().map(|member| &member.zone).collect();
-    for (zone, partitions) in forecast.crowded.iter().filter(|_| zones.len() > 1) {
-        let crowded = partitions.len();
-        warnings.push(format!(
-            "zone {zone:?} would have several copies of {crowded} partitions",
-            zone = zone.as_str()
-        ));
-    }
-    warnings
+    (members < wanted).then(|| format!("{members} members cannot keep {wanted} copies of each key"))
 }
 
 /// Warns of the members that stay, and are down.
@@ -278,8 +313,14 @@ fn other_copies(target: &RingMembers, quorums: Quorums) -> Vec<String> {
     let members = target.members.len();
     let read = quorums.read_of(copies).get();
     let write = quorums.write_of(copies).get();
+
+    // Quorums that fit into each zone, and overlap there, are chosen for local speed.
+    let zones: BTreeSet<&Zone> = target.members.iter().map(|member| &member.zone).collect();
+    let are_local =
+        read.max(write) * zones.len() <= copies && (read + write - 1) * zones.len() >= copies;
+
     let mut warnings = Vec::new();
-    if read + write <= copies {
+    if read + write <= copies && !are_local {
         warnings.push(format!(
             "R is {read} and W is {write}: with {copies} copies, reads may miss acknowledged writes; \
              remove `read-quorum` and `write-quorum` from the settings of all nodes"
@@ -330,10 +371,16 @@ fn minority(current: &RingMembers, removed: &BTreeSet<NodeId>) -> Option<String>
     ))
 }
 
-/// Warns of the data that has all of its copies on the removed nodes, or most of them.
-fn data_loss(ring: &dyn Placement, removed: &BTreeSet<NodeId>, density: &Density) -> Vec<String> {
+/// Warns of the data that has all of its copies on the removed nodes, or as many as a write may
+/// have had when it was `acknowledged`.
+fn data_loss(
+    ring: &dyn Placement,
+    removed: &BTreeSet<NodeId>,
+    acknowledged: usize,
+    density: &Density,
+) -> Vec<String> {
     let mut without_copy = 0;
-    let mut without_majority = 0;
+    let mut without_quorum = 0;
     for id in ring.partition_ids() {
         let owners = ring.owners_of(id);
         let gone = owners
@@ -342,8 +389,8 @@ fn data_loss(ring: &dyn Placement, removed: &BTreeSet<NodeId>, density: &Density
             .count();
         if gone == owners.len() {
             without_copy += 1;
-        } else if gone * 2 > owners.len() {
-            without_majority += 1;
+        } else if gone >= acknowledged.min(owners.len() / 2 + 1) {
+            without_quorum += 1;
         }
     }
 
@@ -359,11 +406,11 @@ fn data_loss(ring: &dyn Placement, removed: &BTreeSet<NodeId>, density: &Density
         let amount = amount(without_copy);
         warnings.push(format!("{amount} have no other copy: their data is lost"));
     }
-    if without_majority > 0 {
-        let amount = amount(without_majority);
+    if without_quorum > 0 {
+        let amount = amount(without_quorum);
         warnings.push(format!(
-            "{amount} keep a copy, but lose most of their replicas: their latest writes may be \
-             lost"
+            "{amount} keep a copy, but lose a write quorum of replicas: their latest writes may \
+             be lost"
         ));
     }
     warnings

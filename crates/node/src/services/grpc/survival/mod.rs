@@ -1,0 +1,99 @@
+//! Tells operators what the loss of each zone would cost the keyspaces of this cluster.
+
+mod rules;
+mod summary;
+
+use dynamokv_coordinator::quorum::survival::{Loss, Rule, Survival};
+use dynamokv_ring::{Placement, Zone};
+use dynamokv_rpc::pb;
+
+use self::rules::Group;
+use super::admin_format::count;
+use crate::requests::data_path::DataPath;
+
+/// Rules that are reported: the default quorums, linearizable keys, and eight others.
+const RULES_MAX: usize = 10;
+/// Names that are reported of the keyspaces with one rule, or of the zones in one sentence.
+const NAMES_MAX: usize = 3;
+
+/// What the loss of one zone costs.
+struct ZoneLoss<'a> {
+    zone: &'a Zone,
+    stops_admin_commands: bool,
+    /// The affected partitions of each [`Group`].
+    losses: Vec<Loss<u32>>,
+}
+
+/// Returns the report on a ring. It is empty if there is one zone, whose loss costs everything.
+pub(super) fn report(core: &DataPath, ring: &dyn Placement) -> pb::SurvivalResponse {
+    let mut response = pb::SurvivalResponse::default();
+    let survival = Survival::of(ring);
+    if survival.zones().len() < 2 {
+        return response;
+    }
+
+    let keyspaces = core.keyspaces.table();
+    let groups = rules::groups(&keyspaces, core.config.quorums(), ring.replicas_wanted());
+    let (shown, omitted) = groups.split_at(groups.len().min(RULES_MAX));
+    let judge = |zone| ZoneLoss {
+        zone,
+        stops_admin_commands: survival.stops_admin_commands(zone),
+        losses: Vec::from_iter(
+            shown
+                .iter()
+                .map(|group| survival.total_loss(zone, group.rule)),
+        ),
+    };
+    let zones: Vec<ZoneLoss> = survival.zones().map(judge).collect();
+
+    response.zones = zones.iter().map(|zone| zone_message(zone, shown)).collect();
+    response.summary = summary::paragraphs(&zones, shown, omitted, ring.partitions());
+    response
+        .warnings
+        .extend(warning(&survival, ring.partitions()));
+    response
+}
+
+/// Warns if a zone has a majority of some partition. Operators expect a majority to outlast a zone,
+/// whereas a smaller quorum is their own choice.
+fn warning(survival: &Survival, partitions: u32) -> Option<String> {
+    let with_majority = |zone| survival.total_loss(zone, Rule::Linearizable).loses_writes;
+    let zones = Vec::from_iter(survival.zones().filter(|zone| with_majority(zone) > 0));
+    let at_risk: u32 = zones.iter().map(|zone| with_majority(zone)).sum();
+
+    (at_risk > 0).then(|| {
+        format!(
+            "{at_risk} of {partitions} partitions have most of their replicas in zone {}, so even \
+             linearizable and strict writes can be lost with one zone; use 4 replicas in two zones \
+             of at least 2 nodes each, or at least 3 replicas in three equal zones",
+            summary::listed(zones.iter().map(|zone| zone.as_str()), "or")
+        )
+    })
+}
+
+fn zone_message(zone: &ZoneLoss, groups: &[Group]) -> pb::ZoneLoss {
+    let rules = groups.iter().zip(&zone.losses);
+
+    let mut message = pb::ZoneLoss::default();
+    message.zone = zone.zone.as_str().to_owned();
+    message.stops_admin_commands = zone.stops_admin_commands;
+    message.rules = rules
+        .map(|(group, loss)| rule_message(group, loss))
+        .collect();
+    message
+}
+
+fn rule_message(group: &Group, loss: &Loss<u32>) -> pb::RuleLoss {
+    let names = group.keyspaces.iter().take(NAMES_MAX);
+
+    let mut message = pb::RuleLoss::default();
+    message.rule = rules::describe(group.rule);
+    message.keyspaces = names.map(|name| (*name).to_owned()).collect();
+    message.keyspace_count = count(group.keyspaces.len());
+    message.stops_reads = loss.stops_reads;
+    message.degrades_reads = loss.degrades_reads;
+    message.stops_writes = loss.stops_writes;
+    message.loses_writes = loss.loses_writes;
+    message.loses_hinted_writes = loss.loses_hinted_writes;
+    message
+}
