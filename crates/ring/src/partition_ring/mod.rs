@@ -70,9 +70,8 @@ use rendezvous::RendezvousNode;
 ///
 /// [`next`](Self::next) avoids this trade-off: its peak is 1.01, and joins and leaves are at 1.00
 /// at all sizes. In return, its table depends on the previous one. [`TokenRing`](crate::TokenRing)
-/// with 128 tokens a node moves the least and has peaks of 1.06 to 1.30. Choose at least 10
-/// partitions for each node that the cluster will ever have, since their number is fixed when the
-/// cluster is created.
+/// with 128 tokens a node moves the least and has peaks of 1.06 to 1.30. The number of partitions is
+/// fixed when the cluster is created. With N = 3, 256 are enough for 100 nodes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PartitionRing {
     /// log2 of the number of partitions.

@@ -83,3 +83,19 @@ fn equal_partitions_are_balanced_better_than_random_tokens() {
         0.0
     );
 }
+
+#[test]
+fn the_default_partitions_balance_up_to_100_nodes() {
+    for (zones, replicas) in [(1, 3), (3, 3), (2, 4), (3, 6)] {
+        for nodes in (6..=100).filter(|nodes| nodes % zones == 0) {
+            let member = |at: u64| {
+                Member::new(NodeId(nodes * 1_000 + at)).with_zone((at % zones).to_string())
+            };
+            let ring = PartitionRing::new(256, replicas, (0..nodes).map(member)).unwrap();
+
+            // At 99 nodes, a fair share is 7.76 partitions, and a node may get 9.
+            let peak = Balance::of(&ring).peak();
+            assert!(peak < 1.161, "{nodes} nodes in {zones} zones: {peak}");
+        }
+    }
+}
