@@ -41,14 +41,14 @@ struct Observed {
 pub(crate) struct Period {
     /// The views that the healthy nodes have had.
     pub(crate) views: Vec<Arc<View>>,
+    /// The views that any node has had.
+    pub(crate) all_views: Vec<Arc<View>>,
     /// For each healthy node, the healthy ones with which it could talk both ways, and itself.
     pub(crate) reached: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The nodes that, at any time, ran without being able to tell what they have.
     pub(crate) refusing: BTreeSet<NodeId>,
     /// The nodes that have run at any time.
     pub(crate) running: BTreeSet<NodeId>,
-    /// Whether any node has seen an open membership change.
-    pub(crate) has_change: bool,
 }
 
 impl Conditions {
@@ -110,14 +110,14 @@ impl Conditions {
 
         let mut healthy = Vec::new();
         let mut views = Vec::new();
-        let mut has_change = false;
+        let mut all_views = Vec::new();
         let mut running = BTreeSet::new();
         let mut refusing = BTreeSet::new();
         for (place, node) in &self.nodes {
             let recent = node.views.iter().filter(|(_, seen)| *seen >= from);
             let ids = recent.clone().map(|(view, _)| view.me);
             running.extend(ids.clone());
-            has_change |= recent.clone().any(|(view, _)| view.next.is_some());
+            all_views.extend(recent.clone().map(|(view, _)| Arc::clone(view)));
 
             if is_over(node.sick) {
                 healthy.extend(node.id.map(|id| (*place, id)));
@@ -140,12 +140,17 @@ impl Conditions {
             reached: reached.collect(),
             refusing,
             running,
-            has_change,
+            all_views,
         }
     }
 }
 
 impl Period {
+    /// Returns whether any node has seen an open membership change.
+    pub(crate) fn has_change(&self) -> bool {
+        self.all_views.iter().any(|view| view.next.is_some())
+    }
+
     /// Returns whether any member or link has had a fault.
     pub(crate) fn has_faults(&self) -> bool {
         let members = self.members();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv::coordinator::quorum::zones::ZoneQuorum;
 use dynamokv::rpc::pb::ItemKey;
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::{CausalContext, Dot};
@@ -14,6 +15,25 @@ use dynamokv::vclock::{CausalContext, Dot};
 pub struct Key(pub u32);
 
 impl Key {
+    /// The first key of the keyspace `local`.
+    pub(crate) const LOCAL: Self = Self(100_000);
+    /// The first key of the keyspace `each-zone`.
+    pub(crate) const EACH_ZONE: Self = Self(200_000);
+
+    /// Returns the named write quorum of its keyspace. With one, the read quorum is `local`.
+    pub(crate) fn write_quorum(self) -> Option<ZoneQuorum> {
+        if self >= Self::EACH_ZONE {
+            Some(ZoneQuorum::EachZone)
+        } else {
+            (self >= Self::LOCAL).then_some(ZoneQuorum::Local)
+        }
+    }
+
+    /// Returns the name of its keyspace.
+    pub(crate) fn keyspace(self) -> &'static str {
+        self.write_quorum().map_or("default", ZoneQuorum::as_str)
+    }
+
     /// The bytes that the key has in the cluster.
     pub fn bytes(self) -> Bytes {
         Bytes::from(self.to_string())
@@ -32,8 +52,8 @@ impl Key {
     /// None in fact: the name is short and good.
     pub fn object_key(self) -> Result<ObjectKey, dynamokv::storage::Error> {
         match self.request() {
-            (key, None) => ObjectKey::new("default", key),
-            (_, Some(item)) => ObjectKey::item("default", item.key, item.sort),
+            (key, None) => ObjectKey::new(self.keyspace(), key),
+            (_, Some(item)) => ObjectKey::item(self.keyspace(), item.key, item.sort),
         }
     }
 
@@ -158,9 +178,6 @@ pub struct Read {
     pub context: CausalContext,
 }
 
-/// N - 1, in all runs.
-const OTHER_OWNERS: usize = 2;
-
 /// `hint-age-max-s` of the runs in which deleted keys are forgotten.
 pub const HELD_FOR: Duration = Duration::from_secs(5);
 
@@ -196,6 +213,8 @@ pub struct History {
     by_key: BTreeMap<Key, Vec<WriteId>>,
     reads: Vec<Read>,
     unstable: Vec<Unstable>,
+    /// N, at first.
+    pub replicas: usize,
     /// When a membership change first went on without a node.
     pub left_behind_since: Option<Moment>,
     /// How long a deleted key is remembered at least; `None` for longer than the run.
@@ -212,11 +231,12 @@ pub struct History {
 }
 
 impl History {
-    /// Creates an empty history. `grace` is the grace time of tombstones, or `None` if it outlasts
-    /// the run.
+    /// Creates an empty history with N = 3. `grace` is the grace time of tombstones, or `None` if
+    /// it outlasts the run.
     pub fn remembering(grace: Option<Duration>) -> Self {
         Self {
             grace,
+            replicas: 3,
             ..Self::default()
         }
     }
@@ -345,7 +365,7 @@ impl History {
     /// write. The copy on a lost disk is missing until the cluster is at rest again.
     pub fn copies_owed(&self, write: &Write, now: Moment) -> usize {
         let owed = match self.grace {
-            Some(_) => write.quorum.size.min(OTHER_OWNERS),
+            Some(_) => write.quorum.size.min(self.replicas - 1),
             None => write.quorum.size,
         };
         owed - usize::from(!self.stable(now, now)).min(owed)

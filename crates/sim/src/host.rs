@@ -483,6 +483,9 @@ pub(crate) fn config(plan: &Plan, place: usize) -> NodeConfig {
     };
     config.partitions = plan.partitions();
     config.replicas = plan.replicas;
+    if let Some(sites) = plan.sites {
+        config.zone = sites.name_of(place).to_owned();
+    }
     config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
     config.exchange_interval_ms = EXCHANGE_INTERVAL_MS;
 

@@ -67,6 +67,16 @@ limits! {
     BackupWithoutMember: "reference/backup.md",
         "The backup records which members were missing.";
 
+    /// A read with `local` that had no local majority, or whose members were changing.
+    NoLocalMajority: "reference/keyspaces.md",
+        "That holds if both requests had a majority of that zone's replicas, and the members have \
+         not changed.";
+
+    /// The latency of a request with `local` whose zone has too few healthy replicas, or whose
+    /// members are changing.
+    RemoteFillsIn: "reference/keyspaces.md",
+        "Replicas of other zones fill in, and the read is not degraded.";
+
     // Writes
 
     /// A write without an answer, which need not last.

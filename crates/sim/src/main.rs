@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use dynamokv_sim::{EngineKind, Fault, Plan, Report, describe_counts, run, shrink, wire};
+use dynamokv_sim::{EngineKind, Fault, Plan, Report, Sites, describe_counts, run, shrink, wire};
 use parking_lot::Mutex;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -47,6 +47,9 @@ struct Options {
     /// Storage engine of the nodes. The seed chooses one by default.
     #[arg(long)]
     engine: Option<EngineKind>,
+    /// Spread the nodes over two or three sites. By default a fifth of the seeds do.
+    #[arg(long, num_args = 0..=1, default_missing_value = "true")]
+    sites: Option<bool>,
     /// Faults to add to those of the seed.
     #[arg(long, value_delimiter = ',')]
     with: Vec<Fault>,
@@ -73,9 +76,15 @@ struct Options {
 
 impl Options {
     fn plan(&self, seed: u64) -> Plan {
-        let mut plan = Plan::new(seed, self.operations)
-            .with(&self.with)
-            .without(&self.without);
+        let mut plan = Plan::new(seed, self.operations);
+        if self
+            .sites
+            .unwrap_or(!self.wire && Sites::are_chosen_by(seed))
+        {
+            plan = plan.in_sites(Sites::new(seed));
+        }
+
+        plan = plan.with(&self.with).without(&self.without);
         plan.engine = self.engine.unwrap_or(plan.engine);
         plan.clients = self.clients.unwrap_or(plan.clients).max(1);
         plan.keys = self.keys.unwrap_or(plan.keys).max(1);
@@ -99,6 +108,10 @@ impl Options {
 
 fn main() -> ExitCode {
     let mut options = Options::parse();
+    if options.wire && options.sites == Some(true) {
+        eprintln!("the network of --wire has no sites; leave out one of the two options");
+        return ExitCode::FAILURE;
+    }
     if options.fresh {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         options.seed = since.as_nanos() as u64 >> 10;

@@ -236,6 +236,7 @@ impl Nemesis {
                     .network(|network| network.weather().jitter = jitter);
             }
             Fault::Partition => self.partition(),
+            Fault::CutLink => self.cut_links(place, other),
             Fault::OneWayPartition => self.cut(&[place], &[other]),
             Fault::OneWayLoss => {
                 let loss = self.dice.within(300, 900) as u32;
@@ -421,6 +422,7 @@ impl Nemesis {
             | Fault::OneWayLoss
             | Fault::SplitChange
             | Fault::RivalOrders => network.mend(),
+            Fault::CutLink => network.mend_links(),
             Fault::SlowNode => network.hurry(),
             Fault::OneWayLinks => network.unblock_calls(),
             _ => {}
@@ -463,6 +465,14 @@ impl Nemesis {
         );
         self.cut(&here, &there);
         self.cut(&there, &here);
+    }
+
+    /// Cuts the site of `place` off from all others, or only from that of `other`.
+    fn cut_links(&mut self, place: usize, other: usize) {
+        let is_single = self.world.plan().are_apart(place, other) && self.dice.chance(300);
+        for far in (0..self.world.places()).filter(|far| !is_single || *far == other) {
+            self.world.network(|network| network.cut_link(place, far));
+        }
     }
 
     fn cut(&self, from: &[usize], to: &[usize]) {

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::dice::Dice;
+use crate::sites::Sites;
 
 /// An end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,6 +60,9 @@ pub struct Weather {
 pub struct Network {
     dice: Dice,
     weather: Weather,
+    sites: Option<Sites>,
+    /// The pairs of sites whose link is cut, in both orders.
+    cut_links: BTreeSet<(&'static str, &'static str)>,
     cut: BTreeSet<(Place, Place)>,
     /// The nodes that reach only each other, and clients.
     isolated: Vec<usize>,
@@ -78,11 +82,13 @@ pub struct Network {
 }
 
 impl Network {
-    /// A good network: every message arrives once, within a millisecond.
-    pub fn new(seed: u64) -> Self {
+    /// A good network: every message arrives once, within a millisecond inside a site.
+    pub fn new(seed: u64, sites: Option<Sites>) -> Self {
         Self {
             dice: Dice::new(seed, "network"),
             weather: Weather::default(),
+            sites,
+            cut_links: BTreeSet::new(),
             cut: BTreeSet::new(),
             isolated: Vec::new(),
             lossy: BTreeMap::new(),
@@ -141,7 +147,37 @@ impl Network {
         if self.is_slow(from) || self.is_slow(to) {
             journey += self.dice.duration(Duration::ZERO, SLOW);
         }
+        if let Some(sites) = self.sites.filter(|_| self.link(from, to).is_some()) {
+            journey += sites.round_trip / 2;
+        }
         journey
+    }
+
+    /// Returns the sites of two nodes, if they differ. A client is beside the node that it calls.
+    fn link(&self, from: Place, to: Place) -> Option<(&'static str, &'static str)> {
+        let (Some(sites), Place::Node(from), Place::Node(to)) = (self.sites, from, to) else {
+            return None;
+        };
+        sites
+            .are_apart(from, to)
+            .then(|| (sites.name_of(from), sites.name_of(to)))
+    }
+
+    /// Cuts the link between the sites of two places, if they are apart.
+    pub fn cut_link(&mut self, one: usize, other: usize) {
+        if let Some((here, there)) = self.link(Place::Node(one), Place::Node(other)) {
+            self.cut_links.extend([(here, there), (there, here)]);
+        }
+    }
+
+    /// Returns whether a link between sites is cut.
+    pub fn has_cut_link(&self) -> bool {
+        !self.cut_links.is_empty()
+    }
+
+    /// Mends all links between sites.
+    pub fn mend_links(&mut self) {
+        self.cut_links.clear();
     }
 
     /// Whether nothing gets from the one to the other.
@@ -152,6 +188,9 @@ impl Network {
             return true;
         }
         self.cut.contains(&(from, to))
+            || self
+                .link(from, to)
+                .is_some_and(|link| self.cut_links.contains(&link))
     }
 
     /// Cuts the nodes at these places off from all other nodes. Only the next call ends that.
@@ -274,6 +313,7 @@ impl Network {
     pub fn clear_up(&mut self) {
         self.weather = Weather::default();
         self.mend();
+        self.mend_links();
         self.hurry();
         self.go_on();
         self.unblock_calls();

@@ -11,6 +11,7 @@ use crate::dice::Dice;
 use crate::disk::EngineKind;
 use crate::history::Key;
 use crate::limits::Limit;
+use crate::sites::Sites;
 
 /// Something that goes wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
@@ -154,6 +155,8 @@ pub enum Fault {
     Cancel,
     /// Further clients keep maps that expire as a whole.
     KeyExpiry,
+    /// A site loses its link to another site, or to all others. Only in runs with sites.
+    CutLink,
 }
 
 impl Fault {
@@ -263,7 +266,10 @@ impl Fault {
 
     /// In so many of a thousand runs it is among the faults.
     fn frequency(self) -> u32 {
-        if self == Self::ManyPartitions {
+        if self == Self::CutLink {
+            // It comes with the sites.
+            0
+        } else if self == Self::ManyPartitions {
             // Takes some twenty times as long as another run.
             5
         } else if self == Self::AbsentMember {
@@ -327,6 +333,8 @@ pub struct Plan {
     pub nodes: usize,
     /// Places where further nodes may come.
     pub spare: usize,
+    /// The sites, if there are several. Set by [`in_sites`](Self::in_sites).
+    pub sites: Option<Sites>,
     /// The storage engine of the nodes.
     pub engine: EngineKind,
     /// N, at first.
@@ -411,6 +419,7 @@ impl Plan {
             seed,
             nodes,
             spare: 0,
+            sites: None,
             engine: if Dice::new(seed, "engine").chance(500) {
                 EngineKind::Log
             } else {
@@ -443,6 +452,20 @@ impl Plan {
         plan.without(&[])
     }
 
+    /// Spreads the cluster over sites, whose links are cut now and then.
+    #[must_use]
+    pub fn in_sites(mut self, sites: Sites) -> Self {
+        self.sites = Some(sites);
+        self.nodes = sites.nodes.iter().sum();
+        self.replicas = sites.replicas;
+
+        // Up to half of all faults are cuts.
+        let others = self.faults.values().sum();
+        let weight = Dice::new(self.seed, "cuts").within(1, others);
+        self.faults.insert(Fault::CutLink, weight);
+        self
+    }
+
     /// The same with further faults.
     #[must_use]
     pub fn with(mut self, faults: &[Fault]) -> Self {
@@ -461,7 +484,7 @@ impl Plan {
             .chain(&Fault::SETBACKS)
             .any(|fault| self.faults.contains_key(fault));
         self.spare = if self.has(Fault::LostJoiners) {
-            self.replicas
+            JOINERS_MAX
         } else if comes {
             SPARE_PLACES
         } else {
@@ -473,6 +496,26 @@ impl Plan {
     /// Whether a fault is part of the run.
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.contains_key(&fault)
+    }
+
+    /// Returns the default R and W, at first.
+    pub(crate) fn majority(&self) -> usize {
+        self.replicas / 2 + 1
+    }
+
+    /// Returns whether there are keyspaces with `local` and `each-zone`, which need a feature switch.
+    pub(crate) fn has_named_quorums(&self) -> bool {
+        self.sites.is_some() && !self.has(Fault::Upgrade)
+    }
+
+    /// Returns whether two places are in different sites.
+    pub(crate) fn are_apart(&self, one: usize, other: usize) -> bool {
+        self.sites.is_some_and(|sites| sites.are_apart(one, other))
+    }
+
+    /// Returns the round trip between sites, or zero.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.sites.map_or(Duration::ZERO, |sites| sites.round_trip)
     }
 
     /// Whether a majority of the owners has every strict write at all times.
@@ -581,8 +624,14 @@ impl Plan {
 
     /// The arguments that make this plan again from its seed.
     pub fn arguments(&self) -> String {
-        let whole = Self::new(self.seed, self.operations);
+        let mut whole = Self::new(self.seed, self.operations);
         let mut arguments = format!("--seed {} --operations {}", self.seed, self.operations);
+        if let Some(sites) = self.sites {
+            whole = whole.in_sites(sites);
+            arguments += " --sites";
+        } else if Sites::are_chosen_by(self.seed) {
+            arguments += " --sites false";
+        }
         if self.engine != whole.engine {
             arguments += &format!(" --engine {}", self.engine);
         }
@@ -610,11 +659,13 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let faults: Vec<String> = self.faults.keys().map(|fault| fault.name()).collect();
+        let sites = self.sites.map(|sites| format!(" ({sites})"));
         write!(
             f,
-            "seed {}: {} nodes on {}, {} partitions, {:?}; {} clients, {} operations, {} keys; faults: {}",
+            "seed {}: {} nodes{} on {}, {} partitions, {:?}; {} clients, {} operations, {} keys; faults: {}",
             self.seed,
             self.nodes,
+            sites.unwrap_or_default(),
             self.engine,
             self.partitions(),
             self.durability,
@@ -634,6 +685,7 @@ impl fmt::Display for Plan {
 /// partitions, and a restored one of five 4,915.
 const MANY_PARTITIONS: u32 = 16_384;
 const SPARE_PLACES: usize = 2;
+const JOINERS_MAX: usize = 3;
 const USUAL_ABSENCE: Duration = Duration::from_secs(15);
 /// The weight of a fault that the seed does not have: the mean of those that it has.
 const ADDED_WEIGHT: u64 = 5;

@@ -55,6 +55,7 @@ impl Record {
         clock: impl Fn() -> Duration + Send + Sync + 'static,
     ) -> Arc<Self> {
         let mut history = History::remembering(plan.grace);
+        history.replicas = plan.replicas;
         history.splits_requests = plan.has(Fault::Upgrade) || plan.has(Fault::ClockJump);
         Arc::new(Self {
             plan,

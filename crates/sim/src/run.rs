@@ -31,6 +31,7 @@ use crate::plan::{Fault, Plan};
 use crate::ranges::Ranges;
 use crate::record::Record;
 use crate::registers::{self, Registers};
+use crate::sites;
 use crate::watchers::Watchers;
 use crate::workload::Client;
 use crate::world::World;
@@ -166,7 +167,10 @@ pub(crate) async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
     for place in world.occupied() {
         world.start(place).map_err(|reason| vec![reason])?;
     }
-    await_rest(world, FORMING_MAX).await.map(|_| ())
+    await_rest(world, FORMING_MAX).await?;
+    sites::create_keyspaces(world)
+        .await
+        .map_err(|reason| vec![reason])
 }
 
 /// The safety phase: clients work while things go wrong.
@@ -230,7 +234,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
 
 pub(crate) fn client(world: &Arc<World>, number: u32) -> Client<Phone> {
     let phone = Phone::new(Arc::clone(world), number);
-    Client::new(world.record(), number, phone)
+    Client::new(world.record(), number, phone).in_world(world)
 }
 
 /// The liveness phase: no more faults; everything must come to rest, and every request be answered.
@@ -403,7 +407,8 @@ pub(crate) fn measure<T: Transport>(record: &Record, parts: &Parts<T>) {
 pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let plan = record.plan();
     let clients = plan.clients as u64 + u64::from(plan.has(Fault::AbsentMember));
-    let keys = u64::from(plan.keys) + u64::from(plan.heavy_key().is_some());
+    let keyspaces = if plan.has_named_quorums() { 3 } else { 1 };
+    let keys = keyspaces * u64::from(plan.keys) + u64::from(plan.heavy_key().is_some());
     let places = record.places() as u64;
     let counts = record.counts();
     let of = |what: &'static str, bound: u64| HighWater {

@@ -18,6 +18,8 @@ use crate::kv::{Kv, Unanswered};
 use crate::network::Place;
 use crate::plan::Fault;
 use crate::record::Record;
+use crate::sites;
+use crate::world::World;
 
 /// One client: works through its share of the operations, one at a time.
 pub struct Client<K> {
@@ -25,6 +27,8 @@ pub struct Client<K> {
     number: u32,
     dice: Dice,
     kv: K,
+    /// The world that judges its requests in [`sites`]. The path over gRPC has none.
+    world: Option<Arc<World>>,
     /// Whether it repeats its writes elsewhere under an idempotency key, as the client library
     /// does.
     repeats: bool,
@@ -67,11 +71,17 @@ impl<K: Kv> Client<K> {
             number,
             dice: Dice::new(record.plan().seed, &format!("client {number}")),
             kv,
+            world: None,
             repeats: record.plan().has(Fault::RepeatedRequests),
             is_alone: false,
             side: Vec::new(),
             held: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn in_world(mut self, world: &Arc<World>) -> Self {
+        self.world = Some(Arc::clone(world));
+        self
     }
 
     /// Lets it call only the nodes at these places, mostly with quorums that they have alone.
@@ -148,7 +158,11 @@ impl<K: Kv> Client<K> {
         } else {
             plan.keys
         };
-        Key(self.dice.below(keys.into()) as u32)
+        let Key(first) = match plan.has_named_quorums() {
+            true => FIRST_KEYS[self.dice.index(FIRST_KEYS.len())],
+            false => Key(0),
+        };
+        Key(first + self.dice.below(keys.into()) as u32)
     }
 
     fn place(&mut self) -> usize {
@@ -159,7 +173,7 @@ impl<K: Kv> Client<K> {
     }
 
     /// The quorum of a request, and whether the request says its size itself.
-    fn quorum(&mut self, least: usize) -> (Quorum, bool) {
+    fn quorum(&mut self, key: Key, least: usize) -> (Quorum, bool) {
         if !self.side.is_empty() && self.dice.chance(800) {
             // No disk is lost on this side, so one copy is enough.
             let size = self.dice.within(1, self.side.len() as u64) as usize;
@@ -168,9 +182,15 @@ impl<K: Kv> Client<K> {
         }
 
         let strict = self.dice.chance(400);
-        if self.dice.chance(500) {
-            return (Quorum { size: 2, strict }, false);
+        let (per_mille, size) = match key.write_quorum() {
+            // The history has the least size of a named quorum.
+            Some(_) => (850, 2),
+            None => (500, self.record.plan().majority()),
+        };
+        if self.dice.chance(per_mille) {
+            return (Quorum { size, strict }, false);
         }
+
         let replicas = self.record.plan().replicas as u64;
         let size = self.dice.within(least as u64, replicas) as usize;
         (Quorum { size, strict }, true)
@@ -254,7 +274,7 @@ impl<K: Kv> Client<K> {
     }
 
     async fn get(&mut self, key: Key, place: usize) {
-        let (quorum, said) = self.quorum(1);
+        let (quorum, said) = self.quorum(key, 1);
         let timeout = self.timeout();
         self.read(key, place, quorum, said, timeout).await;
     }
@@ -270,6 +290,7 @@ impl<K: Kv> Client<K> {
         let invoked = self.record.now();
         let (name, item) = key.request();
         let mut request = GetRequest {
+            keyspace: key.keyspace().to_owned(),
             key: name,
             item,
             r: said.then_some(quorum.size as u32),
@@ -278,6 +299,15 @@ impl<K: Kv> Client<K> {
             ..GetRequest::default()
         };
 
+        let in_sites = (!said).then_some(sites::Request {
+            key,
+            place,
+            began: invoked,
+            strict: quorum.strict,
+            is_patient: timeout_ms.is_none(),
+            write: None,
+        });
+
         let mut read = Vec::new();
         loop {
             let page = match self.kv.get(place, request.clone()).await {
@@ -285,6 +315,7 @@ impl<K: Kv> Client<K> {
                 Err(reason) => {
                     self.record.count("reads failed", 1);
                     self.note(format_args!("get {key} failed: {reason:?}"));
+                    self.judge(in_sites, Err(&reason));
                     return false;
                 }
             };
@@ -301,6 +332,7 @@ impl<K: Kv> Client<K> {
                 let size = if page.more { 0 } else { quorum.size };
                 let quorum = Quorum { size, ..quorum };
                 self.note_values(key, quorum, invoked, &read, &page.context);
+                self.judge(in_sites, Ok(&page.answers));
             } else {
                 // What came with an earlier page may have been replaced meanwhile.
                 self.hold(key, &page.context);
@@ -420,7 +452,7 @@ impl<K: Kv> Client<K> {
         } else {
             1
         };
-        let (quorum, said) = self.quorum(least);
+        let (quorum, said) = self.quorum(key, least);
         let timeout_ms = self.timeout();
         let now = self.record.now();
 
@@ -460,6 +492,7 @@ impl<K: Kv> Client<K> {
         let replied = match body.clone() {
             Some(value) => {
                 let request = PutRequest {
+                    keyspace: key.keyspace().to_owned(),
                     key: name,
                     item,
                     value,
@@ -476,10 +509,18 @@ impl<K: Kv> Client<K> {
                 let patience = patience.map_or(Duration::MAX, Duration::from_millis);
                 let reply = tokio::time::timeout(patience, self.kv.put(place, request));
                 let reply = reply.await.unwrap_or(Err(Unanswered::Silence));
-                reply.map(|reply| (reply.context, reply.values, reply.coordinator))
+                reply.map(|reply| {
+                    (
+                        reply.context,
+                        reply.values,
+                        reply.coordinator,
+                        reply.answers,
+                    )
+                })
             }
             None => {
                 let request = DeleteRequest {
+                    keyspace: key.keyspace().to_owned(),
                     key: name,
                     item,
                     context: token,
@@ -489,12 +530,12 @@ impl<K: Kv> Client<K> {
                     ..DeleteRequest::default()
                 };
                 let reply = self.kv.delete(place, request).await;
-                reply.map(|reply| (reply.context, Vec::new(), reply.coordinator))
+                reply.map(|reply| (reply.context, Vec::new(), reply.coordinator, reply.answers))
             }
         };
 
-        let outcome = match replied {
-            Ok((token, values, coordinator)) => {
+        let outcome = match &replied {
+            Ok((token, values, coordinator, _)) => {
                 if let Given::Bad(_) = given {
                     self.record.break_promise(Violation {
                         invariant: "bad_contexts_are_refused",
@@ -506,10 +547,10 @@ impl<K: Kv> Client<K> {
                 // concurrent delete.
                 let dot = if return_values && !values.is_empty() {
                     let read = Quorum { size: 1, ..quorum };
-                    self.note_values(key, read, invoked, &values, &token);
-                    own_value(&values, body.as_ref(), &coordinator)
+                    self.note_values(key, read, invoked, values, token);
+                    own_value(values, body.as_ref(), coordinator)
                 } else {
-                    let replied = self.hold(key, &token);
+                    let replied = self.hold(key, token);
                     new_dot(&context, &replied)
                 };
                 // The reply lacks the client's value if it is replaced already. Its dot is unknown
@@ -525,7 +566,29 @@ impl<K: Kv> Client<K> {
                 _ => WriteOutcome::Refused(status.message().to_owned()),
             },
         };
-        self.end(id, outcome)
+        let is_unknown = self.end(id, outcome);
+
+        let is_valid =
+            matches!(given, Given::Good(held) if body.is_some() || !held.token.is_empty());
+        let in_sites = (is_valid && !said).then_some(sites::Request {
+            key,
+            place,
+            began: now,
+            strict: quorum.strict,
+            is_patient: timeout_ms.is_none(),
+            write: Some(id),
+        });
+        self.judge(in_sites, replied.as_ref().map(|(.., answers)| &answers[..]));
+        is_unknown
+    }
+
+    /// The heavy key is left out: it has several pages, and refuses writes when it is full.
+    fn judge(&self, request: Option<sites::Request>, answers: sites::Answers<'_>) {
+        if let Some((world, request)) = self.world.as_ref().zip(request)
+            && world.plan().heavy_key() != Some(request.key)
+        {
+            sites::judge(world, request, answers);
+        }
     }
 
     fn end(&mut self, id: WriteId, outcome: WriteOutcome) -> bool {
@@ -587,6 +650,8 @@ const LARGE_PER_MILLE: u32 = 70;
 const BLIND_PER_MILLE: u32 = 200;
 /// So many of a thousand writes replace something even where nearly all are blind.
 const SEEING_PER_MILLE: u32 = 50;
+/// The keyspaces of a run with named quorums. Half of the requests go to `local`.
+const FIRST_KEYS: [Key; 4] = [Key(0), Key::LOCAL, Key::LOCAL, Key::EACH_ZONE];
 /// What a value begins with.
 const NUMBER_BYTES: u64 = 12;
 /// So many of a thousand reads end after the first page, if there are more.

@@ -30,6 +30,7 @@ use crate::record::Record;
 use crate::registers::Machines;
 use crate::rest;
 use crate::run::GAUGING;
+use crate::sites::LocalWrite;
 use crate::transport::Wires;
 
 /// Everything that one run is made of. One thread works on it; the locks are never waited for.
@@ -38,6 +39,7 @@ pub struct World {
     network: Mutex<Network>,
     hosts: Vec<Mutex<Host>>,
     conditions: Mutex<Conditions>,
+    pub(crate) local_writes: Mutex<Vec<LocalWrite>>,
     seeds: Mutex<Dice>,
     disks: Mutex<Dice>,
     peer_message_bytes_max: usize,
@@ -57,11 +59,12 @@ impl World {
         let seed = plan.seed;
         let began = Instant::now();
         let world = Arc::new(Self {
-            network: Mutex::new(Network::new(seed)),
+            network: Mutex::new(Network::new(seed, plan.sites)),
             hosts: (0..plan.places())
                 .map(|place| Mutex::new(Host::new(&plan, place)))
                 .collect(),
             conditions: Mutex::default(),
+            local_writes: Mutex::default(),
             seeds: Mutex::new(Dice::new(seed, "nodes")),
             disks: Mutex::new(Dice::new(seed, "disks")),
             peer_message_bytes_max: host::config(&plan, 0).peer_message_bytes_max(),
@@ -107,9 +110,9 @@ impl World {
         fate
     }
 
-    /// Notes the present faults, by which the calls of applications are judged.
+    /// Notes the present faults, by which the calls of applications and in sites are judged.
     pub(crate) fn observe(&self) {
-        if self.plan().has(Fault::Applications) {
+        if self.plan().has(Fault::Applications) || self.plan().sites.is_some() {
             self.conditions.lock().observe(self);
         }
     }

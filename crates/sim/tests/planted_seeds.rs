@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::ValueEnum;
 use dynamokv::storage::planted::{self, Bug};
-use dynamokv_sim::{EngineKind, Fault, Plan, run};
+use dynamokv_sim::{EngineKind, Fault, Plan, Sites, run};
 
 /// A run spends a fifth of its time in the system's allocator.
 #[global_allocator]
@@ -72,6 +72,12 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::PresentMemberSkipped, [1, 2, 4]),
     (Bug::WakeUpLost, [1, 2, 3]),
     (Bug::LaterWriteExpired, [1, 2, 3]),
+    (Bug::QuickestTakenForLocal, [1, 2, 3]),
+    (Bug::LoneLocalCopy, [1, 2, 3]),
+    (Bug::ForeignStandInCounted, [1, 2, 3]),
+    (Bug::OtherSourcesSkipped, [1, 2, 3]),
+    (Bug::SurvivalOverstated, [1, 2, 3]),
+    (Bug::StringKeepsTotal, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -85,8 +91,8 @@ const CAUGHT_ELSEWHERE: [Bug; 7] = [
     Bug::UnseenValuesIgnored,
 ];
 
-/// `left_behind.rs`, `aborts.rs` and `carts.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 20] = [
+/// `left_behind.rs`, `aborts.rs`, `carts.rs` and `sites.rs` in `fast/scripted` catch these.
+const CAUGHT_BY_SCRIPTS: [Bug; 21] = [
     Bug::MissedGainsCounted,
     Bug::LagNotTold,
     Bug::ChangeNotVotedOn,
@@ -107,6 +113,7 @@ const CAUGHT_BY_SCRIPTS: [Bug; 20] = [
     Bug::EarliestExpiryWins,
     Bug::ExtensionNotAwaited,
     Bug::ExpiredKeyKept,
+    Bug::LocalQuorumOverlooked,
 ];
 
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.
@@ -199,6 +206,12 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],
         Bug::LaterWriteExpired => &[Fault::KeyExpiry],
+        Bug::StringKeepsTotal => &[Fault::Crdts],
+        Bug::QuickestTakenForLocal
+        | Bug::LoneLocalCopy
+        | Bug::ForeignStandInCounted
+        | Bug::SurvivalOverstated => &[Fault::CutLink],
+        Bug::OtherSourcesSkipped => &[Fault::CutLink, Fault::NewPlace, Fault::FullDisk],
         Bug::WakeUpLost => &[Fault::Watches],
         Bug::TotalsByNode => &[Fault::Crdts, Fault::EmptiedDisk],
         Bug::AdditionSentTwice => &[Fault::Crdts, Fault::Partition, Fault::Loss],
@@ -259,6 +272,10 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::ExpiredTombstoneKept | Bug::ExpiryNotAwaited | Bug::LeaseEndedByClock
     ) {
         plan.grace = None;
+    }
+
+    if alone.contains(&Fault::CutLink) {
+        plan = plan.in_sites(Sites::new(seed));
     }
 
     if !alone.is_empty() {

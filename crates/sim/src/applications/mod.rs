@@ -257,7 +257,7 @@ fn judge(
     let with_lead = world.period_since(began.saturating_sub(available::HEALTHY_FOR));
     let excuse = excuse(&with_lead).map(|_| excuse(&call).unwrap_or(Limit::FaultJustEnded));
 
-    if call.has_change {
+    if call.has_change() {
         world.judges("available during a change", excuse);
     }
     if call.has_faults() {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Elements, Kind};
 
 use super::carts;
-use crate::history::{Moment, Quorum};
+use crate::history::{Key, Moment, Quorum};
 use crate::horizons::Horizon;
 
 /// A node that forwards a write waits at least this long before it asks a second owner.
@@ -20,6 +20,8 @@ pub(super) struct Object {
     pub(super) round: usize,
     pub(super) kind: Kind,
     pub(super) life: Life,
+    /// Whether it is in the keyspace `local`, whose quorums its sloppy calls use.
+    pub(super) is_local: bool,
 }
 
 /// What makes an object expire as a whole.
@@ -33,9 +35,15 @@ pub(super) enum Life {
 impl Object {
     pub(super) fn keyspace(self) -> &'static str {
         match self.life {
+            _ if self.is_local => Key::LOCAL.keyspace(),
             Life::ByKeyspace => carts::KEYSPACE,
             Life::Endless | Life::ByCalls => "",
         }
+    }
+
+    /// Returns whether it is a counter that also takes [strings](super::strings).
+    pub(super) fn has_strings(self) -> bool {
+        self.kind == Kind::Counter && self.round % 2 == 1
     }
 
     /// The names of the elements that it can have.
@@ -113,7 +121,7 @@ impl Call {
     /// Returns whether the call names an element, or has it in its range.
     pub(super) fn concerns(&self, name: &Bytes) -> bool {
         let (Action::List { from, .. } | Action::Delete { from }) = &self.action else {
-            return self.action.names().contains(&name);
+            return self.is_string() || self.action.names().contains(&name);
         };
 
         let next = self.response().and_then(|response| response.next.as_ref());
@@ -122,6 +130,10 @@ impl Call {
 
     pub(super) fn is_read(&self) -> bool {
         matches!(self.action, Action::Get(_) | Action::List { .. })
+    }
+
+    pub(super) fn is_string(&self) -> bool {
+        matches!(self.action, Action::Set { .. })
     }
 
     pub(super) fn is_remove(&self) -> bool {
@@ -135,10 +147,11 @@ impl Call {
         }
     }
 
-    /// The bytes of a put, which are the same in all its entries.
+    /// A string, or the bytes of a put, which are the same in all its entries.
     pub(super) fn bytes(&self) -> Option<&Bytes> {
         match &self.action {
             Action::Put { entries, .. } => entries.first().map(|entry| &entry.bytes),
+            Action::Set { bytes, .. } => Some(bytes),
             _ => None,
         }
     }

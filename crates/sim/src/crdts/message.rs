@@ -20,7 +20,7 @@ pub(super) fn operation_of(
     }
 
     let mut request = Request::new(object.keyspace(), object.to_string(), crdt.clone());
-    request.quorum = Some(call.quorum.size as u32);
+    request.quorum = (call.quorum.strict || !object.is_local).then_some(call.quorum.size as u32);
     if call.quorum.strict {
         request.mode = QuorumMode::Strict;
     }

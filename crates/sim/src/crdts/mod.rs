@@ -5,6 +5,7 @@ mod call;
 pub(crate) mod carts;
 mod message;
 mod oracle;
+mod strings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -167,9 +168,12 @@ impl Crdts {
             round: 0,
             kind,
             life: Life::Endless,
+            is_local: false,
         };
         while calls.entry(object).or_default().len() >= CALLS_AN_OBJECT {
             object.round += 1;
+            object.is_local =
+                self.record.plan().has_named_quorums() && !object.round.is_multiple_of(3);
         }
         object
     }
@@ -194,7 +198,7 @@ impl Crdts {
         }
     }
 
-    /// Returns an addition to `name`, or a put of `names`.
+    /// Returns a string, an addition to `name`, or a put of `names`.
     fn draw_write(
         &self,
         object: Object,
@@ -202,6 +206,14 @@ impl Crdts {
         names: Vec<Bytes>,
         dice: &mut Dice,
     ) -> Action {
+        if object.has_strings() {
+            let earlier = self.calls.lock().get(&object).map_or(0, Vec::len);
+            if earlier >= strings::ADDITIONS_MAX || dice.chance(400) {
+                self.record.count("strings set", 1);
+                return strings::draw_set(earlier, dice);
+            }
+        }
+
         if object.kind == Kind::Counter || name == "number" || name == "both" && dice.chance(700) {
             return self.draw_addition(object, name, dice);
         }
@@ -239,7 +251,7 @@ impl Crdts {
         let size = if !strict && is_one_safe && dice.chance(500) {
             1
         } else {
-            2
+            plan.majority()
         };
         Quorum { size, strict }
     }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Element, Kind};
 
 use super::call::{Call, Object};
+use super::strings;
 use crate::history::History;
 use crate::limits::Limit;
 
@@ -50,6 +51,8 @@ impl Oracle<'_> {
                 };
 
                 let shown = response.elements.iter().find(|shown| shown.name == name);
+                let parts = shown.filter(|_| object.has_strings()).map(strings::split);
+                let shown = parts.as_ref().or(shown);
                 case.check_number(shown.and_then(|shown| shown.number))
                     .and_then(|()| case.check_bytes(object.kind, shown))
                     .map_err(|wrong| {
@@ -198,9 +201,17 @@ impl Case<'_> {
         self.writes.iter().copied().filter(move |next| {
             !std::ptr::eq(*next, write)
                 && next.amount().is_none()
-                && next.may_have_seen(write)
+                && (next.may_have_seen(write) || self.may_hide(next, write))
                 && self.read.may_have_seen(next)
         })
+    }
+
+    /// Returns whether `next` is a remove that may have read a later string than the write. It then
+    /// takes the write unseen, as that string would have.
+    fn may_hide(&self, next: &Call, write: &Call) -> bool {
+        let mut strings = self.writes.iter().filter(|call| call.is_string());
+        next.is_remove()
+            && strings.any(|it| next.may_have_seen(it) && !self.is_older(it, write, CLOCK_STEP))
     }
 
     /// Returns whether a put, or a later one in its place, must still be there. A repeated put is
@@ -283,6 +294,7 @@ mod tests {
             round: 0,
             kind: Kind::Map,
             life: Life::Endless,
+            is_local: false,
         };
         oracle.check(map, &[writes, &[read]].concat()).is_ok()
     }

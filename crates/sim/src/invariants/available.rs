@@ -42,6 +42,23 @@ pub(crate) fn excuse_at(
     token: Token,
     needs: Needs,
 ) -> Option<Limit> {
+    let majority = |ring: &dyn Placement| ring.replicas_wanted() / 2 + 1;
+    excuse_with(period, node, token, needs, majority)
+}
+
+/// As [`excuse_at`], for any quorum. During a change, the greater one of the two rings counts.
+pub(crate) fn excuse_with(
+    period: &Period,
+    node: NodeId,
+    token: Token,
+    needs: Needs,
+    quorum_in: impl Fn(&dyn Placement) -> usize,
+) -> Option<Limit> {
+    let quorum = |view: &View| {
+        let next = view.next.as_ref().unwrap_or(&view.current);
+        quorum_in(&*view.current).max(quorum_in(&**next))
+    };
+
     let Some(reached) = period.reached.get(&node) else {
         return Some(Limit::TooFewNodes);
     };
@@ -98,12 +115,6 @@ pub(crate) fn excuse_anywhere(
         .or(Limit::ClientAttempts.when(sick.len() > sick_max || down.len() > DOWN_MAX))
 }
 
-/// Returns the default R and W, which is that of the greater N while N changes.
-fn quorum(view: &View) -> usize {
-    let next = view.next.as_ref().unwrap_or(&view.current);
-    view.current.replicas_wanted().max(next.replicas_wanted()) / 2 + 1
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -125,7 +136,7 @@ mod tests {
             reached: running.iter().map(|id| (*id, running.clone())).collect(),
             refusing: BTreeSet::new(),
             running,
-            has_change: false,
+            all_views: Vec::new(),
         };
         (period, ranking[ranks[0]])
     }

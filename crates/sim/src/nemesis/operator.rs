@@ -267,10 +267,13 @@ impl Operator {
         }
     }
 
-    /// Gives a node another weight and zone.
+    /// Gives a node another weight, and another zone unless that is its site.
     pub(super) async fn give_place(&mut self, place: usize, dice: &mut Dice) {
         let weight = WEIGHTS[dice.index(WEIGHTS.len())];
-        let zone = ZONES[dice.index(ZONES.len())].to_owned();
+        let zone = match self.world.plan().sites {
+            Some(sites) => sites.name_of(place).to_owned(),
+            None => ZONES[dice.index(ZONES.len())].to_owned(),
+        };
         let Some(parts) = self.parts(place) else {
             return;
         };
@@ -330,8 +333,10 @@ impl Operator {
         let Some(gone) = self.world.host(place, |host| host.id) else {
             return false;
         };
+        // A copy has the zone of its original, so it runs in the same site.
+        let is_near = |free: &usize| !self.world.plan().are_apart(place, *free);
         let clone = match loss {
-            Loss::Cloned => match self.free_place(dice) {
+            Loss::Cloned => match self.free_place(dice).filter(is_near) {
                 Some(free) => Some((free, self.world.now() + dice.duration(SHORT, LONG * 3))),
                 None => return false,
             },
@@ -433,6 +438,7 @@ impl Operator {
     /// starts.
     fn restore_foreign(&self, place: usize, dice: &mut Dice) -> Option<usize> {
         let mut others = self.world.running();
+        others.retain(|other| !self.world.plan().are_apart(place, *other));
         // A process that stands still makes no snapshot.
         others.retain(|other| self.parts(*other).is_some());
         let other = dice.pick(&others).copied()?;

@@ -182,7 +182,8 @@ impl Leases {
         ttl: Duration,
     ) -> bool {
         let cluster = caller.cluster;
-        let mut by = cluster.record.now() + ttl + SOON;
+        let soon = SOON + cluster.record.plan().round_trip();
+        let mut by = cluster.record.now() + ttl + soon;
         // An owner whose clock has jumped leaves grants to another one. It counts their ttl from
         // its first refusal, and other wrong clocks may keep requests from it until then.
         let have_jumped = cluster.record.plan().has(Fault::ClockJump);
@@ -198,13 +199,13 @@ impl Leases {
                 }
                 Err(Answer::Refused(_)) if may_be_unseen => {
                     cluster.record.count("leases timed from a refusal", 1);
-                    by = cluster.record.now() + ttl + SOON;
+                    by = cluster.record.now() + ttl + soon;
                     may_be_unseen = false;
                 }
                 // The client's own second attempt has come first.
                 Err(Answer::Final(Reason::Settled)) => {}
                 Err(answer) if asked > by => {
-                    let story = format!("at rest, a rival is {answer:?} {SOON:?} after the end");
+                    let story = format!("at rest, a rival is {answer:?} {soon:?} after the end");
                     cluster.broken(NAME, &name(key), &story);
                     return false;
                 }

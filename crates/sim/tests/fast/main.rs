@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use dynamokv_sim::{EngineKind, Fault, Plan, Report, run};
+use dynamokv_sim::{EngineKind, Fault, Plan, Report, Sites, run};
 
 /// A run spends a fifth of its time in the system's allocator.
 #[global_allocator]
@@ -45,7 +45,11 @@ fn trace_in_new_thread(plan: Plan) -> Report {
 fn the_same_seed_is_the_same_run_to_the_last_event() {
     let mut digests = BTreeSet::new();
     for seed in 1..=20 {
-        let plan = Plan::new(seed, OPERATIONS);
+        let mut plan = Plan::new(seed, OPERATIONS);
+        if Sites::are_chosen_by(seed) {
+            plan = plan.in_sites(Sites::new(seed));
+        }
+
         let one = trace_in_new_thread(plan.clone());
         let other = trace_in_new_thread(plan.clone());
 
@@ -105,6 +109,30 @@ fn calls_of_applications_are_judged_during_faults() {
             count("attempts that arrived late") > 0,
             fault == Fault::HeldConnections
         );
+    }
+}
+
+#[test]
+fn requests_in_sites_are_judged_while_links_are_cut() {
+    let sites = Sites {
+        nodes: &[3, 3],
+        replicas: 4,
+        round_trip: Duration::from_millis(80),
+    };
+    let mut plan = plan_with(1, &[]).in_sites(sites);
+    plan.clients = 2;
+    let report = run_checked(plan);
+
+    for checker in [
+        "each_site_serves during a cut",
+        "each_zone_has_its_copies",
+        "local_reads_see_local_writes",
+        "local_requests_stay_local",
+        "safe_writes_are_elsewhere",
+        "unstopped_requests_succeed",
+    ] {
+        let judged = count(&report, &format!("checker {checker}: judged"));
+        assert!(judged > 0, "{checker}");
     }
 }
 

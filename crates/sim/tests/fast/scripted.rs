@@ -18,6 +18,7 @@ mod carts;
 mod fifty_nodes;
 mod left_behind;
 mod one_member_away;
+mod sites;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -193,6 +194,10 @@ impl Cluster {
     }
 
     async fn set(&self, name: &str, value: &str) {
+        self.set_through(0, name, value).await;
+    }
+
+    async fn set_through(&self, place: usize, name: &str, value: &str) {
         let change = SettingChange {
             name: name.to_owned(),
             value: Some(value.to_owned()),
@@ -201,7 +206,7 @@ impl Cluster {
             changes: vec![change],
             ..Default::default()
         };
-        let service = self.node(0).service();
+        let service = self.node(place).service();
         service.change_settings(request).await.unwrap();
     }
 

@@ -85,8 +85,13 @@ impl Carts {
 
         for round in (number..CARTS_MAX).step_by(CLIENTS) {
             let life = [Life::ByCalls, Life::ByKeyspace][dice.index(2)];
-            let kind = Kind::Map;
-            self.use_cart(Object { round, kind, life }, &mut dice).await;
+            let cart = Object {
+                round,
+                kind: Kind::Map,
+                life,
+                is_local: false,
+            };
+            self.use_cart(cart, &mut dice).await;
         }
     }
 

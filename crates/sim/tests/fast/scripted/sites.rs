@@ -1,0 +1,119 @@
+//! The loss of whole sites, and the repair of writes that only one site has.
+
+use std::time::Duration;
+
+use dynamokv::coordinator::quorum::survival::{Quorum, Rule, Survival};
+use dynamokv::coordinator::quorum::zones::ZoneQuorum;
+use dynamokv::coordinator::{GetRequest, Options, QuorumMode};
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::ring::Zone;
+use dynamokv::rpc::KvService;
+use dynamokv::storage::{Batch, Family, ObjectKey};
+use dynamokv_sim::Sites;
+use tokio::time::sleep;
+
+use super::{A_WHILE, Cluster, run};
+
+const LOCAL: &str = "create read-quorum=local write-quorum=local";
+
+impl Cluster {
+    async fn in_sites(nodes: &'static [usize], replicas: usize) -> (Self, Sites) {
+        let sites = Sites {
+            nodes,
+            replicas,
+            round_trip: Duration::from_millis(80),
+        };
+        (Self::start(Self::plan(0).in_sites(sites)).await, sites)
+    }
+
+    /// Checks that a node serves all that the loss of a zone is said not to stop.
+    async fn assert_claims(&self, place: usize, lost: &Zone, keyspace: &str, rule: Rule) {
+        let node = self.node(place);
+        let ring = node.view().current.clone();
+
+        for number in 0..8 {
+            let key = ObjectKey::new(keyspace, format!("{place}-{number}")).unwrap();
+            let loss = Survival::of(&*ring).loss(lost, ring.partition_of(key.token()), rule);
+            let what = format!("{key} without {lost}, {}", self.world.plan());
+
+            if !loss.stops_writes {
+                assert_eq!(self.try_put(place, &key).await.err(), None, "{what}");
+            }
+            if !loss.stops_reads {
+                let options = Options::default();
+                let read = node.service().get(GetRequest { key, options }).await;
+                assert_eq!(read.err(), None, "{what}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_each_layout_all_goes_on_that_the_loss_of_a_zone_is_said_not_to_stop() {
+    let sloppy = |quorum| Rule::Quorums {
+        read: quorum,
+        write: quorum,
+        mode: QuorumMode::Sloppy,
+    };
+
+    for (nodes, replicas) in Sites::LAYOUTS {
+        let (cluster, sites) = Cluster::in_sites(nodes, replicas).await;
+        cluster.set(&KeyspaceSettings::name_of("app"), LOCAL).await;
+        cluster.create_registers().await;
+        let rules = [
+            ("default", sloppy(Quorum::Copies(replicas / 2 + 1))),
+            ("app", sloppy(Quorum::Named(ZoneQuorum::Local))),
+            ("locks", Rule::Linearizable),
+        ];
+
+        for zone in sites.zones() {
+            let is_lost = |place: &usize| sites.name_of(*place) == zone.as_str();
+            let (lost, left): (Vec<_>, Vec<_>) =
+                cluster.world.running().into_iter().partition(is_lost);
+            cluster.world.network(|network| network.isolate(&lost));
+            sleep(A_WHILE).await;
+
+            for &place in &left {
+                for (keyspace, rule) in rules {
+                    cluster.assert_claims(place, &zone, keyspace, rule).await;
+                }
+            }
+            let ring = cluster.node(left[0]).view().current.clone();
+            if !Survival::of(&*ring).stops_admin_commands(&zone) {
+                let name = KeyspaceSettings::name_of(zone.as_str());
+                cluster.set_through(left[0], &name, LOCAL).await;
+            }
+
+            cluster.world.network(|network| network.isolate(&[]));
+            sleep(A_WHILE).await;
+        }
+    }
+}
+
+#[test]
+fn a_refill_waits_for_the_only_other_replica_that_has_a_local_write() {
+    async fn scenario() -> bool {
+        let (cluster, _) = Cluster::in_sites(&[2, 2], 4).await;
+        cluster.set(&KeyspaceSettings::name_of("app"), LOCAL).await;
+        let key = ObjectKey::new("app", "key").unwrap();
+        cluster.world.network(|network| network.cut_link(0, 2));
+        cluster.put(0, &key).await;
+
+        // Of the two nodes with the write, one is down and the other one has lost its copy.
+        cluster.kill(1);
+        let mut batch = Batch::new();
+        batch.delete(&Family::OBJECTS, key.encode());
+        cluster.node(0).store().engine().write(batch).unwrap();
+        cluster.plant_meta(0, "cluster/forgotten", b"all");
+        cluster.restart(0);
+
+        cluster.world.network(|network| network.mend_links());
+        sleep(A_WHILE).await;
+        let counts = cluster.read_copy(0, &key, cluster.fence(2)).await.is_ok();
+
+        cluster.world.start(1).unwrap();
+        cluster.rest().await;
+        !counts && cluster.record(0, &key).is_some()
+    }
+    check!(scenario, LocalQuorumOverlooked);
+}
