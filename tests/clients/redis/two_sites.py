@@ -123,7 +123,9 @@ class Launcher:
             "--no-control-socket",
             "two_sites_django",
         ]
-        return self._start(f"django-{zone}", command, f"{machine.host}:6379")
+        return self._start(
+            f"django-{zone}", command, f"{machine.host}:6379?socket_timeout=10"
+        )
 
     def express(self, zone: str, machine: Machine) -> Application:
         ports = f"--http-listen 127.0.0.1:0 --redis-listen {machine.host}:0"

@@ -91,7 +91,7 @@ async fn a_usual_database_with_siblings_is_refused_and_keeps_its_keys() {
     let mut redis = at(&nodes[0]).await;
     redis
         .check(
-            "SELECT default; SET a 1; SELECT 0; GET mine; SET a 1",
+            "SELECT default; APPEND a 1; SELECT 0; GET mine; SET a 1",
             "+OK; -ERR…default, which keeps siblings; +OK; -ERR…siblings; -ERR…siblings",
         )
         .await;

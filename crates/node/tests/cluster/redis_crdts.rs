@@ -247,7 +247,7 @@ async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     let mut redis = at(&nodes[0]).await;
     for sent in [
         "SET k 1 GET",
-        "EVAL x 1 k",
+        "EVAL return 1 k",
         "SETNX k 1",
         "SPOP k",
         "RENAME k l",
@@ -334,7 +334,7 @@ async fn each_type_expires_with_the_replies_of_redis() {
 
 #[tokio::test(start_paused = true)]
 async fn database_0_keeps_siblings_if_its_settings_say_so() {
-    let nodes = cluster_with(1, |_, config| {
+    let nodes = cluster_with(3, |_, config| {
         config.redis_listen = Some("127.0.0.1:0".to_owned());
         memory()
     })
