@@ -45,6 +45,8 @@ pub(crate) struct Defined {
     pub(crate) settings: Option<KeyspaceSettings>,
     /// The settings that [`KeyspaceSettings`] has no field for.
     pub(crate) added: AddedSettings,
+    /// Whether the write quorum is `local`, or once was. A site that is cut off goes on with it.
+    pub(crate) has_local_writes: bool,
     /// The version of its entry in the catalog.
     pub(crate) version: u64,
     /// Whether the keyspace has opened without some members, and keeps the incarnation before for

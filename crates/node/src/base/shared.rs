@@ -95,29 +95,23 @@ impl Base {
     /// Returns the smallest W with which a write in `ring` may have been acknowledged. Any
     /// N - W + 1 of its owners together have all such writes. O(keyspaces + members).
     ///
-    /// With several zones or fewer than N members it is at most 2, as for the quorum `local`. The
-    /// settings cannot rule that out: a keyspace may have had it until a moment ago, or be unknown
-    /// to this node.
-    ///
     /// A keyspace with W = 1 counts as 2. It accepts that a write is missed while one node is down,
     /// and must not make all other keyspaces wait for every owner.
     pub(crate) fn smallest_write_quorum(&self, ring: &dyn Placement) -> NonZeroUsize {
         const TWO: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1);
 
-        let of_nodes = self
-            .config
-            .quorums()
-            .acknowledged_of(ring.replicas_wanted());
-        let mut zones = ring.members().iter().map(|member| &member.zone);
-        let first = zones.next();
-        let has_zones = zones.any(|zone| Some(zone) != first);
+        // With fewer than N members, a quorum by name is a majority of those.
+        let owners = ring.members().len().min(ring.replicas_wanted());
+        let of_nodes = self.config.quorums().acknowledged_of(owners);
 
         let table = self.keyspaces.table();
-        let lacks_members = ring.members().len() < ring.replicas_wanted();
-        if !table.is_known || lacks_members || has_zones && !planted::is(Bug::LocalQuorumOverlooked)
-        {
+        let has_local_writes = has_several_zones(ring)
+            && table.by_name.values().any(|it| it.has_local_writes)
+            && !planted::is(Bug::LocalQuorumOverlooked);
+        if has_local_writes || !table.is_known {
             return of_nodes.min(TWO);
         }
+
         table
             .created()
             .filter_map(|(_, settings)| NonZeroUsize::try_from(settings.write_quorum?).ok())
@@ -152,4 +146,9 @@ impl Base {
         }
         outcome.map(|()| newest)
     }
+}
+
+pub(crate) fn has_several_zones(ring: &dyn Placement) -> bool {
+    let mut neighbours = ring.members().windows(2);
+    neighbours.any(|pair| pair[0].zone != pair[1].zone)
 }

@@ -320,6 +320,7 @@ async fn finish(
                 let opened = KeyspaceEntry {
                     settings: &settings.to_string(),
                     added: defined.added,
+                    has_local_writes: defined.has_local_writes,
                     keeps_late_keys,
                 };
                 Next {

@@ -116,6 +116,10 @@ async fn the_site_that_is_left_gives_all_that_it_has_and_names_the_gaps() {
     }
     assert!(began.elapsed() < ROUND_TRIP);
 
+    // In the other site, two owners and a stand-in make up the default W.
+    let backup = back_up(left, "default", Some(1)).await.unwrap();
+    assert_eq!(backup.gaps, [Gap::Outdated].into());
+
     // A single node has only some of the partitions.
     leave_only(&network, &[left]).await;
     for keyspace in ["near", "locks"] {

@@ -13,7 +13,7 @@ use dynamokv_testkit::{memory, setting_changes};
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Network, Node, SYNC_EVERY, members, put, site_of, start, until};
+use crate::cluster::{Network, Node, SYNC_EVERY, members, order, put, site_of, start, until};
 
 const KEYS: usize = 128;
 const VALUE_BYTES: usize = 4_000;
@@ -213,7 +213,16 @@ async fn a_near_owner_that_does_not_answer_blocks_neither_a_transfer_nor_a_refil
     sleep(20 * SECOND).await;
     timeout(SECOND, sites.settle()).await.unwrap();
 
-    // A write with two copies may be left on the near owner only.
+    // With a majority for W, the two far owners have every write.
+    until(async || sites.nodes[4].view().forgotten.is_empty()).await;
+
+    // A `local` write may be left on the near owner only, even after that setting has ended.
+    for quorum in ["write-quorum=local", "write-quorum=3"] {
+        order(&sites.nodes[0], "carts", quorum).await.unwrap();
+    }
+    empty_disk(&mut sites.nodes[4]).await;
+    sleep(20 * SECOND).await;
+    timeout(SECOND, sites.settle()).await.unwrap();
     assert!(!sites.nodes[4].view().forgotten.is_empty());
 }
 
@@ -239,6 +248,9 @@ async fn a_refill_gets_its_data_in_its_own_site() {
 async fn after_the_loss_of_a_node_or_site_an_heir_reads_all_owners_that_are_left() {
     for lost in [&[6][..], &[1, 3, 5]] {
         let mut sites = Sites::filled(&[1, 2, 3, 4, 5, 6], 4).await;
+        order(&sites.nodes[0], "carts", "write-quorum=local")
+            .await
+            .unwrap();
         let before = sites.nodes[0].view().current.clone();
         sites.diverge();
         sites.remove(lost).await;

@@ -305,6 +305,7 @@ fn defined_by(name: &str, entry: &Entry) -> Option<Defined> {
         keyspace: Keyspace::new(name).ok()?.in_incarnation(entry.rank),
         settings: settings_in(entry).filter(|settings| settings.dropped.is_none()),
         added: stored.added,
+        has_local_writes: stored.has_local_writes,
         version: entry.version,
         keeps_late_keys: stored.keeps_late_keys,
     })

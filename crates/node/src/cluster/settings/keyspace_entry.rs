@@ -13,6 +13,7 @@ use dynamokv_gossip::KeyspaceSettings;
 use crate::cluster::catalog::Entry;
 
 const LATE_KEYS: &str = " late-keys";
+const LOCAL_WRITES: &str = " local-writes";
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KeyspaceEntry<'a> {
@@ -20,6 +21,8 @@ pub(crate) struct KeyspaceEntry<'a> {
     pub(crate) settings: &'a str,
     /// They need the switch `format-9`.
     pub(crate) added: AddedSettings,
+    /// Whether the write quorum is `local`, or once was.
+    pub(crate) has_local_writes: bool,
     /// Needs the switch `absent-members`.
     pub(crate) keeps_late_keys: bool,
 }
@@ -28,8 +31,10 @@ impl<'a> KeyspaceEntry<'a> {
     pub(super) fn of(entry: &'a Entry) -> Option<Self> {
         let value = entry.value.as_deref()?;
         let unmarked = value.strip_suffix(LATE_KEYS);
+        let text = unmarked.unwrap_or(value);
+        let before_local = text.strip_suffix(LOCAL_WRITES);
 
-        let mut settings = unmarked.unwrap_or(value);
+        let mut settings = before_local.unwrap_or(text);
         let mut added = AddedSettings::default();
         while let Some((rest, word)) = settings.rsplit_once(' ')
             && added.apply(word) != Ok(false)
@@ -40,6 +45,7 @@ impl<'a> KeyspaceEntry<'a> {
         Some(Self {
             settings,
             added,
+            has_local_writes: before_local.is_some(),
             keeps_late_keys: unmarked.is_some(),
         })
     }
@@ -50,6 +56,9 @@ impl fmt::Display for KeyspaceEntry<'_> {
         f.write_str(self.settings)?;
         if !self.added.is_empty() {
             write!(f, " {}", self.added)?;
+        }
+        if self.has_local_writes {
+            f.write_str(LOCAL_WRITES)?;
         }
         f.write_str(if self.keeps_late_keys { LATE_KEYS } else { "" })
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_gossip::{ClusterSettings, Feature, Gossip, KeyspaceSettings};
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
@@ -214,6 +215,7 @@ fn next_keyspace(
     let next = value.as_deref().map(|settings| KeyspaceEntry {
         settings,
         added,
+        has_local_writes: stored.has_local_writes || added.write_quorum == Some(ZoneQuorum::Local),
         keeps_late_keys: stored.keeps_late_keys || replaces,
     });
     Ok(Some(Next {

@@ -11,7 +11,7 @@ use dynamokv_coordinator::{Membership, View};
 use dynamokv_ring::Placement;
 use dynamokv_storage::{Keyspace, ObjectKey};
 
-use crate::base::Base;
+use crate::base::{Base, has_several_zones};
 
 /// Numbers of owners with a whole copy of a partition.
 #[derive(Clone, Copy)]
@@ -41,9 +41,10 @@ impl ScanQuorums {
         });
 
         let mut needed = base.read_quorum(view).get();
-        let mut write_quorum = base.write_quorum().get();
+        let replicas = ring.replicas_wanted();
+        let mut write_quorum = base.config.quorums().acknowledged_of(replicas).get();
         for defined in wanted {
-            if defined.added.write_quorum == Some(ZoneQuorum::Local) {
+            if defined.has_local_writes {
                 let smallest = base.smallest_write_quorum(ring).get();
                 write_quorum = write_quorum.min(smallest);
                 needed = needed.max(covering(ring, smallest));
@@ -52,9 +53,10 @@ impl ScanQuorums {
             }
         }
 
-        let mut neighbours = ring.members().windows(2);
-        let covering = if neighbours.any(|pair| pair[0].zone != pair[1].zone) {
-            covering(ring, write_quorum)
+        // Half of the owners can make up any W with the stand-ins of their zone.
+        let owners = replicas.min(ring.members().len());
+        let covering = if has_several_zones(ring) {
+            covering(ring, write_quorum).max(majority(owners))
         } else {
             1
         };
@@ -77,7 +79,7 @@ impl ScanQuorums {
 /// The batches of one command go through nodes of all zones, and an overwrite must replace what
 /// any zone has acknowledged.
 ///
-/// Returns `None` while too few owners are live: a zone that is cut off uses the keyspace's own R.
+/// While too few owners can answer, all of those are asked. For a single one this returns `None`.
 pub(super) fn read_across_zones(base: &Base, key: &ObjectKey) -> Option<NonZeroU32> {
     let added = base.keyspaces.added(key.keyspace().as_str());
     if ![added.read_quorum, added.write_quorum].contains(&Some(ZoneQuorum::Local)) {
@@ -88,8 +90,10 @@ pub(super) fn read_across_zones(base: &Base, key: &ObjectKey) -> Option<NonZeroU
     let ring = view.read_ring();
     let needed = covering(ring, base.smallest_write_quorum(ring).get());
     let owners = ring.owners(key.token()).iter();
-    let live = owners.filter(|owner| view.live.contains(owner)).count();
-    NonZeroU32::new(needed as u32).filter(|_| live >= needed)
+    let answering = owners
+        .filter(|owner| view.live.contains(owner) && !base.cluster.is_recovering(**owner))
+        .count();
+    NonZeroU32::new(needed.min(answering) as u32).filter(|_| answering > 1)
 }
 
 /// W counts as at least 2, or one node that is down would stop all backups.

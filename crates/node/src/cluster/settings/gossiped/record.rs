@@ -118,6 +118,7 @@ fn apply(base: &Base, metadata: &Metadata, record: &ClusterSettings) {
             settings: Some(settings),
             added: AddedSettings::default(),
             version: 0,
+            has_local_writes: false,
             keeps_late_keys: false,
         })
     });
