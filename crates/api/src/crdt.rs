@@ -87,7 +87,8 @@ pub enum Action {
     /// Sets when the whole key expires. Counts 1 if the key exists; otherwise it changes nothing.
     Expire(Expiry),
     /// Replaces a counter by a string, and sets when the key expires. Counts 1 if it did. Of
-    /// concurrent strings the last one wins, with its expiry.
+    /// concurrent strings the last one wins, with its expiry. It is never repeated: a second
+    /// attempt would be a later string, and undo a delete that has seen the first.
     #[doc(hidden)]
     Set {
         /// The string. Additions count on from a decimal number.
@@ -210,13 +211,13 @@ impl Action {
 
     /// Returns whether the action may be sent again after an unknown outcome.
     pub fn is_repeatable(&self) -> bool {
-        !matches!(self, Self::Add { .. })
+        !matches!(self, Self::Add { .. } | Self::Set { .. })
     }
 
     /// Returns whether the action replaces what it reads, so that its attempts need a
     /// [deadline](Attempt::deadline_ms).
     pub fn has_deadline(&self) -> bool {
-        self.method().is_write() && self.is_repeatable()
+        self.method().is_write() && !matches!(self, Self::Add { .. })
     }
 
     /// Returns the elements that the action names.
@@ -286,6 +287,9 @@ impl Crdt {
                 "value: a member of a set has none; use a map"
             }
             (Some(Kind::Set | Kind::Map), Action::Set { .. }) => "kind: must be counter for `set`",
+            (_, Action::Set { .. }) if self.attempt.repeated => {
+                "repeated: `set` could take effect twice; read the key, or send a new request"
+            }
             (Some(Kind::Counter), Action::Put { .. }) => "value: a counter has none; add to it",
             (Some(Kind::Counter), _) if names.iter().any(|name| !name.is_empty()) => {
                 "name: a counter has no fields; leave it empty, or use a map"

@@ -204,7 +204,7 @@ impl Request {
     /// Returns whether it removes what it reads, and so needs a deadline in every keyspace.
     pub(crate) fn is_removal(&self) -> bool {
         match self {
-            Self::Crdt(request) => crdt::is_repeatable_write(request),
+            Self::Crdt(request) => crdt::needs_deadline(request),
             other => matches!(other, Self::DeleteRange(_) | Self::DeleteKey(_)),
         }
     }

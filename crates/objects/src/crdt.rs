@@ -13,6 +13,11 @@ use dynamokv_storage::{Error as StorageError, ItemRange, KEY_BYTES_MAX, ObjectKe
 
 use crate::TTL_MS_MAX;
 
+/// The sort key under which a counter with a string is exported; nothing is stored under it. Earlier
+/// programs drop the bytes of a counter, but keep those of an item that they do not know.
+#[doc(hidden)]
+pub const EXPORTED_STRING_SORT: &[u8] = b"\xffcrdt\x01b";
+
 /// A well-formed request for a counter, set or map.
 #[derive(Debug)]
 pub struct CrdtCall {
@@ -72,6 +77,10 @@ pub fn sort_key(kind: Kind, name: &[u8]) -> Bytes {
 
 /// Returns the type and the name of the element with this sort key; `None` for any other item.
 pub fn element_of(sort: &Bytes) -> Option<(Kind, Bytes)> {
+    if sort == EXPORTED_STRING_SORT {
+        return Some((Kind::Counter, Bytes::new()));
+    }
+
     let (first, name) = sort.strip_prefix(SORT_PREFIX)?.split_first()?;
     let kind = Kind::ALL.iter().find(|kind| letter(**kind) == *first)?;
     Some((*kind, sort.slice_ref(name)))

@@ -81,6 +81,9 @@ pub struct Facts {
     /// Whether it was created, and so has settings to update.
     #[prost(bool, tag = "16")]
     pub is_created: bool,
+    /// Whether it keeps siblings, and has a setting which shows that it is meant for Redis strings.
+    #[prost(bool, tag = "17")]
+    pub is_for_strings: bool,
 }
 
 /// A keyspace that exists.

@@ -123,7 +123,7 @@ impl<'a> Keyspace<'a> {
     ///
     /// After a stall no attempt at a write begins or goes on. One that may have been applied is
     /// settled instead: the store returns its answer, or promises that it never will be applied.
-    /// Counters, sets and maps cannot settle a write, and an addition to them is never repeated.
+    /// Counters, sets and maps cannot settle a write, and no addition or string is repeated.
     pub(crate) fn retry(&self, request: Request) -> impl Future<Output = Result<Response, Fault>> {
         self.resume(request, Instant::now(), None)
     }

@@ -132,3 +132,16 @@ async fn a_string_and_its_expiry_pass_through_files_and_backups() {
     .await;
     assert_eq!(export(&shell, "copy").await, session);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_imported_string_has_its_own_expiry_or_none() {
+    let endless = "{\"key\":\"s\",\"type\":\"counter\",\"value\":\"a\",\"expires_ms\":null}\n";
+    let expiring = r#"{"key":"s","type":"expiry","value":"","expires_ms":4102444800000}
+{"key":"s","type":"counter","value":"b","expires_ms":null}
+"#;
+    let (_node, shell) = start().await;
+    for rows in [endless, expiring, endless] {
+        import(&shell, "default", rows).await;
+        assert_eq!(export(&shell, "default").await, rows);
+    }
+}

@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::sync::Barrier;
 
+use crate::backups::run;
 use crate::program::{Dynamokv, exit};
 use crate::support::proxy::{Direction, Line, Proxy};
 use crate::support::{
@@ -444,8 +445,7 @@ async fn a_keyspace_with_siblings_gets_counters_sets_and_maps() {
         .await;
     scene.repeat(1_100, "'SADD', 's', i").await;
     scene.target.check("SELECT default", "+OK").await;
-    let commands =
-        "GET m; GET text; SET text new; HGETALL h; SCARD s; TTL s; INCR n; HINCRBY h a 1";
+    let commands = "GET m; GET text; HGETALL h; SCARD s; TTL s; INCR n; HINCRBY h a 1";
 
     let output = scene.import("redis://SOURCE -k default", 2).await;
     assert_says(&output, "key \"l\": lists and sorted sets need");
@@ -460,4 +460,22 @@ async fn a_keyspace_with_siblings_gets_counters_sets_and_maps() {
     scene.import("redis://SOURCE -k default", 0).await;
     scene.assert_same(commands).await;
     scene.assert_same("TTL h").await;
+    assert!(scene.shell.text(&["get", "text"]).await.contains("007"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_for_strings_gets_them_with_its_ttl() {
+    let mut scene = Scene::new(1, "").await;
+    let client = scene.nodes[0].client();
+    client.await_setting("format-9", Some("on")).await;
+    run(
+        &scene.shell,
+        "keyspace create app --non-exclusive-nx --ttl-max 590s",
+    )
+    .await;
+    scene.fill("SET text a; SET n 7; SETEX short 290 b").await;
+
+    scene.import("redis://SOURCE -k app", 0).await;
+    let sent = "SELECT app; TTL text; TTL n; TTL short; SET text b";
+    scene.target.check(sent, "+OK; :5…; :5…; :2…; +OK").await;
 }

@@ -1,7 +1,7 @@
 //! Prepares one request for a counter, set or map, and decides how it may be repeated.
 //!
-//! Invariant: an addition is sent again only after a failure that is certain to have had no effect.
-//! It takes no stream, where the failure of another call would leave its outcome unknown.
+//! Invariant: an addition or a string is sent again only after a failure that is certain to have had
+//! no effect. It takes no stream, where the failure of another call would leave its outcome unknown.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::Elements;
@@ -53,11 +53,16 @@ pub(crate) fn is_repeatable_write(request: &pb::CrdtRequest) -> bool {
     )
 }
 
+/// Returns whether the request replaces what it reads, so that it must not begin late.
+pub(crate) fn needs_deadline(request: &pb::CrdtRequest) -> bool {
+    is_repeatable_write(request) || matches!(request.action, Some(Action::Set(_)))
+}
+
 /// Returns whether ending an attempt early gains nothing: no other attempt follows an unanswered
-/// addition, and a write of several rounds would begin anew.
+/// addition or string, and a write of several rounds would begin anew.
 pub(crate) fn needs_long_attempts(request: &pb::CrdtRequest) -> bool {
     match &request.action {
-        Some(Action::Add(_)) => true,
+        Some(Action::Add(_) | Action::Set(_)) => true,
         Some(Action::Put(put)) => put.entries.len() > ROUND_ELEMENTS,
         Some(Action::Remove(remove)) => remove.names.len() > ROUND_ELEMENTS,
         _ => false,
@@ -69,10 +74,29 @@ pub(crate) fn bytes_of(request: &pb::CrdtRequest) -> usize {
     let of_entry = |entry: &pb::CrdtEntry| entry.name.len() + entry.value.len();
     let of_action = match &request.action {
         Some(Action::Put(put)) => put.entries.iter().map(of_entry).sum(),
+        Some(Action::Set(string)) => string.value.len(),
         Some(Action::Get(listed) | Action::Remove(listed)) => {
             listed.names.iter().map(Bytes::len).sum()
         }
         _ => 0,
     };
     request.key.len() + of_action
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_has_a_deadline_and_a_size_and_is_not_repeated() {
+        let mut string = pb::CrdtString::default();
+        string.value = "session".into();
+        let mut message = pb::CrdtRequest::default();
+        message.action = Some(Action::Set(string));
+
+        let mut request = Request::Crdt(message);
+        assert!(request.is_removal());
+        assert_eq!(request.bytes(), 7);
+        assert!(request.identity().is_none());
+    }
 }

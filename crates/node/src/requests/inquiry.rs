@@ -59,7 +59,8 @@ impl Gate {
 
         let doubted = |refusal| self.unless_outdated(refusal);
         let (settings, _) = core.keyspaces.admit(&keyspace).map_err(doubted)?;
-        let is_intended = first_use::may_keep_siblings(name, core.keyspaces.added(name));
+        let added = core.keyspaces.added(name);
+        let is_intended = first_use::may_keep_siblings(name, added);
         let keeps_siblings = !settings.linearizable && !settings.last_writer && is_intended;
         if !(keeps_siblings && inquiry.accepts_siblings) {
             programs::admit(core, &settings, &keyspace).map_err(doubted)?;
@@ -93,6 +94,7 @@ impl Gate {
             copies: self.copies_before_reply(name, &settings, keeps_siblings),
             keyspaces,
             keeps_siblings,
+            is_for_strings: keeps_siblings && first_use::shows_intent(added),
             is_non_atomic: settings.non_atomic,
             is_created: core.keyspaces.is_created(name),
         })

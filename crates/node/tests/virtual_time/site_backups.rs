@@ -16,12 +16,16 @@ use crate::site_registers::cluster;
 const KEYS: usize = 24;
 
 #[derive(Default)]
-struct Backup {
+pub(crate) struct Backup {
     records: Vec<Record>,
     gaps: BTreeSet<Gap>,
 }
 
-async fn back_up(through: &Node, keyspace: &str, r: Option<u32>) -> Result<Backup, Failure> {
+pub(crate) async fn back_up(
+    through: &Node,
+    keyspace: &str,
+    r: Option<u32>,
+) -> Result<Backup, Failure> {
     let mut request = ReadRecordsRequest {
         keyspaces: vec![keyspace.to_owned()],
         states: true,
@@ -46,7 +50,12 @@ async fn back_up(through: &Node, keyspace: &str, r: Option<u32>) -> Result<Backu
 }
 
 /// Returns the number of records that have failed.
-async fn restore(through: &Node, backup: &Backup, keyspace: &str, mode: RestoreMode) -> usize {
+pub(crate) async fn restore(
+    through: &Node,
+    backup: &Backup,
+    keyspace: &str,
+    mode: RestoreMode,
+) -> usize {
     let mut request = RestoreBatchRequest::default();
     request.records.clone_from(&backup.records);
     request.mode = mode.into();

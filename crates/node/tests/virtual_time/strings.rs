@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use dynamokv::api::crdt::{Action, Crdt, Elements, Expiry, Kind};
 use dynamokv::api::{Failure, Reason, Request, Store, Trusted};
+use dynamokv::rpc::RecordService;
+use dynamokv::rpc::pb::{ReadRecordsRequest, RestoreMode};
 use dynamokv::storage::ObjectKey;
 use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv_testkit::Redis;
@@ -12,6 +14,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Network, Node, ROUND_TRIP, members, order, site_of, until};
+use crate::site_backups::{back_up, restore};
 
 const SETTINGS: &str = "read-quorum=local write-quorum=local non-exclusive-nx non-atomic";
 
@@ -35,6 +38,21 @@ impl Sites {
             network,
             nodes,
         }
+    }
+
+    /// Creates a further keyspace, and returns a connection to it.
+    async fn create(&self, keyspace: &str, settings: &str) -> Redis {
+        until(async || order(&self.nodes[0], keyspace, settings).await.is_ok()).await;
+
+        let mut redis = self.network.redis(&self.nodes[0]).await;
+        redis.check(&format!("SELECT {keyspace}"), "+OK").await;
+        redis
+    }
+
+    /// Restores a backup of the keyspace `redis` into another one.
+    async fn copy_to(&self, keyspace: &str, mode: RestoreMode) {
+        let backup = back_up(&self.nodes[0], "redis", None).await.unwrap();
+        assert_eq!(restore(&self.nodes[0], &backup, keyspace, mode).await, 0);
     }
 
     /// Lets calls between the sites get no answer, once those in flight have arrived.
@@ -278,4 +296,97 @@ async fn a_new_key_takes_one_round_of_reads_and_a_known_one_no_further_read() {
         redis.check(&format!("INCR c{}", node.id()), ":2").await;
         assert!(network.reads.load(Relaxed) <= 4);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_expiry_of_an_earlier_string_does_not_take_a_later_one() {
+    let mut sites = Sites::open("").await;
+    sites.west.say("SET kept 1 EX 3; SET ended 1 EX 3").await;
+    sites.cut().await;
+    sites.west.say("SET kept 100; SET ended 100 EX 1").await;
+    sleep(Duration::from_secs(4)).await;
+    let sent = "INCR kept; INCR ended; EXPIRE ended 900";
+    sites.east.check(sent, ":1; :1; :1").await;
+
+    sites.agree("MGET kept ended", "*2 $3 101 $1 1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_in_doubt_is_not_repeated_after_a_delete() {
+    let sites = Sites::open("").await;
+    let mut saver = sites
+        .create("app", "read-quorum=local write-quorum=each-zone")
+        .await;
+    sites.cut().await;
+
+    let log_out = async {
+        sleep(ROUND_TRIP * 2).await;
+        let delete = Crdt::new(Kind::Counter, Action::Delete { from: "".into() });
+        let mut request = Request::new("app", "k", delete);
+        request.quorum = Some(2);
+        let deleted: Elements = sites.nodes[0]
+            .service()
+            .send(&Trusted, request)
+            .await
+            .unwrap();
+        assert_eq!(deleted.count, 1);
+    };
+    join(saver.check("SET k a", "-UNKNOWN…"), log_out).await;
+
+    saver.check("GET k", "$-1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn strings_are_restored_under_a_ttl_max() {
+    let mut sites = Sites::open("").await;
+    sites.west.check("SET k a EX 590", "+OK").await;
+
+    for (keyspace, mode) in [("a", RestoreMode::Merge), ("b", RestoreMode::Overwrite)] {
+        let mut copy = sites.create(keyspace, "ttl-max-s=900").await;
+        sites.copy_to(keyspace, mode).await;
+        copy.check("GET k; TTL k", "$1 a; :5…").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_leaves_the_last_string_its_own_expiry() {
+    let mut sites = Sites::open("").await;
+    let mut copy = sites.create("copy", SETTINGS).await;
+    sites
+        .west
+        .say("SET ends a; SET stays a EX 900; SET newer a")
+        .await;
+    sites.copy_to("copy", RestoreMode::Merge).await;
+
+    copy.say("SET newer c EX 290").await;
+    sleep(ROUND_TRIP).await;
+    sites
+        .west
+        .say("SET ends b EX 590; SET stays b; EXPIRE newer 900")
+        .await;
+    sites.copy_to("copy", RestoreMode::Merge).await;
+
+    let sent = "MGET ends stays newer; TTL ends; TTL stays; TTL newer";
+    copy.check(sent, "*3 $1 b $1 b $1 c; :5…; :-1; :2…").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_shows_earlier_programs_a_string_as_an_item() {
+    let mut sites = Sites::open("").await;
+    sites.west.check("SET k a", "+OK").await;
+
+    let mut request = ReadRecordsRequest::default();
+    let record = loop {
+        let service = sites.nodes[0].service();
+        let mut page = service
+            .read_records(&Trusted, request.clone())
+            .await
+            .unwrap();
+        match page.records.pop() {
+            Some(record) => break record,
+            None => request.cursor = page.next,
+        }
+        assert!(!request.cursor.is_empty());
+    };
+    assert_eq!(record.sort, &b"\xffcrdt\x01b"[..]);
 }

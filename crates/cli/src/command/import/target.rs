@@ -29,8 +29,10 @@ const TTL_MAX: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);
 pub(super) struct Target {
     keyspace: String,
     pub(super) value_bytes_max: usize,
-    /// Whether strings, sets and hashes become counters, sets and maps.
+    /// Whether integers, sets and hashes become counters, sets and maps.
     pub(super) keeps_siblings: bool,
+    /// Whether strings are stored as `SET` does with siblings, where a plain `get` cannot read them.
+    is_for_strings: bool,
     /// The time of the cluster shortly before `probed_at`, since the Unix epoch.
     time: Duration,
     probed_at: Instant,
@@ -63,6 +65,7 @@ impl Target {
             keyspace: keyspace.to_owned(),
             value_bytes_max: ROW_BYTES_MAX,
             keeps_siblings: true,
+            is_for_strings: facts.is_for_strings,
             time: Duration::from_millis(state.now_ms),
             probed_at: Instant::now(),
         })
@@ -95,6 +98,7 @@ impl Target {
             // A last-writer keyspace has no `SETRANGE`. Its nodes refuse what is too large.
             value_bytes_max: exceeded_limit(refusal).unwrap_or(ROW_BYTES_MAX),
             keeps_siblings: false,
+            is_for_strings: false,
             time: Duration::from_millis(end_ms.unsigned_abs().saturating_sub(PROBE_TTL_MS)),
             probed_at: Instant::now(),
         })
@@ -143,8 +147,9 @@ impl Target {
             Form::Whole {
                 body,
                 media_type: None,
-            } if self.keeps_siblings => {
-                let content_type = parse_number(&body).map(|_| NUMBER.to_owned());
+            } if self.is_for_strings => vec![element(sort_key(Kind::Counter, b""), body, None)],
+            Form::Whole { body, .. } if self.keeps_siblings && parse_number(&body).is_some() => {
+                let content_type = Some(NUMBER.to_owned());
                 vec![element(sort_key(Kind::Counter, b""), body, content_type)]
             }
             Form::Whole { body, media_type } => {

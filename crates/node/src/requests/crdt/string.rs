@@ -41,8 +41,7 @@ impl Run<'_> {
             .await?;
 
         for seen in self.read(Kind::Counter, &names, Purpose::Write).await? {
-            let is_own = self.attempt.repeated && seen.content.bytes.as_ref() == Some(&bytes);
-            if must_exist == Some(!seen.content.is_present()) && !is_own {
+            if must_exist == Some(!seen.content.is_present()) {
                 return Ok(());
             }
 
@@ -96,11 +95,12 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         let end = self.end_of_string(expiry)?;
         if matches!(expiry, Some(Expiry::At(_))) && end <= self.end_after(Duration::ZERO)? {
+            self.check_deadline()?;
             self.remove_seen(slice::from_ref(seen)).await?;
             return self.vacate().await;
         }
 
-        // A retry is a new pair of writes: a mark could disarm one of them without the other.
+        // A mark of the caller's attempt could disarm one of the two writes without the other.
         let mut string = self.replacement(seen, Some(bytes))?;
         string.idempotency_key = None;
         if planted::is(Bug::StringKeepsTotal) {

@@ -4,10 +4,12 @@
 //! decimal number, with the content type [`NUMBER`]. Writing that sets the counter, and so can be
 //! repeated.
 
+use bytes::Bytes;
 use dynamokv_api::Failure;
 use dynamokv_api::crdt::Kind;
-use dynamokv_objects::crdt::element_of;
+use dynamokv_objects::crdt::{EXPORTED_STRING_SORT, element_of, sort_key};
 use dynamokv_rpc::pb::RecordValue;
+use dynamokv_storage::crdt::records::string_time;
 use dynamokv_storage::crdt::{self, Content, NUMBER};
 use dynamokv_storage::{Error, State};
 
@@ -34,6 +36,42 @@ pub(super) fn values(state: &State) -> Result<Vec<RecordValue>, Error> {
         time_ms,
     });
     Ok(bytes.into_iter().chain(number).collect())
+}
+
+/// Returns the sort key under which an item with these values is exported.
+pub(super) fn exported_sort(stored: Bytes, values: &[RecordValue]) -> Bytes {
+    match is_counter(&stored) && has_bytes(values) {
+        true => Bytes::from_static(EXPORTED_STRING_SORT),
+        false => stored,
+    }
+}
+
+/// Reverses [`exported_sort`].
+pub(super) fn stored_sort(exported: Bytes) -> Bytes {
+    match exported == EXPORTED_STRING_SORT {
+        true => sort_key(Kind::Counter, b""),
+        false => exported,
+    }
+}
+
+fn is_counter(sort: &Bytes) -> bool {
+    matches!(element_of(sort), Some((Kind::Counter, _)))
+}
+
+fn has_bytes(values: &[RecordValue]) -> bool {
+    values.iter().any(|value| value.content_type.is_none())
+}
+
+impl Checked {
+    pub(super) fn is_string(&self) -> bool {
+        self.key.sort().is_some_and(is_counter)
+            && (has_bytes(&self.values) || self.state.as_deref().and_then(string_time).is_some())
+    }
+
+    /// Returns whether it is a string whose key has an end. `ttl-max` limits that, not the value.
+    pub(super) fn is_expiring_string(&self) -> bool {
+        self.stated_end_ms().is_some() && self.is_string()
+    }
 }
 
 /// Checks that the values of a record suit its type, and gives its numbers and strings no ttl.

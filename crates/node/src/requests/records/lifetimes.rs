@@ -8,17 +8,18 @@
 use std::collections::BTreeMap;
 
 use dynamokv_api::Failure;
-use dynamokv_coordinator::{Error, PutRequest, Terms};
+use dynamokv_coordinator::{Error, GetRequest, PutRequest, Terms};
 use dynamokv_rpc::pb::RecordValue;
-use dynamokv_storage::crdt::records::lifetime_in;
+use dynamokv_storage::crdt::records::{lifetime_in, string_time};
 use dynamokv_storage::crdt::{self, End, LIFETIME_SORT, Lifetime};
-use dynamokv_storage::{ObjectKey, State};
+use dynamokv_storage::{ObjectKey, State, join_states, lives_until};
 use dynamokv_vclock::{CausalContext, HybridTime};
 use futures_util::stream::{self, StreamExt};
 
 use super::RANGES_AT_ONCE;
 use super::steps::{Present, Step};
 use super::write::{Checked, Done, Mode, options};
+use crate::base::keyspaces;
 use crate::repair::expiry;
 use crate::requests::Gate;
 use crate::requests::crdt::admit_expiry;
@@ -76,10 +77,35 @@ pub(super) struct Change {
     time: Option<HybridTime>,
 }
 
+/// What becomes of the string of a record, whose key has another string or a number.
+enum Rivalry {
+    /// It replaces that, as of this time.
+    Wins {
+        string_ms: u64,
+    },
+    Loses,
+}
+
 impl Gate {
+    /// Gives a string that names no expiry the ttl of the import, or else that of its keyspace.
+    pub(super) fn complete_string(&self, record: &mut Checked, mode: Mode) {
+        let is_unstated = record.values.iter().any(|value| value.expires_ms.is_none());
+        if !record.is_string() || !is_unstated || record.stated_end_ms().is_some() {
+            return;
+        }
+
+        let sliding_ttl = self.core.metadata.crdt_ttl(record.key.keyspace());
+        let ttl = keyspaces::ttl_or_default(&record.settings, mode.ttl().or(sliding_ttl));
+        if let Some(ttl) = ttl.filter(|ttl| !ttl.is_zero()) {
+            let now_ms = self.core.clock.now_ms();
+            let end = End::At(now_ms.saturating_add(ttl.as_millis() as u64));
+            record.stated.get_or_insert_default().lifetime.end = end;
+        }
+    }
+
     /// Checks that the cluster and the keyspace allow the expiry that a record states.
     pub(super) fn check_expiry(&self, record: &Checked) -> Result<(), Failure> {
-        let Some(end_ms) = record.stated.and_then(|it| it.lifetime.expires_ms()) else {
+        let Some(end_ms) = record.stated_end_ms() else {
             return Ok(());
         };
         admit_expiry(&self.core)?;
@@ -138,14 +164,46 @@ impl Gate {
         let found = Dated::of(&present.state);
         let before = expiry::current(&core.clock, found.lifetime)?;
 
+        // Of two strings, the one that stays has its own end.
+        if let Some(rivalry) = self.rivalry(record, before, mode).await? {
+            let mut after = before;
+            let mut time = None;
+            if let Rivalry::Wins { string_ms } = rivalry {
+                let end_ms = record.stated_end_ms().or(self.sliding_end_ms(&key));
+                let kept = if mode.joins() {
+                    found.lifetime.at(string_ms)
+                } else {
+                    before
+                };
+                after = kept.ending(end_ms.map_or(End::Unset, End::At));
+                after.string_ms = string_ms.max(before.string_ms);
+
+                let changed_ms = stated.unwrap_or_default().changed_ms.max(string_ms);
+                time = Some(HybridTime::new(changed_ms, 0));
+            }
+
+            return Ok(Change {
+                key,
+                places: Vec::new(),
+                context: present.context,
+                before,
+                after,
+                end_if_written: after.end,
+                time,
+            });
+        }
+
         // An old end must not take what was written since the backup or the export.
         let shortens = stated.is_some_and(|stated| match mode {
             Mode::Merge => before.end == End::Unset,
             Mode::Import(_) => before.end == End::Unset || before.end > stated.lifetime.end,
             Mode::Fill { .. } | Mode::Overwrite { .. } => false,
         });
-        let keeps_end =
-            shortens && record.span.is_none() && !self.is_vacant(record, before).await?;
+        let needs_end = record.settings.ttl_max_s.is_some() && record.is_string();
+        let keeps_end = shortens
+            && !needs_end
+            && record.span.is_none()
+            && !self.is_vacant(record, before).await?;
         let stated = stated.filter(|_| !keeps_end);
         let saved = stated.unwrap_or_default();
         let saved_end = saved.lifetime.end;
@@ -172,10 +230,9 @@ impl Gate {
         };
 
         // The keyspace gives its ttl to a key whose records bring no end.
-        if let Some(ttl) = core.metadata.crdt_ttl(key.keyspace())
+        if let Some(extended_ms) = self.sliding_end_ms(&key)
             && !matches!((saved_end, end_if_written), (End::At(_), End::At(_)))
         {
-            let extended_ms = core.clock.now_ms().saturating_add(ttl.as_millis() as u64);
             end_if_written = End::At(extended_ms.max(before.expires_ms().unwrap_or(0)));
             after = match mode.joins() {
                 true => before,
@@ -193,6 +250,51 @@ impl Gate {
             end_if_written,
             time: is_merged.then(|| HybridTime::new(saved.changed_ms, 0)),
         })
+    }
+
+    /// Returns the end that `crdt-ttl` gives to a key which is written now.
+    fn sliding_end_ms(&self, key: &ObjectKey) -> Option<u64> {
+        let ttl = self.core.metadata.crdt_ttl(key.keyspace())?;
+        let now_ms = self.core.clock.now_ms();
+        Some(now_ms.saturating_add(ttl.as_millis() as u64))
+    }
+
+    /// Returns `None` unless the record has a string, and its key has a rival of that.
+    async fn rivalry(
+        &self,
+        record: &Checked,
+        lifetime: Lifetime,
+        mode: Mode,
+    ) -> Result<Option<Rivalry>, Error> {
+        if !record.is_string() || mode.expects_no_keys() {
+            return Ok(None);
+        }
+
+        let read = GetRequest {
+            key: record.key.clone(),
+            options: options(&record.settings, record.settings.read_quorum),
+        };
+        let present = self.read_present(vec![read]).await.pop().transpose()?;
+        let mut state = present.map_or_else(State::new, |present| present.state);
+
+        let Some(saved) = record.state.as_ref().filter(|_| mode.joins()) else {
+            let string_ms = self.core.clock.now_ms();
+            let has_rival = lives_until(&lifetime.hide(state)?) > 0;
+            return Ok(has_rival.then_some(Rivalry::Wins { string_ms }));
+        };
+
+        let own = string_time(saved);
+        if string_time(&state).is_none_or(|rival| Some(rival) == own) {
+            return Ok(None);
+        }
+
+        join_states(&mut state, saved);
+        Ok(Some(match string_time(&state) {
+            Some(last) if Some(last) == own => Rivalry::Wins {
+                string_ms: last.millis(),
+            },
+            _ => Rivalry::Loses,
+        }))
     }
 
     /// Writes the lifetimes that change. If that fails, so do the steps of the key.

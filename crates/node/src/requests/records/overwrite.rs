@@ -128,6 +128,10 @@ impl Gate {
             write.request.key = write.request.key.with_sort(sort.clone())?;
         }
         let admitted = self.admit_with(&core.cluster.view(), call, |settings| {
+            if record.is_expiring_string() {
+                settings.ttl_max_s = None;
+            }
+
             // The limits may have been lowered after the values of a backup were written.
             if record.is_of_backup {
                 settings.value_bytes_max = None;

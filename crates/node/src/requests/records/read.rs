@@ -377,6 +377,7 @@ impl Reading<'_> {
             _ => {
                 let noted = Dated::take(&mut record.values).unwrap_or_default();
                 record.values = shown(self.core, key, settings, noted.lifetime.hide(joined()?)?)?;
+                record.sort = super::elements::exported_sort(record.sort, &record.values);
             }
         }
         self.page.records.push(record);

@@ -70,11 +70,7 @@ impl Gate {
     }
 
     async fn plan(&self, steps: &mut [Step], mode: Mode) {
-        if mode
-            == (Mode::Fill {
-                is_continued: false,
-            })
-        {
+        if mode.expects_no_keys() {
             let keys = Vec::from_iter(steps.iter().map(|step| &step.record.key));
             return self.core.prefetch(keys).await;
         }

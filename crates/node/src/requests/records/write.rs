@@ -42,6 +42,10 @@ impl Mode {
         matches!(self, Self::Merge | Self::Fill { .. })
     }
 
+    pub(super) fn expects_no_keys(self) -> bool {
+        matches!(self, Self::Fill { is_continued } if !is_continued)
+    }
+
     pub(super) fn ttl(self) -> Option<Duration> {
         match self {
             Self::Import(ttl) => ttl,
@@ -82,6 +86,11 @@ pub(super) struct Checked {
 }
 
 impl Checked {
+    /// Returns the end that an element brings for its key.
+    pub(super) fn stated_end_ms(&self) -> Option<u64> {
+        self.stated?.lifetime.expires_ms()
+    }
+
     /// Returns whether it brings a value, and not only a delete.
     pub(super) fn is_live(&self) -> bool {
         !self.values.is_empty()
@@ -170,7 +179,7 @@ impl Gate {
         let name = Some(record.keyspace.as_str()).filter(|name| !name.is_empty());
         let mut key = ObjectKey::new(name.unwrap_or("default"), record.key)?;
         if !record.sort.is_empty() {
-            key = key.with_sort(record.sort)?;
+            key = key.with_sort(elements::stored_sort(record.sort))?;
         }
 
         let (mut settings, later) = core.keyspaces.admit(key.keyspace())?;
@@ -224,6 +233,7 @@ impl Gate {
 
         if is_element(&checked.key) && checked.is_live() {
             crdt::admit(core, &settings, checked.key.keyspace())?;
+            self.complete_string(&mut checked, mode);
             elements::check(core, &mut checked)?;
             self.check_expiry(&checked)?;
         }
@@ -264,10 +274,15 @@ impl Gate {
     /// Checks the state of a record. Only a merge keeps one that has no live value.
     fn check_join(&self, record: &mut Checked, mode: Mode) -> Result<(), Error> {
         record.values.clear();
+        let is_expiring_string = record.is_expiring_string();
         let Some(state) = record.state.take() else {
             return Ok(());
         };
+
         self.check_state(record, &state)?;
+        if !is_expiring_string {
+            self.check_ttl_max(record, lives_until(&state))?;
+        }
 
         let is_dead = match lives_until(&state) {
             u64::MAX => false,
@@ -307,7 +322,7 @@ impl Gate {
         } else if dynamokv_storage::next_expiry(state).is_some() && is_off(Feature::Expiry) {
             return Err(Error::ExpiryOff);
         }
-        self.check_ttl_max(record, lives_until(state))
+        Ok(())
     }
 
     pub(super) fn check_ttl_max(&self, record: &Checked, end_ms: u64) -> Result<(), Error> {

@@ -78,11 +78,30 @@ impl Lifetime {
         let remains = dated().filter_map(|(it, written)| it.overridden(written, string_ms));
         let least_start_ms = remains.max().unwrap_or(0);
 
-        let all = || {
+        let standing = || {
             dated()
                 .filter(|(it, written)| it.overridden(*written, string_ms).is_none())
                 .map(|(it, _)| it)
         };
+
+        // A writer that has missed the last string has seen an earlier one expire, not that one.
+        let informed = || standing().filter(|it| it.string_ms == string_ms);
+        let corrected = |mut it: Self| {
+            if it.string_ms < string_ms && it.start_ms > string_ms {
+                let of_string = Self::longest(informed, 0).at(it.start_ms);
+                it.start_ms = of_string.start_ms.clamp(string_ms, it.start_ms);
+            }
+            it
+        };
+
+        Self {
+            string_ms,
+            ..Self::longest(|| standing().map(corrected), least_start_ms)
+        }
+    }
+
+    /// Merges concurrent lifetimes, without regard to their strings.
+    fn longest<I: Iterator<Item = Self>>(all: impl Fn() -> I, least_start_ms: u64) -> Self {
         let last_start_ms = all().map(|it| it.start_ms).max().unwrap_or(0);
 
         // An extension beyond the last start shows that the key had not expired then.
@@ -101,7 +120,7 @@ impl Lifetime {
             start_ms,
             end: end.unwrap_or_default(),
             is_swept: all().any(|it| it.is_swept && it.start_ms >= start_ms),
-            string_ms,
+            string_ms: 0,
         }
     }
 

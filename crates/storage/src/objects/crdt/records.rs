@@ -37,6 +37,13 @@ pub fn has_additions(element: &State) -> bool {
     siblings(element).any(|sibling| Form::of(sibling) == Form::Totals)
 }
 
+/// Returns when the string of a counter was set; `None` if it has none.
+#[must_use]
+pub fn string_time(counter: &State) -> Option<HybridTime> {
+    let strings = siblings(counter).filter(|sibling| Form::of(sibling) == Form::Bytes);
+    strings.map(|string| string.time).max()
+}
+
 /// Returns when `element` was set to a number that may contain additions of `other`, which a join
 /// would count again. An export, for example, turns additions into such a number.
 ///
