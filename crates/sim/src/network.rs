@@ -175,6 +175,11 @@ impl Network {
         !self.cut_links.is_empty()
     }
 
+    /// Ends the distance between the sites.
+    pub(crate) fn join_sites(&mut self) {
+        self.sites = None;
+    }
+
     /// Mends all links between sites.
     pub fn mend_links(&mut self) {
         self.cut_links.clear();

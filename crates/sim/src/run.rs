@@ -364,6 +364,9 @@ pub(crate) async fn probe(
 /// Returns the number of leaked tasks. Gossip exchanges come and go, so the least of many samples
 /// counts.
 async fn tasks_left(world: &World) -> usize {
+    // Between far sites, some exchange is always under way.
+    world.network(|network| network.join_sites());
+
     let deadline = world.now() + ENDING_MAX;
     let mut least = usize::MAX;
     while least > 0 && world.now() < deadline {

@@ -75,9 +75,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::QuickestTakenForLocal, [1, 2, 3]),
     (Bug::LoneLocalCopy, [1, 2, 3]),
     (Bug::ForeignStandInCounted, [1, 2, 3]),
-    (Bug::OtherSourcesSkipped, [1, 2, 3]),
     (Bug::SurvivalOverstated, [1, 2, 3]),
-    (Bug::StringKeepsTotal, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -92,7 +90,7 @@ const CAUGHT_ELSEWHERE: [Bug; 7] = [
 ];
 
 /// `left_behind.rs`, `aborts.rs`, `carts.rs` and `sites.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 21] = [
+const CAUGHT_BY_SCRIPTS: [Bug; 23] = [
     Bug::MissedGainsCounted,
     Bug::LagNotTold,
     Bug::ChangeNotVotedOn,
@@ -114,6 +112,8 @@ const CAUGHT_BY_SCRIPTS: [Bug; 21] = [
     Bug::ExtensionNotAwaited,
     Bug::ExpiredKeyKept,
     Bug::LocalQuorumOverlooked,
+    Bug::OtherSourcesSkipped,
+    Bug::StringKeepsTotal,
 ];
 
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.
@@ -206,12 +206,10 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],
         Bug::LaterWriteExpired => &[Fault::KeyExpiry],
-        Bug::StringKeepsTotal => &[Fault::Crdts],
         Bug::QuickestTakenForLocal
         | Bug::LoneLocalCopy
         | Bug::ForeignStandInCounted
         | Bug::SurvivalOverstated => &[Fault::CutLink],
-        Bug::OtherSourcesSkipped => &[Fault::CutLink, Fault::NewPlace, Fault::FullDisk],
         Bug::WakeUpLost => &[Fault::Watches],
         Bug::TotalsByNode => &[Fault::Crdts, Fault::EmptiedDisk],
         Bug::AdditionSentTwice => &[Fault::Crdts, Fault::Partition, Fault::Loss],

@@ -19,26 +19,29 @@ pub struct Sites {
 }
 
 impl Sites {
-    /// The nodes of each site, and N, among which a seed chooses.
+    /// The nodes of each site, and N, among which a seed chooses. The cheapest come first.
     pub const LAYOUTS: [(&'static [usize], usize); 12] = [
         (&[2, 2], 3),
+        (&[2, 2], 4),
+        (&[2, 2, 1], 3),
         (&[3, 2], 3),
         (&[4, 1], 3),
-        (&[2, 2], 4),
         (&[3, 2], 4),
         (&[3, 3], 4),
-        (&[3, 3], 6),
-        (&[4, 3], 6),
-        (&[2, 2, 1], 3),
         (&[2, 2, 2], 3),
         (&[3, 2, 1], 4),
+        (&[3, 3], 6),
         (&[2, 2, 2], 6),
+        (&[4, 3], 6),
     ];
 
     /// Returns the sites of a seed.
     pub fn new(seed: u64) -> Self {
         let mut dice = Dice::new(seed, "sites");
-        let (nodes, replicas) = Self::LAYOUTS[dice.index(Self::LAYOUTS.len())];
+        // The cost of a run grows with the square of its nodes, so the large layouts are rarer.
+        let layouts = Self::LAYOUTS.len() / if dice.chance(500) { 2 } else { 1 };
+        let (nodes, replicas) = Self::LAYOUTS[dice.index(layouts)];
+
         let round_trip_ms = ROUND_TRIPS_MS[dice.index(ROUND_TRIPS_MS.len())];
         Self {
             nodes,

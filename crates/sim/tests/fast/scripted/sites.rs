@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use dynamokv::api::crdt::{Action, Crdt, Elements, Kind};
+use dynamokv::api::{Request, Store, Trusted};
 use dynamokv::coordinator::quorum::survival::{Quorum, Rule, Survival};
 use dynamokv::coordinator::quorum::zones::ZoneQuorum;
 use dynamokv::coordinator::{GetRequest, Options, QuorumMode};
@@ -12,7 +15,7 @@ use dynamokv::storage::{Batch, Family, ObjectKey};
 use dynamokv_sim::Sites;
 use tokio::time::sleep;
 
-use super::{A_WHILE, Cluster, run};
+use super::{A_WHILE, Cluster, moment_when, run};
 
 const LOCAL: &str = "create read-quorum=local write-quorum=local";
 
@@ -26,6 +29,19 @@ impl Cluster {
         (Self::start(Self::plan(0).in_sites(sites)).await, sites)
     }
 
+    /// Deletes from the disk without the node's knowledge, so that no repair follows.
+    fn lose_record(&self, place: usize, key: &ObjectKey) {
+        let mut batch = Batch::new();
+        batch.delete(&Family::OBJECTS, key.encode());
+        self.node(place).store().engine().write(batch).unwrap();
+    }
+
+    async fn use_counter(&self, place: usize, action: Action) -> Elements {
+        let request = Request::new("app", "visits", Crdt::new(Kind::Counter, action));
+        let service = self.node(place).service();
+        service.send(&Trusted, request).await.unwrap()
+    }
+
     /// Checks that a node serves all that the loss of a zone is said not to stop.
     async fn assert_claims(&self, place: usize, lost: &Zone, keyspace: &str, rule: Rule) {
         let node = self.node(place);
@@ -37,12 +53,13 @@ impl Cluster {
             let what = format!("{key} without {lost}, {}", self.world.plan());
 
             if !loss.stops_writes {
-                assert_eq!(self.try_put(place, &key).await.err(), None, "{what}");
+                let written = self.try_put(place, &key).await;
+                assert!(written.is_ok(), "{what}: {written:?}");
             }
             if !loss.stops_reads {
                 let options = Options::default();
                 let read = node.service().get(GetRequest { key, options }).await;
-                assert_eq!(read.err(), None, "{what}");
+                assert!(read.is_ok(), "{what}: {read:?}");
             }
         }
     }
@@ -101,9 +118,7 @@ fn a_refill_waits_for_the_only_other_replica_that_has_a_local_write() {
 
         // Of the two nodes with the write, one is down and the other one has lost its copy.
         cluster.kill(1);
-        let mut batch = Batch::new();
-        batch.delete(&Family::OBJECTS, key.encode());
-        cluster.node(0).store().engine().write(batch).unwrap();
+        cluster.lose_record(0, &key);
         cluster.plant_meta(0, "cluster/forgotten", b"all");
         cluster.restart(0);
 
@@ -116,4 +131,58 @@ fn a_refill_waits_for_the_only_other_replica_that_has_a_local_write() {
         !counts && cluster.record(0, &key).is_some()
     }
     check!(scenario, LocalQuorumOverlooked);
+}
+
+#[test]
+fn a_new_replica_gets_from_a_far_source_what_the_near_one_lacks() {
+    async fn scenario() -> bool {
+        let (cluster, _) = Cluster::in_sites(&[2, 2], 3).await;
+        let mut keys = cluster.put_keys(0, "app").await;
+        keys.retain(|key| cluster.record(3, key).is_none());
+        for key in &keys {
+            cluster.lose_record(2, key);
+        }
+
+        cluster.raise_weight(3).await;
+        moment_when(|| cluster.node(3).view().next_complete).await;
+
+        // For these keys, the node takes the place of a replica in the east.
+        let next = cluster.node(3).view().next.clone().unwrap();
+        let west = [2, 3].map(|place| cluster.node(place).id());
+        keys.retain(|key| west.iter().all(|id| next.owners(key.token()).contains(id)));
+        assert!(!keys.is_empty());
+        keys.iter().all(|key| cluster.record(3, key).is_some())
+    }
+    check!(scenario, OtherSourcesSkipped);
+}
+
+#[test]
+fn a_string_replaces_the_additions_that_its_site_has_seen_and_no_others() {
+    async fn scenario() -> bool {
+        let (cluster, _) = Cluster::in_sites(&[2, 2], 4).await;
+        cluster.set(&KeyspaceSettings::name_of("app"), LOCAL).await;
+        let add = |amount| Action::Add {
+            name: Bytes::new(),
+            amount,
+        };
+        cluster.use_counter(0, add(1)).await;
+        cluster.rest().await;
+
+        cluster.world.network(|network| network.cut_link(0, 2));
+        let set = Action::Set {
+            bytes: "100".into(),
+            expiry: None,
+            must_exist: None,
+        };
+        cluster.use_counter(2, set).await;
+        cluster.use_counter(0, add(10)).await;
+
+        cluster.world.network(|network| network.mend_links());
+        cluster.rest().await;
+        let read = cluster
+            .use_counter(0, Action::Get(vec![Bytes::new()]))
+            .await;
+        read.elements[0].number == Some(110)
+    }
+    check!(scenario, StringKeepsTotal);
 }
