@@ -86,7 +86,12 @@ impl Conditions {
             node.views.push((view, now));
         }
 
+        // A node that a change has left behind refuses reads of the partitions that it gains.
+        let is_behind = parts
+            .as_ref()
+            .is_some_and(|parts| world.last_views.lock().is_left_behind(&parts.view()));
         let is_ready = is_trusted
+            && !is_behind
             && world.host(place, |host| is_sound(host))
             && match node.ready {
                 Some(ready) => ready == start,

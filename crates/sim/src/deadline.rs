@@ -14,6 +14,12 @@ use crate::record::Record;
 /// Less than the timeout of a node, which therefore goes on reading after its sender has given up.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 pub(crate) const PATIENCE_MAX: Duration = Duration::from_millis(1_500);
+const ROUND_TRIPS_MAX: u32 = 10;
+
+/// Returns the longest time that the delete of a whole key spends between sites.
+pub(crate) fn travel_max(record: &Record) -> Duration {
+    ROUND_TRIPS_MAX * record.plan().round_trip()
+}
 
 /// The moment at which a sender gives an attempt up.
 #[derive(Debug, Clone, Copy)]
@@ -22,6 +28,11 @@ pub(crate) struct Deadline(Moment);
 impl Deadline {
     pub(crate) fn draw(record: &Record, dice: &mut Dice) -> Self {
         Self(record.now() + dice.duration(PATIENCE_MIN, PATIENCE_MAX))
+    }
+
+    /// Adds [`travel_max`].
+    pub(crate) fn across_sites(self, record: &Record) -> Self {
+        Self(self.0 + travel_max(record))
     }
 
     /// Sends the deadline in true time. If the node refuses that, sends it by the node's clock.

@@ -15,7 +15,7 @@ use dynamokv::storage::ItemRange;
 use tokio::time::sleep;
 use tonic::Code;
 
-use crate::deadline::Deadline;
+use crate::deadline::{Deadline, travel_max};
 use crate::dice::Dice;
 use crate::kv::{Kv, Unanswered};
 use crate::limits::Limit;
@@ -297,7 +297,10 @@ impl Ranges {
     /// A whole queue is at times deleted by its key.
     fn draw_delete(&mut self, at: usize, range: &ItemRange) -> pb::call::Operation {
         let dice = &mut self.dice;
-        let timeout_ms = dice.chance(500).then(|| dice.within(5, 100) as u32);
+        let travel_ms = travel_max(&self.world).as_millis() as u64;
+        let timeout_ms = dice
+            .chance(500)
+            .then(|| (travel_ms + dice.within(5, 100)) as u32);
         // While an owner is away, the read of a range then succeeds and the deletes fail.
         let w = dice
             .chance(400)
@@ -331,7 +334,7 @@ impl Ranges {
         operation: pb::call::Operation,
     ) -> Result<Bytes, Unanswered> {
         let world = &self.world;
-        let deadline = Deadline::draw(world, &mut self.dice);
+        let deadline = Deadline::draw(world, &mut self.dice).across_sites(world);
         let what = "delete of items".to_owned();
         let reply = deadline
             .send(world, &self.kv, place, what, operation.into())

@@ -72,7 +72,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::PresentMemberSkipped, [1, 2, 4]),
     (Bug::WakeUpLost, [1, 2, 3]),
     (Bug::LaterWriteExpired, [1, 2, 3]),
-    (Bug::QuickestTakenForLocal, [1, 2, 3]),
+    (Bug::QuickestTakenForLocal, [7, 8, 10]),
     (Bug::LoneLocalCopy, [1, 2, 3]),
     (Bug::ForeignStandInCounted, [1, 2, 3]),
     (Bug::SurvivalOverstated, [1, 2, 3]),
