@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use dynamokv::StopSignal;
 use dynamokv_rpc::pb::{
-    LeaveRequest, Member, PlannedNode, PreviewChangeRequest, RemoveRequest, SetPlaceRequest,
+    LeaveRequest, Member, NodeStatus, PlannedNode, PreviewChangeRequest, RemoveRequest,
+    SetPlaceRequest,
 };
 
 use super::outcome::{self, Leave, Outcome};
@@ -183,8 +184,14 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     let Some(mut ordered) = plan.confirm(request, &args.confirm, screen).await? else {
         return Ok(());
     };
-    let members = admin.ring(None).await?.shares.len();
-    ordered.postponed = members < args.replicas as usize;
+
+    // Nodes that are joining count, so that `--wait` waits for a site that was just started.
+    let members = admin.members().await?;
+    let counted = members
+        .iter()
+        .filter(|member| member.in_ring || member.live && member.status() == NodeStatus::Joining);
+    ordered.postponed = counted.count() < args.replicas as usize;
+
     let replicas = Some(args.replicas.to_string());
     order::change_setting(&admin, "replicas".to_owned(), replicas, CHECK_RING).await?;
     let look = async |admin: &Admin| outcome::of_replicas(admin, args.replicas).await;

@@ -133,7 +133,19 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let answer = transport
             .forward_with(owner, forwarded, terms, timeout)
             .await;
-        self.report_timed(owner, &answer, asked, deadline);
+
+        // A near owner may have waited for a zone that is cut off. Avoiding it would send `local`
+        // reads there, so a probe decides.
+        let may_wait_for_others = || {
+            let view = self.shared.membership.view();
+            view.shares_zone(owner) && self.crosses_zones(&view, request, terms)
+        };
+        if matches!(answer, Err(ReplicaError::Lost(_))) && may_wait_for_others() {
+            self.shared.membership.suspect(owner);
+        } else {
+            self.report_timed(owner, &answer, asked, deadline);
+        }
+
         if let Ok(Err(error)) = &answer
             && error.kind().retry() != Retry::Never
         {

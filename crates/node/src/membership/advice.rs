@@ -51,7 +51,8 @@ pub(crate) fn on_minority(gossip: &Gossip) -> Option<String> {
     let is_blocked = !members.keeps_majority_without(&down) && !awaited.is_empty();
     is_blocked.then(|| {
         format!(
-            "a change needs a majority of the members; start or remove {}",
+            "a change needs a majority of the members; start or reconnect {}, and remove only \
+             those that are permanently lost",
             awaited.join(", ")
         )
     })

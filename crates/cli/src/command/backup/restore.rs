@@ -101,6 +101,9 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
         return Err(error.with_hint(REPEAT));
     }
     Err(match outcome.account.rejected {
+        0 if outcome.lost == 0 => Error::Failed(
+            "the backup is incomplete; all that could be read of it is restored".to_owned(),
+        ),
         0 => Error::Failed("the records listed as lost could not be restored".to_owned())
             .with_hint("an earlier backup may have them: restore it with --backup NAME --keyspaces OLD=NEW, and copy them"),
         count => Error::Refused(format!("the cluster has refused {count} records"))
