@@ -54,9 +54,10 @@ impl ScanQuorums {
         }
 
         // Half of the owners can make up any W with the stand-ins of their zone.
-        let owners = replicas.min(ring.members().len());
+        let has_stand_ins = ring.members().len() > replicas;
+        let least = if has_stand_ins { majority(replicas) } else { 1 };
         let covering = if has_several_zones(ring) {
-            covering(ring, write_quorum).max(majority(owners))
+            covering(ring, write_quorum).max(least)
         } else {
             1
         };
