@@ -159,7 +159,7 @@ async fn catch_up(
     let promote = |group: Vec<PartitionId>| async move {
         registers.store.engine().check_room_for(claim)?;
         let losses = registers.acceptor.losses();
-        promotion::run(registers, view, &group, Quorum::OfVoters, losses).await
+        promotion::run(registers, view, &group, Quorum::OfVoters, losses, claim).await
     };
     for_each_group(groups(view, partitions), promote).await
 }

@@ -27,8 +27,6 @@ use crate::local::problems::redaction::KeyName;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITIONS_MAX: usize = 256;
 pub(super) const ROUNDS_AT_ONCE: usize = 16;
-/// Limit of the rounds of all groups together. Each holds the values of all owners in memory.
-pub(super) const REWRITES_MAX: usize = 64;
 const GROUPS_AT_ONCE: usize = 16;
 
 /// Splits ascending partitions into groups with the same owners, each small enough for one message.
@@ -197,8 +195,6 @@ impl<'a> Survey<'a> {
             if has_ended(registers, &key) {
                 return Ok(());
             }
-
-            let _permit = registers.rewrites.acquire().await;
             let written = Proposer::new(registers, &key, Instant::now() + TIMEOUT)
                 .rewrite()
                 .await;
