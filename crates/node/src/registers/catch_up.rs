@@ -10,6 +10,7 @@ use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::KEY_LEARNER;
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::Claim;
+use tokio::time::Instant;
 
 use super::electorate::sorted_owners;
 use super::survey::{Quorum, for_each_group, groups};
@@ -18,11 +19,16 @@ use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
 const RETRY: Duration = Duration::from_millis(500);
+/// A node with a full disk tries seldom, since each attempt also writes on the other owners.
+const RETRY_IF_FULL: Duration = Duration::from_secs(5);
 /// The subject of the problem that a failing catch-up reports.
 const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
+    // The standings of many partitions must not use up the room that deletes need.
+    let mut attempts = Attempts::new(Claim::Tombstone);
+
     loop {
         if let Err(error) = lost_votes::review(registers).await {
             worker.note(error);
@@ -30,9 +36,8 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
 
         let view = registers.cluster.view();
         if has_registers(registers) {
-            // The standings of many partitions must not use up the room that deletes need.
             let partitions = behind(registers, &view);
-            if let Err(error) = catch_up(registers, &view, partitions, Claim::Tombstone).await {
+            if let Err(error) = attempts.catch_up(registers, &view, partitions).await {
                 worker.note(enlist(registers).err().unwrap_or(error));
             }
         }
@@ -115,6 +120,7 @@ pub(crate) fn unusable(registers: &Registers, view: &View) -> Vec<PartitionId> {
 /// succeeds. A majority of the next ring then has all their registers. Owners that stay do this
 /// too, since a change that only removes owners has no new one to do it.
 pub(crate) async fn with_next_ring(registers: &Registers) {
+    let mut attempts = Attempts::new(Claim::Meta);
     while registers.keyspaces.has_linearizable() {
         let view = registers.cluster.view();
         let (current, Some(next)) = (view.current.as_ref(), view.next.as_deref()) else {
@@ -127,7 +133,7 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
         let changed: Vec<PartitionId> = changed.collect();
         let caught_up = async {
             salvage::run(registers, &view, &changed).await?;
-            catch_up(registers, &view, changed, Claim::Meta).await
+            attempts.catch_up(registers, &view, changed).await
         };
 
         match caught_up.await {
@@ -144,22 +150,49 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
     registers.problems.clear(Kind::Transfers, SUBJECT);
 }
 
-/// Catches up with some partitions, while the disk has room for `claim`.
-async fn catch_up(
-    registers: &Registers,
-    view: &Arc<View>,
-    partitions: Vec<PartitionId>,
+/// The attempts of one caller to catch up.
+struct Attempts {
+    /// An attempt goes on while the disk has room for this.
     claim: Claim,
-) -> Result<(), ReplicaError> {
-    if partitions.is_empty() {
-        return Ok(());
-    }
-    let _alone = registers.catching_up.lock().await;
+    failed_at: Option<Instant>,
+}
 
-    let promote = |group: Vec<PartitionId>| async move {
-        registers.store.engine().check_room_for(claim)?;
-        let losses = registers.acceptor.losses();
-        promotion::run(registers, view, &group, Quorum::OfVoters, losses, claim).await
-    };
-    for_each_group(groups(view, partitions), promote).await
+impl Attempts {
+    fn new(claim: Claim) -> Self {
+        Self {
+            claim,
+            failed_at: None,
+        }
+    }
+
+    async fn catch_up(
+        &mut self,
+        registers: &Registers,
+        view: &Arc<View>,
+        partitions: Vec<PartitionId>,
+    ) -> Result<(), ReplicaError> {
+        if partitions.is_empty() {
+            return Ok(());
+        }
+
+        let engine = registers.store.engine();
+        if self
+            .failed_at
+            .is_some_and(|at| at.elapsed() < RETRY_IF_FULL)
+        {
+            engine.check_room()?;
+        }
+
+        let _alone = registers.catching_up.lock().await;
+        let claim = self.claim;
+        let promote = |group: Vec<PartitionId>| async move {
+            engine.check_room_for(claim)?;
+            let losses = registers.acceptor.losses();
+            promotion::run(registers, view, &group, Quorum::OfVoters, losses).await
+        };
+
+        let result = for_each_group(groups(view, partitions), promote).await;
+        self.failed_at = result.is_err().then(Instant::now);
+        result
+    }
 }

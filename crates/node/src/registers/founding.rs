@@ -18,7 +18,6 @@ use std::sync::Arc;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{NodeId, PartitionId};
-use dynamokv_storage::Claim;
 
 use super::electorate::Electorate;
 use super::survey::{Quorum, for_each_group, groups};
@@ -60,15 +59,7 @@ pub(crate) async fn run(
     });
 
     let promote = |group: Vec<PartitionId>| async move {
-        promotion::run(
-            registers,
-            view,
-            &group,
-            Quorum::OfOwners,
-            losses,
-            Claim::Meta,
-        )
-        .await
+        promotion::run(registers, view, &group, Quorum::OfOwners, losses).await
     };
     for_each_group(groups, promote).await?;
     Ok(true)

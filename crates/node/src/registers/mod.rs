@@ -52,7 +52,7 @@ use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::Feature;
 use dynamokv_register::{Acceptor, Now};
 use quick_cache::sync::Cache;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::settings::Metadata;
@@ -79,8 +79,8 @@ pub(crate) struct Registers {
     salvaged: salvage::Salvaged,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
-    /// Held by the group of a catch-up that rewrites registers.
-    rewriting: Mutex<()>,
+    /// Limits the rounds of all surveys together.
+    rewrites: Semaphore,
 }
 deref_to_base!(Registers);
 
@@ -108,7 +108,7 @@ impl Registers {
             lists: lists::Lists::default(),
             salvaged: salvage::Salvaged::default(),
             catching_up: Mutex::default(),
-            rewriting: Mutex::default(),
+            rewrites: Semaphore::new(survey::REWRITES_MAX),
             base,
             metadata,
             pauses,

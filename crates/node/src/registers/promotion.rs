@@ -14,22 +14,21 @@ use std::sync::Arc;
 
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::PartitionId;
+use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{Claim, ObjectKey};
 
 use super::Registers;
 use super::electorate::epoch;
 use super::survey::{Quorum, Survey};
 
 /// Runs the steps of the module for partitions that have the same owners. The caller holds
-/// `catching_up`, and has read the acceptor's `losses`. Rewrites need room for `claim`.
+/// `catching_up`, and has read the acceptor's `losses`.
 pub(super) async fn run(
     registers: &Registers,
     view: &Arc<View>,
     group: &[PartitionId],
     quorum: Quorum,
     losses: u64,
-    claim: Claim,
 ) -> Result<(), ReplicaError> {
     let me = registers.me;
     let acceptor = &registers.acceptor;
@@ -54,19 +53,12 @@ pub(super) async fn run(
     let generations = survey.standings.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
     let mut after = None;
-    let mut turn = None;
     loop {
         let page = survey.page(after).await?;
         let differing = page.keys.iter().filter(|(_, slots)| !page.agree(slots));
-        let differing: Vec<_> = differing.map(|(key, _)| key.clone()).collect();
-
-        // Groups rewrite in turns. Together they would all find room, and then overfill the disk.
-        if turn.is_none() && !differing.is_empty() {
-            turn = Some(registers.rewriting.lock().await);
-            registers.store.engine().check_room_for(claim)?;
-        }
+        let differing = differing.map(|(key, _)| key.clone()).collect();
         if !planted::is(Bug::CatchUpSkipped) {
-            survey.rewrite(differing).await?;
+            survey.rewrite_until_full(differing).await?;
         }
 
         // No round can rewrite a register from before its keyspace was dropped or cleared. The

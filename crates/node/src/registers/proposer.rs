@@ -127,6 +127,8 @@ pub(super) struct Proposer<'a> {
     pub(super) answers: Vec<Answer>,
     /// Whether an owner has responded in that phase, even as a learner or with a higher ballot.
     has_response: bool,
+    /// Whether the acceptor of this node has failed in that phase.
+    has_failed_here: bool,
 }
 
 impl<'a> Proposer<'a> {
@@ -142,6 +144,7 @@ impl<'a> Proposer<'a> {
             pauses: 0,
             answers: Vec::new(),
             has_response: false,
+            has_failed_here: false,
         }
     }
 
@@ -312,6 +315,11 @@ impl<'a> Proposer<'a> {
                 return Ok(promise);
             }
 
+            // Further attempts would only write the value on the other owners again and again.
+            if self.has_failed_here {
+                self.electorate.registers.store.engine().check_room()?;
+            }
+
             // A client whose round this attempt has interrupted needs time for a whole new one. On
             // busy nodes that is longer than any pause, and the two would outbid each other in
             // turn.
@@ -403,6 +411,7 @@ impl<'a> Proposer<'a> {
             Answer { node, kind }
         };
         self.has_response = false;
+        self.has_failed_here = false;
         self.answers = electorate
             .owners
             .nodes()
@@ -469,7 +478,10 @@ impl<'a> Proposer<'a> {
                     self.has_response = true;
                     tally.add(node, response)
                 }
-                Err(error) => AnswerKind::Failed(error.to_string()),
+                Err(error) => {
+                    self.has_failed_here |= node == electorate.registers.me;
+                    AnswerKind::Failed(error.to_string())
+                }
             };
             if let Some(answer) = self.answers.iter_mut().find(|answer| answer.node == node) {
                 answer.kind = kind;

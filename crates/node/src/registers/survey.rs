@@ -14,7 +14,7 @@ use dynamokv_register::{Action, Listed, Response, Slot, Standing, Vote};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::ObjectKey;
 use futures_util::future::join_all;
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, Stream, StreamExt};
 use tokio::time::Instant;
 
 use super::Registers;
@@ -27,6 +27,8 @@ use crate::local::problems::redaction::KeyName;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITIONS_MAX: usize = 256;
 pub(super) const ROUNDS_AT_ONCE: usize = 16;
+/// Limit of the rounds of all groups together. Each holds the values of all owners in memory.
+pub(super) const REWRITES_MAX: usize = 64;
 const GROUPS_AT_ONCE: usize = 16;
 
 /// Splits ascending partitions into groups with the same owners, each small enough for one message.
@@ -189,19 +191,39 @@ impl<'a> Survey<'a> {
 
     /// Runs a round for each key. One that fails does not hold up the others.
     pub(super) async fn rewrite(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
+        let results: Vec<_> = self.rounds(keys).collect().await;
+        results.into_iter().collect()
+    }
+
+    /// As [`rewrite`](Self::rewrite), but gives up when a round fails on a full disk. The remaining
+    /// rounds would write on the other owners in vain.
+    pub(super) async fn rewrite_until_full(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
+        let mut rounds = self.rounds(keys);
+        let mut result = Ok(());
+        while let Some(written) = rounds.next().await {
+            if written.is_err() {
+                self.electorate.registers.store.engine().check_room()?;
+            }
+            result = result.and(written);
+        }
+        result
+    }
+
+    fn rounds(&self, keys: Vec<Bytes>) -> impl Stream<Item = Result<(), ReplicaError>> + Unpin {
         let registers = self.electorate.registers;
-        let rounds = stream::iter(keys).map(|key| async move {
+        let rounds = stream::iter(keys).map(move |key| async move {
             let key = ObjectKey::decode(&key)?;
             if has_ended(registers, &key) {
                 return Ok(());
             }
+
+            let _permit = registers.rewrites.acquire().await;
             let written = Proposer::new(registers, &key, Instant::now() + TIMEOUT)
                 .rewrite()
                 .await;
             written.map_err(|error| ReplicaError::Failed(format!("{}: {error}", KeyName(&key))))
         });
-        let results: Vec<_> = rounds.buffer_unordered(ROUNDS_AT_ONCE).collect().await;
-        results.into_iter().collect()
+        rounds.buffer_unordered(ROUNDS_AT_ONCE)
     }
 
     async fn ask(
