@@ -316,7 +316,10 @@ impl WritePlan {
             node: *owner,
             kind: AnswerKind::Down,
         });
-        let missed = zone.map(|zone| missed_zone(self.me, zone));
+        let missed = down()
+            .next()
+            .zip(zone)
+            .map(|(owner, zone)| missed_zone(*owner, zone));
         Err(QuorumError::Unavailable {
             needed,
             reachable,

@@ -134,11 +134,11 @@ pub(crate) fn owners_by_zone(
     tally(owners.filter_map(|owner| view.zone_of(owner)))
 }
 
-/// Returns the answer by which the coordinator `me` names a zone that has failed a write.
-pub(crate) fn missed_zone(me: NodeId, zone: &Zone) -> Answer {
+/// Returns the answer that names a zone which has failed a write, for an `owner` without a copy.
+pub(crate) fn missed_zone(owner: NodeId, zone: &Zone) -> Answer {
     let reason = format!("`each-zone` needs a majority of the replicas in zone `{zone}`");
     Answer {
-        node: me,
+        node: owner,
         kind: AnswerKind::Failed(reason),
     }
 }

@@ -121,7 +121,7 @@ pub const NEED_NON_ATOMIC: [&str; 4] = ["multi", "rename", "renamenx", "copy"];
 pub const FIRST_WRITE: &str = "write";
 
 /// Stands for any command that a keyspace with siblings does not serve.
-pub(crate) const NEEDS_AGREEMENT: &str = "command";
+pub const NEEDS_AGREEMENT: &str = "command";
 
 /// Returns the command by which an operator gives a keyspace that setting.
 fn non_atomic_command(keyspace: &str, is_unused: bool) -> String {

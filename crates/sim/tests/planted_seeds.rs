@@ -90,7 +90,7 @@ const CAUGHT_ELSEWHERE: [Bug; 7] = [
 ];
 
 /// `left_behind.rs`, `aborts.rs`, `carts.rs` and `sites.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 23] = [
+const CAUGHT_BY_SCRIPTS: [Bug; 24] = [
     Bug::MissedGainsCounted,
     Bug::LagNotTold,
     Bug::ChangeNotVotedOn,
@@ -114,6 +114,7 @@ const CAUGHT_BY_SCRIPTS: [Bug; 23] = [
     Bug::LocalQuorumOverlooked,
     Bug::OtherSourcesSkipped,
     Bug::StringKeepsTotal,
+    Bug::AnyHashAccepted,
 ];
 
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.

@@ -250,6 +250,8 @@ bugs! {
     SurvivalOverstated = "survival-overstated",
     /// A string of Redis replaces the bytes of a counter, but not its total.
     StringKeepsTotal = "string-keeps-total",
+    /// A node that is offered a state by its hash declines it if it has any state of the key.
+    AnyHashAccepted = "any-hash-accepted",
 }
 
 thread_local! {

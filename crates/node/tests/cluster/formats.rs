@@ -101,7 +101,8 @@ fn redis_inquiries() {
            6a 030a0161 = keyspaces: [{ name: "a"
            70 01       = keeps_siblings: true
            78 01       = is_non_atomic: true
-           8001 01     = is_created: true"#,
+           8001 01     = is_created: true
+           8801 01     = is_for_strings: true"#,
     );
 
     check_fields::<Description>(

@@ -304,6 +304,17 @@ async fn each_zone_counts_only_the_copies_inside_each_site() {
                 failure.kind == kind && failure.message.contains("`west`"),
                 "{failure:?}"
             );
+
+            let is_blamed = |node: &Node| {
+                let blame = format!("{} failed: `each-zone`", node.id());
+                failure.message.contains(&blame)
+            };
+            let mut blamed = sites.nodes.iter().filter(|node| is_blamed(node));
+            assert_eq!(
+                blamed.next().map(|node| node.id()),
+                Some(far_owner.id()),
+                "{failure:?}"
+            );
         }
         until(async || sites.nodes.iter().all(|node| node.view().live.len() <= 4)).await;
     }

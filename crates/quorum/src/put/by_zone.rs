@@ -69,11 +69,17 @@ impl PutOp {
     pub(super) fn missed_zone(&self) -> Option<Answer> {
         let view = self.stand_ins.view_if(ZoneQuorum::EachZone)?;
         let first = |is: fn(&Request) -> bool| {
-            (0..self.sets).find_map(|set| self.shortages(view, set, is).next())
+            (0..self.sets).find_map(|set| {
+                let zone = self.shortages(view, set, is).next()?.zone;
+                let mut empty = self
+                    .slots_of(set)
+                    .filter(|slot| !slot.counts(set, self.mode, is));
+                let slot = empty.find(|slot| view.zone_of(slot.owner) == Some(zone))?;
+                Some(missed_zone(slot.owner, zone))
+            })
         };
 
-        let shortage = first(Request::may_be_copied).or_else(|| first(Request::is_copied))?;
-        Some(missed_zone(self.me, shortage.zone))
+        first(Request::may_be_copied).or_else(|| first(Request::is_copied))
     }
 
     fn slots_of(&self, set: usize) -> impl Iterator<Item = &Slot> + Clone {

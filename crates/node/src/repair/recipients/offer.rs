@@ -13,6 +13,7 @@ use bytes::Bytes;
 use dynamokv_coordinator::{ReplicaError, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::NodeId;
+use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, StateHash};
 use prost::Message;
 
@@ -112,7 +113,7 @@ fn equal_copy(base: &Base, view: &View, key: ObjectKey, offered: StateHash) -> O
     // Unlike a get, this does not push the keys of clients out of the cache.
     let found = base.store.update_locked(&key, |found, _| {
         let (state, hash) = found?;
-        (hash == offered).then(|| state.clone())
+        (hash == offered || planted::is(Bug::AnyHashAccepted)).then(|| state.clone())
     });
     let state = found.ok()?.output?;
     Some(Entry { key, state })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dynamokv_redis::inquiry::{FIRST_WRITE, NEED_NON_ATOMIC, explain};
+use dynamokv_redis::inquiry::{FIRST_WRITE, NEED_NON_ATOMIC, NEEDS_AGREEMENT, explain};
 
 use super::HealthChecks;
 use crate::cluster::settings::first_use;
@@ -32,7 +32,11 @@ pub(super) fn check(health: &HealthChecks) {
         if !is_allowed_now {
             let name = keyspace.as_str();
             let reason = explain(command, name, first_use::is_due(keyspaces, &keyspace));
-            found.insert(format!("{} in {name}", command.to_uppercase()), reason);
+            let subject = match command {
+                NEEDS_AGREEMENT => format!("a command in {name}"),
+                _ => format!("{} in {name}", command.to_uppercase()),
+            };
+            found.insert(subject, reason);
         }
     }
     health.problems.replace(Kind::RedisRefused, found);

@@ -139,7 +139,14 @@ fn a_new_replica_gets_from_a_far_source_what_the_near_one_lacks() {
         let (cluster, _) = Cluster::in_sites(&[2, 2], 3).await;
         let mut keys = cluster.put_keys(0, "app").await;
         keys.retain(|key| cluster.record(3, key).is_none());
-        for key in &keys {
+
+        // The near source lacks the second write of each key, and for half of them the first too.
+        let old = Vec::from_iter(keys.iter().map(|key| cluster.record(2, key).unwrap()));
+        cluster.put_keys(0, "app").await;
+        for (key, record) in keys.iter().zip(old) {
+            cluster.plant_record(2, key, &record);
+        }
+        for key in keys.iter().step_by(2) {
             cluster.lose_record(2, key);
         }
 
@@ -151,9 +158,11 @@ fn a_new_replica_gets_from_a_far_source_what_the_near_one_lacks() {
         let west = [2, 3].map(|place| cluster.node(place).id());
         keys.retain(|key| west.iter().all(|id| next.owners(key.token()).contains(id)));
         assert!(!keys.is_empty());
-        keys.iter().all(|key| cluster.record(3, key).is_some())
+        keys.iter()
+            .all(|key| cluster.record(3, key) == cluster.record(0, key))
     }
     check!(scenario, OtherSourcesSkipped);
+    check!(scenario, AnyHashAccepted);
 }
 
 #[test]
