@@ -32,7 +32,12 @@ impl RingRules for Gossip {
     fn needs_most_owners(&self) -> bool {
         // A member that has not caught up may not know of linearizable keys.
         let live = self.members().filter(|state| self.is_live(state.id));
-        let mut records = live.filter_map(|state| state.value(KEY_SETTINGS)?.parse().ok());
+
+        // Nearly always, all nodes have the same text.
+        let mut texts = Vec::from_iter(live.filter_map(|state| state.value(KEY_SETTINGS)));
+        texts.dedup();
+
+        let mut records = texts.into_iter().filter_map(|text| text.parse().ok());
         records.any(|record: ClusterSettings| record.has_linearizable())
     }
 }
