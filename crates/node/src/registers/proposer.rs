@@ -191,9 +191,17 @@ impl<'a> Proposer<'a> {
 
             // Phase 2.
             if let Some(Prepared { ballot, found }) = prepared {
-                let batch = queue.propose(registers, key, found, ballot).await?;
+                // Phase 1 may have found a ttl. The commands that stay use its ballot, or a steady
+                // flow of declined ones would starve them.
+                if queue.may_decline() && queue.would_lease(registers, key, found.clone()) {
+                    queue.decline(registers.me);
+                    if !queue.has_commands() {
+                        return Ok(Vec::new());
+                    }
+                }
 
-                // Phase 1 may have found a ttl, or a command with one has arrived meanwhile.
+                // A command with a ttl may arrive while a slow program runs.
+                let batch = queue.propose(registers, key, found, ballot).await?;
                 if batch.register.expires_ms.is_some() && queue.may_decline() {
                     queue.decline(registers.me);
                     return Ok(Vec::new());

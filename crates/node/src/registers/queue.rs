@@ -329,6 +329,10 @@ impl Queue {
         !state.waiting.is_empty()
     }
 
+    pub(super) fn has_commands(&self) -> bool {
+        !self.state.lock().waiting.is_empty()
+    }
+
     /// Returns whether a command waits that this node may decline.
     pub(super) fn may_decline(&self) -> bool {
         let state = self.state.lock();
