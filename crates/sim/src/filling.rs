@@ -43,6 +43,9 @@ impl Filling {
     /// Limits the disks, fills them twice, and ends the limits. The caller starts the nodes that go
     /// down meanwhile.
     pub(crate) async fn fill_twice(mut self) {
+        // Between far sites, the values of one client would expire before they fill a disk.
+        self.world.network(|network| network.join_sites());
+
         self.leave_room(Some(ROOM_BYTES));
         let taken = self.fill().await;
         self.world.count("values that filled the disks", taken);
