@@ -140,6 +140,7 @@ async fn the_last_string_wins_with_its_own_expiry() {
         .say("SET short b EX 590; SET kept b; SET ended b EX 1; SET gone b; DEL gone")
         .await;
     sleep(Duration::from_secs(3)).await;
+    sites.west.check("EXPIRE gone 900", ":1").await;
 
     let sent = "MGET short kept ended gone; TTL short; TTL kept";
     sites.agree(sent, "*4 $1 b $1 b $-1 $-1; :5…; :-1").await;
@@ -368,6 +369,24 @@ async fn a_merge_leaves_the_last_string_its_own_expiry() {
 
     let sent = "MGET ends stays newer; TTL ends; TTL stays; TTL newer";
     copy.check(sent, "*3 $1 b $1 b $1 c; :5…; :-1; :2…").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_restore_makes_no_session_endless() {
+    let mut sites = Sites::open("").await;
+    sites.west.check("SET k saved", "+OK").await;
+    let backup = back_up(&sites.nodes[0], "redis", None).await.unwrap();
+    let mut copy = sites.create("copy", "write-quorum=each-zone").await;
+
+    for trips in 0..10 {
+        copy.check("SET k old EX 900", "+OK").await;
+        let restored = restore(&sites.nodes[0], &backup, "copy", RestoreMode::Overwrite);
+        let _ = timeout(ROUND_TRIP * trips + ROUND_TRIP / 2, restored).await;
+        sleep(ROUND_TRIP * 2).await;
+
+        assert_ne!(copy.say("GET k; TTL k").await, ["$3 old", ":-1"], "{trips}");
+    }
+    copy.check("GET k; TTL k", "$5 saved; :-1").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -76,6 +76,10 @@ impl Checked {
 
 /// Checks that the values of a record suit its type, and gives its numbers and strings no ttl.
 pub(super) fn check(core: &DataPath, record: &mut Checked) -> Result<(), Failure> {
+    if record.is_string() {
+        admit_strings(core)?;
+    }
+
     let kind = record
         .key
         .sort()
@@ -86,10 +90,7 @@ pub(super) fn check(core: &DataPath, record: &mut Checked) -> Result<(), Failure
         let is_valid = match (kind, value.content_type.as_deref()) {
             (Some(Kind::Set), None) => value.value.is_empty(),
             (Some(Kind::Map), None) => true,
-            (Some(Kind::Counter), None) => {
-                admit_strings(core)?;
-                *value.expires_ms.get_or_insert(0) == 0
-            }
+            (Some(Kind::Counter), None) => *value.expires_ms.get_or_insert(0) == 0,
             (Some(Kind::Counter | Kind::Map), Some(NUMBER)) => {
                 *value.expires_ms.get_or_insert(0) == 0
                     && crdt::parse_number(&value.value).is_some()

@@ -86,9 +86,9 @@ impl Gate {
     pub(super) async fn join(&self, steps: &mut [Step]) {
         let mut joins = Vec::new();
         let mut places = Vec::new();
-        for (at, step) in steps.iter_mut().enumerate() {
-            let record = &mut step.record;
-            if let Some(state) = record.state.take().filter(|_| step.outcome.is_ok()) {
+        for (at, step) in steps.iter().enumerate() {
+            let record = &step.record;
+            if let Some(state) = record.state.clone().filter(|_| step.outcome.is_ok()) {
                 let options = options(&record.settings, record.settings.write_quorum);
                 joins.push((record.key.clone(), state, options));
                 places.push(at);

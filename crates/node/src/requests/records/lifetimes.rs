@@ -3,7 +3,8 @@
 //! A lifetime is never joined: its start would hide, or reveal, elements that the other side has
 //! written. Each side's lifetime hides that side's elements, and only the end is carried over.
 //!
-//! Invariant: a key gets its end before its elements, so that none is stored without it.
+//! Invariant: a key gets its end before its elements, so that none is stored without it. A string
+//! keeps its end until it is replaced.
 
 use std::collections::BTreeMap;
 
@@ -75,6 +76,9 @@ pub(super) struct Change {
     end_if_written: End,
     /// That of a merged change, so that the change in the next backup is later.
     time: Option<HybridTime>,
+    /// Whether it is written after the elements, since it would leave the string that they replace
+    /// without an end, or bring it back.
+    pub(super) comes_last: bool,
 }
 
 /// What becomes of the string of a record, whose key has another string or a number.
@@ -190,6 +194,7 @@ impl Gate {
                 after,
                 end_if_written: after.end,
                 time,
+                comes_last: after.end == End::Unset || after.start_ms < before.start_ms,
             });
         }
 
@@ -249,6 +254,7 @@ impl Gate {
             after,
             end_if_written,
             time: is_merged.then(|| HybridTime::new(saved.changed_ms, 0)),
+            comes_last: false,
         })
     }
 

@@ -54,9 +54,11 @@ impl Gate {
         let changes = self.plan_lifetimes(&mut steps, mode).await;
         self.plan(&mut steps, mode).await;
 
-        self.write_lifetimes(&mut steps, changes).await;
+        let (last, first) = changes.into_iter().partition(|change| change.comes_last);
+        self.write_lifetimes(&mut steps, first).await;
         self.write_planned(&mut steps).await;
         self.join(&mut steps).await;
+        self.write_lifetimes(&mut steps, last).await;
 
         // Other elements go last, so that a key is never empty in between.
         let outcomes = stream::iter(steps).map(|step| async move {

@@ -76,7 +76,12 @@ impl Lifetime {
         let dated = || siblings(state).filter_map(|it| Some((Self::decode(it)?, it.time)));
         let string_ms = dated().map(|(it, _)| it.string_ms).max().unwrap_or(0);
         let remains = dated().filter_map(|(it, written)| it.overridden(written, string_ms));
-        let least_start_ms = remains.max().unwrap_or(0);
+
+        // An extension takes back an expiry, but not the delete of the last string.
+        let deletes = dated().map(|(it, _)| it.start_ms);
+        let deletes =
+            deletes.filter(|start_ms| string_ms > 0 && start_ms.checked_sub(1) == Some(string_ms));
+        let least_start_ms = remains.chain(deletes).max().unwrap_or(0);
 
         let standing = || {
             dated()
