@@ -1,8 +1,8 @@
 //! "A membership change finishes although a member is away."
 //!
 //! It must if a majority of each ring's members is there, and of the old and the new owners of each
-//! partition that moves. An owner that is being removed does not count. Since disks are lost one at
-//! a time, such a majority includes the N - W + 1 old owners that a transfer reads.
+//! partition that moves. An owner that is being removed counts as down. Owners of which none is
+//! away need no majority.
 
 use std::collections::BTreeSet;
 
@@ -23,11 +23,11 @@ impl Missing<'_> {
     /// returns whether a change must begin.
     pub(crate) fn allow(&self, current: &dyn Placement, next: &dyn Placement) -> bool {
         let can_move = |partition| {
-            let old = self.remaining(current.owners_of(partition));
-            let new = self.remaining(next.owners_of(partition));
+            let old = BTreeSet::from_iter(current.owners_of(partition).iter().copied());
+            let new = BTreeSet::from_iter(next.owners_of(partition).iter().copied());
             let loses_owner = self.lost.is_some_and(|lost| current.owns(lost, partition));
             let stays = old == new && !loses_owner;
-            stays || self.leave_majority(&old) && self.leave_majority(&new)
+            stays || self.leave_enough(&old) && self.leave_enough(&new)
         };
 
         // A change of N waits for all members, and each change for those that leave.
@@ -38,9 +38,8 @@ impl Missing<'_> {
             && current.partition_ids().all(can_move)
     }
 
-    fn remaining(&self, owners: &[NodeId]) -> BTreeSet<NodeId> {
-        let owners = owners.iter().copied();
-        owners.filter(|id| Some(*id) != self.lost).collect()
+    fn leave_enough(&self, owners: &BTreeSet<NodeId>) -> bool {
+        self.away.is_disjoint(owners) || self.leave_majority(owners)
     }
 
     fn leave_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
@@ -74,13 +73,15 @@ mod tests {
     }
 
     #[test]
-    fn a_change_needs_most_of_the_owners_that_are_not_removed() {
+    fn a_change_needs_most_of_the_owners_or_all_that_are_not_removed() {
         assert!(must_join(3, &[1], None));
+        assert!(must_join(4, &[1], None));
         assert!(must_join(5, &[1, 2], None));
         assert!(must_join(2, &[], Some(2)));
 
         assert!(!must_join(2, &[1], None));
         assert!(!must_join(3, &[1, 2], None));
         assert!(!must_join(3, &[1], Some(2)));
+        assert!(!must_join(4, &[1], Some(2)));
     }
 }
