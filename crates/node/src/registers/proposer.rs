@@ -81,6 +81,17 @@ pub(super) enum Reach {
     All,
 }
 
+/// When a rewrite is done.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// A quorum and this node have accepted one of its rounds.
+    Chosen,
+    /// Also when this node has accepted any round above the ballots that it had seen before. That
+    /// round continues from every value chosen earlier. On a busy key with far owners, the rewrite
+    /// may never win one itself.
+    CaughtUp,
+}
+
 /// The responses to one phase so far.
 struct Tally {
     votes: Vec<Vote>,
@@ -286,14 +297,14 @@ impl<'a> Proposer<'a> {
     }
 
     /// Writes the present value again, to all live owners.
-    pub(super) async fn rewrite(&mut self) -> Result<(), Error> {
+    pub(super) async fn rewrite(&mut self, goal: Goal) -> Result<(), Error> {
         let queue = Queue::of(self.electorate.registers, self.key);
         let mut promise = self.turn(&queue).await?;
 
         let slow = self.electorate.registers.slow();
-        let mut rounds = pin!(self.rewrite_in_rounds());
+        let mut rounds = pin!(self.rewrite_in_rounds(goal));
         if let Ok(rewritten) = timeout(slow, &mut rounds).await {
-            *promise = Some(rewritten?);
+            *promise = rewritten?;
             return Ok(());
         }
 
@@ -303,8 +314,9 @@ impl<'a> Proposer<'a> {
         rounds.await.map(drop)
     }
 
-    /// Runs rounds that change nothing, until a quorum and this node itself have accepted one.
-    async fn rewrite_in_rounds(&mut self) -> Result<Promise, Error> {
+    /// Runs rounds that change nothing, until the goal is reached. Returns a promise if it won one.
+    async fn rewrite_in_rounds(&mut self, goal: Goal) -> Result<Option<Promise>, Error> {
+        let unseen = self.electorate.registers.ballots.next();
         loop {
             let began = Instant::now();
             let prepared = if planted::is(Bug::RegisterCopied) {
@@ -320,7 +332,7 @@ impl<'a> Proposer<'a> {
                 && let Some(promise) = self.accept(ballot, &found, Reach::All).await
                 && self.own_slot().is_some_and(|own| own.accepted >= ballot)
             {
-                return Ok(promise);
+                return Ok(Some(promise));
             }
 
             // Further attempts would only write the value on the other owners again and again.
@@ -332,8 +344,24 @@ impl<'a> Proposer<'a> {
             // busy nodes that is longer than any pause, and the two would outbid each other in
             // turn.
             sleep_until(self.deadline.min(Instant::now() + began.elapsed() * 2)).await;
+            if goal == Goal::CaughtUp && self.has_accepted_durably(unseen).await? {
+                return Ok(None);
+            }
             self.pause().await?;
         }
+    }
+
+    /// Returns whether this node has accepted `ballot` or a higher one, once that is synced.
+    async fn has_accepted_durably(&self, ballot: u64) -> Result<bool, Error> {
+        if self.own_slot().is_none_or(|own| own.accepted < ballot) {
+            return Ok(false);
+        }
+
+        let registers = self.electorate.registers;
+        if let Some(written) = registers.acceptor.last_write(self.partition)? {
+            registers.store.wait_fsync(written).await?;
+        }
+        Ok(true)
     }
 
     /// Returns the value if a quorum has accepted it at one ballot. It may have expired.

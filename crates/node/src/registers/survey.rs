@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::Registers;
 use super::electorate::{Electorate, sorted_owners};
-use super::proposer::Proposer;
+use super::proposer::{Goal, Proposer};
 use crate::base::merged_page::MergedPage;
 use crate::local::problems::redaction::KeyName;
 
@@ -191,14 +191,14 @@ impl<'a> Survey<'a> {
 
     /// Runs a round for each key. One that fails does not hold up the others.
     pub(super) async fn rewrite(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
-        let results: Vec<_> = self.rounds(keys).collect().await;
+        let results: Vec<_> = self.rounds(keys, Goal::Chosen).collect().await;
         results.into_iter().collect()
     }
 
-    /// As [`rewrite`](Self::rewrite), but gives up when a round fails on a full disk. The remaining
-    /// rounds would write on the other owners in vain.
+    /// As [`rewrite`](Self::rewrite), for a catch-up. Gives up when a round fails on a full disk:
+    /// the remaining rounds would write on the other owners in vain.
     pub(super) async fn rewrite_until_full(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
-        let mut rounds = self.rounds(keys);
+        let mut rounds = self.rounds(keys, Goal::CaughtUp);
         let mut result = Ok(());
         while let Some(written) = rounds.next().await {
             if written.is_err() {
@@ -209,7 +209,11 @@ impl<'a> Survey<'a> {
         result
     }
 
-    fn rounds(&self, keys: Vec<Bytes>) -> impl Stream<Item = Result<(), ReplicaError>> + Unpin {
+    fn rounds(
+        &self,
+        keys: Vec<Bytes>,
+        goal: Goal,
+    ) -> impl Stream<Item = Result<(), ReplicaError>> + Unpin {
         let registers = self.electorate.registers;
         let rounds = stream::iter(keys).map(move |key| async move {
             let key = ObjectKey::decode(&key)?;
@@ -219,7 +223,7 @@ impl<'a> Survey<'a> {
 
             let _permit = registers.rewrites.acquire().await;
             let written = Proposer::new(registers, &key, Instant::now() + TIMEOUT)
-                .rewrite()
+                .rewrite(goal)
                 .await;
             written.map_err(|error| ReplicaError::Failed(format!("{}: {error}", KeyName(&key))))
         });
