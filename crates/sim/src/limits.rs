@@ -188,6 +188,11 @@ limits! {
     OutdatedDisk: "reference/recovery.md",
         "The node stops, because it would bring deleted keys back.";
 
+    /// A node that returns to the ring, since it lost its disk before it had finished leaving.
+    ForgottenLeave: "reference/recovery.md",
+        "If a node loses its data before it has finished leaving, it can forget the request and \
+         join again under the same `id`.";
+
     /// An admin command that is unknown, or lacks a member, in a run with faults.
     UnconfirmedOrder: "internals/catalog.md",
         "The change was not confirmed within `--wait-ms`, but may already be in force.";

@@ -2,7 +2,7 @@
 //!
 //! - Each ring number has one ring: the first that any node reads from. So no node reads from the
 //!   target of a change that is aborted, and a committed change is not taken back.
-//! - A node that is out of the ring does not return to it.
+//! - A node that is out of the ring does not return to it, unless it lost its disk while leaving.
 //! - No ring fulfils a [wish](Wish) that is void: it was cancelled, or its joiner was lost before
 //!   it had its data.
 
@@ -51,6 +51,8 @@ pub(crate) struct Outcomes {
     rings: BTreeMap<u64, Arc<dyn Placement>>,
     /// Each void wish, with the number of the last ring that may fulfil it.
     void: BTreeMap<Wish, u64>,
+    /// Each node that lost its disk while leaving, with the number of the latest ring at that time.
+    forgotten_leaves: BTreeMap<NodeId, u64>,
 }
 
 impl Outcomes {
@@ -62,6 +64,13 @@ impl Outcomes {
     /// Notes that a wish is made anew, or that its joiner is back.
     pub(crate) fn allow(&mut self, wish: Wish) {
         self.void.remove(&wish);
+    }
+
+    /// Lets a node return from its present leave. A later leave or removal is final again.
+    pub(crate) fn forget_leave(&mut self, id: NodeId) {
+        if let Some(&latest) = self.rings.keys().next_back() {
+            self.forgotten_leaves.insert(id, latest);
+        }
     }
 
     /// Returns whether a node has been in a ring that was read from.
@@ -100,7 +109,9 @@ impl Outcomes {
         };
         let mut ids = ring.members().iter().map(|member| member.id);
         let is_back = |id: &NodeId| {
-            !before.contains(*id) && earlier.clone().any(|(_, old)| old.contains(*id))
+            let first = self.forgotten_leaves.get(id).map_or(0, |at| at + 1);
+            let mut judged = earlier.clone().filter(|(at, _)| **at >= first);
+            !before.contains(*id) && judged.any(|(_, old)| old.contains(*id))
         };
         if let Some(id) = ids.find(is_back) {
             return Err(format!("has {id} again"));
@@ -138,6 +149,18 @@ mod tests {
         assert!(outcomes.see_ring(1, &ring(3)).is_err());
         assert!(outcomes.see_ring(2, &ring(3)).is_ok());
         assert!(outcomes.see_ring(3, &ring(4)).is_err());
+    }
+
+    #[test]
+    fn a_node_that_forgot_its_leave_returns_once() {
+        let mut outcomes = Outcomes::default();
+        assert!(outcomes.see_ring(1, &ring(4)).is_ok());
+        outcomes.forget_leave(NodeId(4));
+
+        assert!(outcomes.see_ring(2, &ring(3)).is_ok());
+        assert!(outcomes.see_ring(3, &ring(4)).is_ok());
+        assert!(outcomes.see_ring(4, &ring(3)).is_ok());
+        assert!(outcomes.see_ring(5, &ring(4)).is_err());
     }
 
     #[test]

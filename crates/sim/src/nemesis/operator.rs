@@ -358,6 +358,11 @@ impl Operator {
         for wish in [Wish::Join, Wish::Leave, Wish::Place] {
             self.world.allow(wish(gone));
         }
+        let may_forget = loss.is_recovered_in_place() && self.is_still_leaving(place, gone);
+        if self.world.excuses(Limit::ForgottenLeave, may_forget) {
+            self.world.outcomes.lock().forget_leave(gone);
+        }
+
         let mut replacement = Replacement {
             place,
             gone,
@@ -432,6 +437,13 @@ impl Operator {
         }
         self.replacing = Some(replacement);
         true
+    }
+
+    /// Returns whether a node is leaving, and some other node has not heard that it has finished.
+    fn is_still_leaving(&self, place: usize, id: NodeId) -> bool {
+        let is_going = |host: &mut Host| host.is_leaving() || host.leaving;
+        let others = self.others(place);
+        self.world.host(place, is_going) && others.iter().any(|parts| is_known(parts, id))
     }
 
     /// Restores another node's snapshot at `place`. Returns the place of that node if its copy
