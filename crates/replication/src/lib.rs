@@ -41,3 +41,8 @@ pub use dynamokv_quorum::{
 };
 pub use dynamokv_ring::{NodeId, Token, TokenRange};
 pub use {dynamokv_outbox as outbox, dynamokv_quorum as quorum, dynamokv_ring as ring};
+
+/// The failure of a replica that has stored a write, and then found the view of its sender stale.
+/// It is no [`Refusal`], which changes nothing. Nodes of other releases send the same text.
+#[doc(hidden)]
+pub const OVERTAKEN: &str = "a membership change has overtaken the write";

@@ -13,7 +13,7 @@ use dynamokv_quorum::{ReadOp, ReadPlan};
 use tokio::time::Instant;
 
 use super::Shared;
-use super::attempts::{Miss, note_refusal};
+use super::attempts::{Miss, has_caught_up, note_refusal};
 use crate::{
     Answer, Degrade, Fence, Found, Hints, Membership, Merge, NodeId, ReplicaError, Transport, View,
 };
@@ -82,6 +82,11 @@ impl<V: Merge> Asking<V> {
         view: &View,
         deadline: Instant,
     ) {
+        let is_refused = self.refused_by.is_some() && !self.op.responded();
+        if is_refused && has_caught_up(&*shared.membership, view) {
+            return self.op.on_deadline();
+        }
+
         let silent_for = self.began.elapsed();
         let has_time = |owner| shared.is_merely_far(view, owner, silent_for, Some(deadline));
         if self.has_waited_enough(shared.config.slow_after, deadline)

@@ -10,7 +10,10 @@ use dynamokv_outbox::Backoff;
 use dynamokv_ring::{NodeId, Token};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::{Answer, AnswerKind, Fence, Membership, QuorumError, Refusal, ReplicaError, View};
+use super::check_member;
+use crate::{
+    Answer, AnswerKind, Fence, Membership, OVERTAKEN, QuorumError, Refusal, ReplicaError, View,
+};
 
 const PAUSES: Backoff = Backoff {
     min: Duration::from_millis(25),
@@ -34,10 +37,22 @@ pub(super) fn note_refusal<R>(
     result: &Result<R, ReplicaError>,
     refused_by: &mut Option<NodeId>,
 ) {
-    // A node of another cluster refuses every view, so waiting for a newer one would be in vain.
-    if matches!(result, Err(ReplicaError::Refused(refusal)) if *refusal != Refusal::OtherCluster) {
+    let is_stale = match result {
+        // A node of another cluster refuses every view, so waiting for a newer one is in vain.
+        Err(ReplicaError::Refused(refusal)) => *refusal != Refusal::OtherCluster,
+        Err(ReplicaError::Failed(reason)) => reason == OVERTAKEN,
+        _ => false,
+    };
+    if is_stale {
         *refused_by = Some(node);
     }
+}
+
+/// Returns whether an attempt that was refused under `view` can be repeated at once. It should not
+/// wait for silent nodes then: they may use up the time in which the others would serve it.
+pub(super) fn has_caught_up(membership: &impl Membership, view: &View) -> bool {
+    let latest = membership.view();
+    latest.fence != view.fence && check_member(&latest).is_ok()
 }
 
 /// The failed attempts of one request.

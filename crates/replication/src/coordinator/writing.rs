@@ -10,7 +10,7 @@ use dynamokv_quorum::{PutAction, PutOp, WritePlan};
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
-use super::attempts::{Miss, note_refusal};
+use super::attempts::{Miss, has_caught_up, note_refusal};
 use super::driver::{Answers, Operation, Turn};
 use super::{Reply, Shared};
 use crate::replica::AdmittedCopy;
@@ -193,6 +193,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     }
 
     fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
+        let is_refused = self.refused_by.is_some() && !self.op.responded();
+        if is_refused && has_caught_up(&*shared.membership, view) {
+            // The verdict starts the next attempt. This one goes on for its copies.
+            self.op.on_client_timeout();
+        }
+
         let is_answered = self.op.responded();
         self.ticks = self.ticks.saturating_add(1);
         let silent_for = shared.config.tick().saturating_mul(self.ticks.into());
@@ -210,7 +216,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
             self.op.on_deadline();
         }
 
-        self.put.is_given || self.hedges < hedges_max
+        is_refused || self.put.is_given || self.hedges < hedges_max
     }
 
     fn on_deadline(&mut self) {

@@ -6,13 +6,13 @@
 //! Invariant: once a new owner has copied from this node, this node acknowledges no write or vote
 //! that goes to the old ring alone.
 
+use dynamokv_coordinator::replication::OVERTAKEN;
 use dynamokv_coordinator::{Fence, ReplicaError};
 use dynamokv_gossip::{Stage, StageMark};
 use dynamokv_storage::planted::{self, Bug};
 
 use super::ViewPublisher;
 
-const OVERTAKEN: &str = "a membership change has overtaken the write";
 const BEHIND: &str = "this node has not caught up with a membership change yet";
 
 impl ViewPublisher {
