@@ -21,6 +21,8 @@ pub(crate) struct Conditions {
     nodes: BTreeMap<usize, Observed>,
     /// When each link between two places last had a fault, in either direction.
     faulty_links: BTreeMap<(usize, usize), Moment>,
+    /// When each node was last avoided by one of its own zone.
+    avoided: BTreeMap<NodeId, Moment>,
 }
 
 /// What was observed of the node at one place.
@@ -49,6 +51,8 @@ pub(crate) struct Period {
     pub(crate) refusing: BTreeSet<NodeId>,
     /// The nodes that have run at any time.
     pub(crate) running: BTreeSet<NodeId>,
+    /// The nodes that one of their own zone has avoided at any time, rightly or not.
+    pub(crate) avoided: BTreeSet<NodeId>,
 }
 
 impl Conditions {
@@ -79,6 +83,10 @@ impl Conditions {
             node.id = Some(parts.id());
 
             let view = parts.view();
+            let peers = view.current.members().iter().map(|member| member.id);
+            let avoided = peers.filter(|id| parts.avoids(*id) && view.shares_zone(*id));
+            self.avoided.extend(avoided.map(|id| (id, now)));
+
             let is_same = |known: &View| {
                 (known.me, known.fence, known.phase) == (view.me, view.fence, view.phase)
             };
@@ -140,8 +148,10 @@ impl Conditions {
         let reached = healthy
             .iter()
             .map(|(place, id)| (*id, reached_from(*place)));
+        let avoided = self.avoided.iter().filter(|(_, last)| **last >= from);
         Period {
             views,
+            avoided: avoided.map(|(id, _)| *id).collect(),
             reached: reached.collect(),
             refusing,
             running,

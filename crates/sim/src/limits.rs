@@ -77,6 +77,12 @@ limits! {
     RemoteFillsIn: "reference/keyspaces.md",
         "Replicas of other zones fill in, and the read is not degraded.";
 
+    /// The latency of a request with `local` while a near replica is avoided, if a node or link
+    /// inside that zone has had a fault.
+    AvoidedAtHome: "reference/keyspaces.md",
+        "During a fault inside a zone, and for up to 20 s after it, that can affect its healthy \
+         replicas too.";
+
     // Writes
 
     /// A write without an answer, which need not last.

@@ -148,6 +148,12 @@ impl<T: Transport> Parts<T> {
         self.core.cluster.view()
     }
 
+    /// Returns whether the circuit breaker for a peer is open.
+    #[doc(hidden)]
+    pub fn avoids(&self, peer: NodeId) -> bool {
+        self.core.cluster.is_avoided(peer)
+    }
+
     /// The rules of this node's ports.
     pub(crate) fn guard(&self) -> Arc<Guard> {
         self.service

@@ -136,6 +136,7 @@ mod tests {
             reached: running.iter().map(|id| (*id, running.clone())).collect(),
             refusing: BTreeSet::new(),
             running,
+            avoided: BTreeSet::new(),
             all_views: Vec::new(),
         };
         (period, ranking[ranks[0]])

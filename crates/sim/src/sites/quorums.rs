@@ -1,6 +1,7 @@
 //! The promises of `local` and `each-zone`. The sizes are worked out anew here, so that a mistake
 //! in those of the nodes shows.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dynamokv::coordinator::quorum::zones::ZoneQuorum;
@@ -11,9 +12,14 @@ use super::Case;
 use crate::history::{History, WriteId};
 use crate::invariants::available::{Needs, excuse_with};
 use crate::limits::Limit;
+use crate::run::GAUGING;
 
 /// More than a request takes inside a site, and less than the longer round trips between sites.
 const LOCAL_MAX: Duration = Duration::from_millis(75);
+
+/// How long a breaker may be open after a fault. A call times out after up to 10 s, and opens one for
+/// up to 5 s. The caller may fail probes meanwhile, which opens those of others for as long again.
+const AVOIDED_MAX: Duration = Duration::from_secs(20);
 
 /// A write that a majority of the replicas in a zone has acknowledged.
 pub(crate) struct LocalWrite {
@@ -166,6 +172,32 @@ fn waits_for_no_other_site(case: &Case<'_>) {
 
     let is_local = ring.is_some_and(|ring| had_majority(case, ring, &case.home))
         && case.world.now() <= case.request.began + LOCAL_MAX;
-    let excuse = Limit::RemoteFillsIn.when(ring.is_none());
+    let excuse = match ring {
+        Some(ring) => {
+            Limit::AvoidedAtHome.when(avoids_near_replica(case, ring) && had_fault_at_home(case))
+        }
+        None => Some(Limit::RemoteFillsIn),
+    };
     case.demand("local_requests_stay_local", excuse, is_local);
+}
+
+fn avoids_near_replica(case: &Case<'_>, ring: &dyn Placement) -> bool {
+    let from = case.request.began.saturating_sub(GAUGING);
+    let avoided = case.world.period_since(from).avoided;
+    let replicas = case.replicas_in(ring, &case.home);
+    replicas.iter().any(|id| avoided.contains(id))
+}
+
+/// Faults of other zones, and of the links to them, are no reason to avoid a near replica.
+fn had_fault_at_home(case: &Case<'_>) -> bool {
+    let from = case.request.began.saturating_sub(AVOIDED_MAX);
+    let period = case.world.period_since(from);
+
+    let members = period.all_views.iter().flat_map(|it| it.current.members());
+    let near = members.filter(|member| member.zone == case.home);
+    let near: BTreeSet<NodeId> = near.map(|member| member.id).collect();
+    near.iter().any(|id| {
+        let reached = period.reached.get(id);
+        reached.is_none_or(|reached| !reached.is_superset(&near))
+    })
 }
