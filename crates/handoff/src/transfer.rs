@@ -165,8 +165,8 @@ pub struct Transfer {
     waiting: BTreeSet<PartitionId>,
     /// The further partitions of each fetch, by its first partition.
     fetched_together: BTreeMap<PartitionId, Vec<PartitionId>>,
-    /// Number of partitions in the next fetch: as many as the last page had, or twice as many if
-    /// they all fitted.
+    /// Number of partitions in the next fetch: as many as the last page had, or at least twice as
+    /// many if they all fitted.
     partitions_per_page: usize,
     /// Failures in a row of each node as an optional source.
     optional_failures: BTreeMap<NodeId, u32>,
@@ -450,10 +450,10 @@ impl Transfer {
         } = page;
 
         // Ask for twice as many partitions next time if all have fitted, or else for as many as
-        // did.
+        // did. A fetch may be short only because few partitions were due from its source.
         let left = had.split_off(had.len().min(further.saturating_add(1)));
         self.partitions_per_page = if left.is_empty() && next.is_none() {
-            (had.len() * 2).min(PARTITIONS_PER_PAGE_MAX)
+            (had.len() * 2).clamp(self.partitions_per_page, PARTITIONS_PER_PAGE_MAX)
         } else {
             had.len()
         };

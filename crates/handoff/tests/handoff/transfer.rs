@@ -299,6 +299,22 @@ fn small_partitions_share_a_page_and_large_ones_do_not() {
 }
 
 #[test]
+fn a_source_with_few_partitions_does_not_shrink_the_pages_of_others() {
+    let now = Instant::now();
+    let source = |id| if id == 7 { 2 } else { 1 };
+    let gains = (0..100).map(|id| gain(PartitionId(id), &[source(id)], 1));
+    let mut transfer = Transfer::new(config(), gains);
+
+    let sizes = [(); 5].map(|()| {
+        let pull = transfer.poll(now).unwrap();
+        let further = pull.further.len();
+        transfer.on_pages(pull.partition, pull.source, page(further, None), now);
+        1 + further
+    });
+    assert_eq!(sizes, [1, 2, 4, 1, 8]);
+}
+
+#[test]
 fn of_partitions_requested_together_only_the_first_backs_off() {
     let mut now = Instant::now();
     let source = NodeId(1);
