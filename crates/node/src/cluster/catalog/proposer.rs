@@ -36,11 +36,14 @@ use crate::base::question::Question;
 
 /// Longest wait for one member. One that is silent for longer counts as not reached.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Limits of the random pause before another attempt.
+/// Limits of the random pause before another attempt, among near members.
 const PAUSES: Backoff = Backoff {
     min: Duration::from_millis(8),
     max: Duration::from_millis(512),
 };
+/// Among far members, the first pause lasts up to so many round trips. A rival needs two without
+/// interruption, or proposers outbid each other in turn.
+const PAUSE_ROUND_TRIPS: u32 = 4;
 /// Interval at which a live member is asked again that does not use the catalog yet.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -59,6 +62,8 @@ pub(crate) struct Proposer<'a> {
     id: u64,
     deadline: Instant,
     failures: u32,
+    /// The longest time in which a ballot of this proposer was granted or outbid.
+    round_trip: Duration,
     /// Returns whether the current ring decides alone under a view.
     ignores_next_ring: &'a (dyn Fn(&View) -> bool + Sync),
     /// The members that have not acknowledged an entry which this proposer has committed.
@@ -72,6 +77,8 @@ struct Broadcast {
     reached: BTreeSet<NodeId>,
     /// The standing of each of these nodes, which decides whether its answer counts as a vote.
     answers: Answers,
+    /// Whether a node has reported a higher ballot.
+    is_outbid: bool,
 }
 
 impl<'a> Proposer<'a> {
@@ -82,6 +89,7 @@ impl<'a> Proposer<'a> {
             id: catalog.random(),
             deadline: Instant::now() + within,
             failures: 0,
+            round_trip: Duration::ZERO,
             ignores_next_ring: &|_| false,
             lacking: BTreeSet::new(),
         }
@@ -133,7 +141,7 @@ impl<'a> Proposer<'a> {
                 ..
             } = catalog.record(name);
             if promised != ballot && !planted::is(Bug::RivalOrderIgnored) {
-                self.pause().await?;
+                self.yield_to_rival().await?;
                 continue;
             }
 
@@ -224,7 +232,7 @@ impl<'a> Proposer<'a> {
                     .extend(sent.members.without(|node| sent.reached.contains(&node)));
                 return Ok(());
             }
-            self.pause().await?;
+            self.pause(PAUSES).await?;
         }
     }
 
@@ -234,15 +242,22 @@ impl<'a> Proposer<'a> {
     /// [`AdminError::Unknown`] if the deadline has passed.
     pub(crate) async fn wait_for(&mut self, members: Vec<NodeId>) -> Result<(), AdminError> {
         self.note_waiting(members);
-        self.pause().await
+        self.pause(PAUSES).await
     }
 
     /// Returns whether a majority grants the ballot of the record. Pauses if it does not.
     async fn is_granted(&mut self, record: CatalogRecord) -> Result<bool, AdminError> {
+        let began = Instant::now();
         let sent = self.broadcast(&record, Some(record.promised)).await;
         let is_granted = sent.members.is_quorum(&sent.answers);
-        if !is_granted {
-            self.pause().await?;
+        if is_granted || sent.is_outbid {
+            self.round_trip = self.round_trip.max(began.elapsed());
+        }
+
+        if sent.is_outbid {
+            self.yield_to_rival().await?;
+        } else if !is_granted {
+            self.pause(PAUSES).await?;
         }
         Ok(is_granted)
     }
@@ -261,6 +276,7 @@ impl<'a> Proposer<'a> {
             members,
             reached: BTreeSet::new(),
             answers: Answers::new(),
+            is_outbid: false,
         };
 
         // Send to all nodes at once. A commit waits for all of them, since a client may use the
@@ -285,6 +301,7 @@ impl<'a> Proposer<'a> {
             let is_outbid = records.iter().any(is_outbid) && !planted::is(Bug::RivalOrderIgnored);
             self.catalog.merge(records);
             if is_outbid {
+                sent.is_outbid = true;
                 self.note_waiting(Vec::new());
                 break;
             }
@@ -332,9 +349,15 @@ impl<'a> Proposer<'a> {
         self.catalog.state.lock().waiting.insert(self.id, members);
     }
 
-    async fn pause(&mut self) -> Result<(), AdminError> {
+    async fn yield_to_rival(&mut self) -> Result<(), AdminError> {
+        let min = PAUSES.min.max(self.round_trip * PAUSE_ROUND_TRIPS);
+        let max = PAUSES.max.max(min * 2);
+        self.pause(Backoff { min, max }).await
+    }
+
+    async fn pause(&mut self, pauses: Backoff) -> Result<(), AdminError> {
         self.failures += 1;
-        let pause = PAUSES.jittered(self.failures, self.catalog.random());
+        let pause = pauses.jittered(self.failures, self.catalog.random());
         sleep_until(self.deadline.min(Instant::now() + pause)).await;
         if Instant::now() < self.deadline {
             return Ok(());
