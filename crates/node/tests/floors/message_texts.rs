@@ -17,6 +17,8 @@ const EXCUSED: &[(&str, &str)] = &[
     // Released functions, whose callers have only the text.
     ("quorum/src/present_version.rs", "present_version"),
     ("security/src/denied.rs", "is_temporary"),
+    // Peers tell only by its text that a membership change has overtaken a write.
+    ("replication/src/coordinator/attempts.rs", "note_refusal"),
     // Lua, `object_store`, Linux and PEM files offer nothing else.
     ("backup/src/place/s3/failure.rs", "from"),
     ("node/src/services/health/file_descriptors.rs", "shortage"),
