@@ -158,8 +158,10 @@ fn a_new_replica_gets_from_a_far_source_what_the_near_one_lacks() {
         let west = [2, 3].map(|place| cluster.node(place).id());
         keys.retain(|key| west.iter().all(|id| next.owners(key.token()).contains(id)));
         assert!(!keys.is_empty());
-        keys.iter()
-            .all(|key| cluster.record(3, key) == cluster.record(0, key))
+        keys.iter().all(|key| {
+            let copy = cluster.node(3).store().get(key).unwrap();
+            copy.is_some_and(|siblings| siblings.len() == 2)
+        })
     }
     check!(scenario, OtherSourcesSkipped);
     check!(scenario, AnyHashAccepted);
