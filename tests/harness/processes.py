@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import re
 import shutil
 import signal
@@ -13,19 +14,25 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 PATIENCE_S = 120
+# Below the ports that the kernel hands out, so that no connection takes that of a stopped node.
+PORTS = range(12_000, 32_000)
+_unused_ports = iter(random.Random().sample(PORTS, len(PORTS)))
 
 Servers = Sequence[subprocess.Popen[bytes]]
 
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    """Returns an address on which nothing listens, and never the same one twice."""
+    for port in _unused_ports:
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return f"127.0.0.1:{port}"
+    raise SystemExit("FAILED: no free port is left")
 
 
 def waiting(what: str, seconds: float = PATIENCE_S) -> Iterator[None]:
