@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use dynamokv::coordinator::quorum::zones::ZoneQuorum;
 use dynamokv::ring::{NodeId, Placement, Token, Zone};
-use dynamokv::rpc::pb::Answer;
+use dynamokv::rpc::pb::{Answer, AnswerKind};
 use dynamokv::vclock::Dot;
 
 pub use self::layout::Sites;
@@ -139,8 +139,8 @@ impl<'a> Case<'a> {
         self.world.history(|history| history.write(id)?.dot())
     }
 
-    /// Returns the zone of each disk on which a write would survive a crash.
-    fn zones_with(&self, dot: Dot) -> Vec<Zone> {
+    /// Returns the place of each disk on which a write would survive a crash.
+    fn places_with(&self, dot: Dot) -> Vec<usize> {
         let key = self.request.key;
         let power_may_go = self.world.plan().loses_power();
         let has_it = |place: &usize| {
@@ -150,15 +150,31 @@ impl<'a> Case<'a> {
             copies.values().any(|state| state.context().covers(&dot))
         };
 
-        let places = (0..self.world.places()).filter(has_it);
+        (0..self.world.places()).filter(has_it).collect()
+    }
+
+    fn zones_with(&self, dot: Dot) -> Vec<Zone> {
+        let places = self.places_with(dot).into_iter();
         places
             .map(|it| Zone::from(self.sites.name_of(it)))
             .collect()
     }
 
     /// Returns why a copy that has just been acknowledged may be missing.
-    fn excuse_for_copies(&self) -> Option<Limit> {
-        Limit::LostDisks.when(!self.world.has_all_disks_since(self.request.began))
+    fn excuse_for_copies(&self, dot: Dot) -> Option<Limit> {
+        let id_at = |place| self.world.host(place, |host| host.id);
+        let has_passed_it_on = |answer: &Answer| {
+            answer.kind() == AnswerKind::Holder && {
+                let mut keepers = self.places_with(dot).into_iter().filter_map(id_at);
+                !keepers.any(|id| id.to_string() == answer.node)
+            }
+        };
+
+        let hints_grow_old = self.world.plan().grace.is_some();
+        let answers = self.answers.unwrap_or_default();
+        Limit::LostDisks
+            .when(!self.world.has_all_disks_since(self.request.began))
+            .or(Limit::OldHint.when(hints_grow_old && answers.iter().any(has_passed_it_on)))
     }
 
     /// Counts the request for a checker, and reports it if it is neither right nor excused.

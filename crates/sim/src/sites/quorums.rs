@@ -120,7 +120,7 @@ fn each_zone_has_its_copies(case: &Case<'_>) {
     });
     case.demand(
         "each_zone_has_its_copies",
-        case.excuse_for_copies(),
+        case.excuse_for_copies(dot),
         has_all,
     );
 }
