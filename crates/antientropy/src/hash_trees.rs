@@ -157,12 +157,9 @@ impl HashTrees {
     }
 
     fn hash_of_buckets(&self, range: TokenRange) -> SubtreeHash {
-        // Asking a single bucket takes its lock.
-        let are_all_ready = self.is_ready();
-
         let mut sum = 0;
         for (_, bucket) in self.buckets_in(range) {
-            if !are_all_ready && !bucket.is_ready() {
+            if !bucket.is_ready() {
                 return SubtreeHash::NotReady;
             }
             sum ^= bucket.sum();
