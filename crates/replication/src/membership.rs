@@ -44,6 +44,7 @@ pub trait Membership: Send + Sync + 'static {
     }
 
     /// Gossips after `with` has refused a request because this node's view was stale. Completes
-    /// when the view has changed, which may be never: the caller sets a deadline.
+    /// when the view has changed, which may be never: the caller sets a deadline, or only polls
+    /// once to start the gossip.
     fn catch_up(&self, with: NodeId, seen: Fence) -> impl Future<Output = ()> + Send;
 }

@@ -479,6 +479,23 @@ async fn a_coordinator_with_a_stale_ring_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_request_gossips_and_retries_without_waiting_for_a_silent_replica() {
+    let config = Config::default();
+    let cluster = Cluster::new(3, &config);
+    let through = cluster.coordinator(NodeId(1));
+    cluster.fault(NodeId(3), Some(Fault::Stalled));
+    let began = Instant::now();
+
+    cluster.leave_behind(NodeId(1));
+    through.put(put("k", "v", &nothing_seen())).await.unwrap();
+
+    cluster.leave_behind(NodeId(1));
+    through.get(get("k")).await.unwrap();
+
+    assert!(began.elapsed() < config.timeout / 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_without_an_answer_gets_a_hint() {
     let cluster = Cluster::new(3, &Config::default());
     cluster.fault(NodeId(2), Some(Fault::Stalled));

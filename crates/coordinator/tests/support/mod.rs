@@ -39,6 +39,8 @@ pub struct Seat {
     view: Mutex<Arc<View>>,
     /// Number of requests that were reported as not answered.
     misses: AtomicUsize,
+    /// The fence that this node learns when it next gossips.
+    news: Mutex<Option<Fence>>,
 }
 
 impl Membership for Seat {
@@ -51,6 +53,9 @@ impl Membership for Seat {
     }
 
     async fn catch_up(&self, _: NodeId, seen: Fence) {
+        if let Some(fence) = self.news.lock().take() {
+            Arc::make_mut(&mut self.view.lock()).fence = fence;
+        }
         while self.view().fence == seen {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -218,6 +223,7 @@ impl Cluster {
                 me,
                 view: Mutex::new(Arc::new(view)),
                 misses: AtomicUsize::new(0),
+                news: Mutex::default(),
             });
             let options = StoreOptions {
                 durability: Durability::Sync,
@@ -283,6 +289,20 @@ impl Cluster {
             .copied()
             .collect();
         self.change(|view| view.live = Arc::new(live.clone()));
+    }
+
+    /// Makes the other nodes refuse the view of this one, until it gossips.
+    pub fn leave_behind(&self, node: NodeId) {
+        let mut fence = self.seats[&node].view().fence;
+        fence.seen += 1;
+        *self.seats[&node].news.lock() = Some(fence);
+
+        self.change(|view| {
+            if view.me != node {
+                view.fence = fence;
+                view.required = fence.seen;
+            }
+        });
     }
 
     pub fn change(&self, change: impl Fn(&mut View)) {

@@ -13,7 +13,7 @@ use dynamokv_quorum::{ReadOp, ReadPlan};
 use tokio::time::Instant;
 
 use super::Shared;
-use super::attempts::{Miss, has_caught_up, note_refusal};
+use super::attempts::{Miss, note_refusal, try_catch_up};
 use crate::{
     Answer, Degrade, Fence, Found, Hints, Membership, Merge, NodeId, ReplicaError, Transport, View,
 };
@@ -82,8 +82,8 @@ impl<V: Merge> Asking<V> {
         view: &View,
         deadline: Instant,
     ) {
-        let is_refused = self.refused_by.is_some() && !self.op.responded();
-        if is_refused && has_caught_up(&*shared.membership, view) {
+        let refused_by = self.refused_by.filter(|_| !self.op.responded());
+        if refused_by.is_some_and(|peer| try_catch_up(&*shared.membership, peer, view)) {
             return self.op.on_deadline();
         }
 

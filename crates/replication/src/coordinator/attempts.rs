@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dynamokv_outbox::Backoff;
 use dynamokv_ring::{NodeId, Token};
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::check_member;
@@ -48,9 +49,13 @@ pub(super) fn note_refusal<R>(
     }
 }
 
-/// Returns whether an attempt that was refused under `view` can be repeated at once. It should not
-/// wait for silent nodes then: they may use up the time in which the others would serve it.
-pub(super) fn has_caught_up(membership: &impl Membership, view: &View) -> bool {
+/// Gossips for an attempt that `peer` has refused under `view`, and returns whether the attempt can
+/// be repeated at once. It should not wait for silent nodes then: they may use up the time in which
+/// the others would serve it.
+pub(super) fn try_catch_up(membership: &impl Membership, peer: NodeId, view: &View) -> bool {
+    // The attempt's next alarm asks again, so this call only starts the gossip.
+    membership.catch_up(peer, view.fence).now_or_never();
+
     let latest = membership.view();
     latest.fence != view.fence && check_member(&latest).is_ok()
 }

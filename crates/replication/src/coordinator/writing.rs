@@ -10,7 +10,7 @@ use dynamokv_quorum::{PutAction, PutOp, WritePlan};
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
-use super::attempts::{Miss, has_caught_up, note_refusal};
+use super::attempts::{Miss, note_refusal, try_catch_up};
 use super::driver::{Answers, Operation, Turn};
 use super::{Reply, Shared};
 use crate::replica::AdmittedCopy;
@@ -193,8 +193,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     }
 
     fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
-        let is_refused = self.refused_by.is_some() && !self.op.responded();
-        if is_refused && has_caught_up(&*shared.membership, view) {
+        let refused_by = self.refused_by.filter(|_| !self.op.responded());
+        if refused_by.is_some_and(|peer| try_catch_up(&*shared.membership, peer, view)) {
             // The verdict starts the next attempt. This one goes on for its copies.
             self.op.on_client_timeout();
         }
@@ -216,7 +216,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
             self.op.on_deadline();
         }
 
-        is_refused || self.put.is_given || self.hedges < hedges_max
+        refused_by.is_some() || self.put.is_given || self.hedges < hedges_max
     }
 
     fn on_deadline(&mut self) {
