@@ -241,14 +241,23 @@ fn without_gone(
 /// Returns the nodes that get an expired hint in place of `target`: all other owners, from which
 /// the target gets it later.
 ///
-/// If these are fewer than W the write would lose some of its durability. The hint is kept for the
-/// target then.
+/// The write would lose some of its durability if these are fewer than W, or all in one zone that
+/// this node is outside of. The hint is kept for the target then.
 fn others(view: &View, target: NodeId, token: Token, write_quorum: usize) -> Vec<NodeId> {
-    let sets = view.write_sets(token);
-    let others_of = |set: &&[NodeId]| set.iter().filter(|owner| **owner != target).count();
-    if !sets.iter().all(|set| others_of(set) >= write_quorum) {
+    let can_replace_hint = |set: &&[NodeId]| {
+        let others = || set.iter().filter(|owner| **owner != target);
+        let zones: BTreeSet<_> = others().filter_map(|owner| view.zone_of(*owner)).collect();
+        let is_only_copy_outside = zones.len() == 1
+            && view
+                .zone_of(view.me)
+                .is_some_and(|own| !zones.contains(own));
+
+        others().count() >= write_quorum && !is_only_copy_outside
+    };
+    if !view.write_sets(token).iter().all(can_replace_hint) {
         return vec![target];
     }
+
     let mut others = view.write_owners(token);
     others.retain(|owner| *owner != target);
     others
@@ -256,7 +265,9 @@ fn others(view: &View, target: NodeId, token: Token, write_quorum: usize) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use dynamokv_ring::WriteRings;
+    use std::sync::Arc;
+
+    use dynamokv_ring::{Member, PartitionRing, Placement, WriteRings};
 
     use super::*;
     use crate::repair::recipients::tests::{ring, view};
@@ -318,5 +329,30 @@ mod tests {
             ..two
         };
         assert_eq!(of(&alone, 1, 1), [1], "it is nobody else's");
+    }
+
+    #[test]
+    fn an_expired_hint_stays_if_the_other_owners_are_all_in_one_other_zone() {
+        for (zones, replicas, stays) in [(1, 3, false), (2, 3, true), (2, 4, false), (3, 3, false)]
+        {
+            let zone_of = |id: NodeId| format!("z{}", id.0 % zones);
+            let ids = || (1..=6).map(NodeId);
+            let members = ids().map(|id| Member::new(id).with_zone(zone_of(id).as_str()));
+            let ring = Arc::new(PartitionRing::new(8, replicas, members).unwrap());
+
+            // The target is an owner in the zone with the fewest, and has a stand-in of that zone.
+            let owners = ring.owners(Token(0)).to_vec();
+            let near = |id| owners.iter().filter(move |it| zone_of(**it) == zone_of(id));
+            let target = *owners.iter().min_by_key(|id| near(**id).count()).unwrap();
+            let stand_in = ids().find(|id| !owners.contains(id) && zone_of(*id) == zone_of(target));
+
+            let view = View::fixed(stand_in.unwrap(), ring);
+            let recipients = others(&view, target, Token(0), 2);
+            assert_eq!(
+                recipients == [target],
+                stays,
+                "{zones} zones, N = {replicas}"
+            );
+        }
     }
 }

@@ -161,7 +161,12 @@ impl<'a> Case<'a> {
     }
 
     /// Returns why a copy that has just been acknowledged may be missing.
-    fn excuse_for_copies(&self, dot: Dot) -> Option<Limit> {
+    fn excuse_for_copies(&self) -> Option<Limit> {
+        Limit::LostDisks.when(!self.world.has_all_disks_since(self.request.began))
+    }
+
+    /// Returns whether a stand-in has given its copy to the other replicas, since its hint was old.
+    fn has_old_hint(&self, dot: Dot) -> bool {
         let id_at = |place| self.world.host(place, |host| host.id);
         let has_passed_it_on = |answer: &Answer| {
             answer.kind() == AnswerKind::Holder && {
@@ -172,9 +177,7 @@ impl<'a> Case<'a> {
 
         let hints_grow_old = self.world.plan().grace.is_some();
         let answers = self.answers.unwrap_or_default();
-        Limit::LostDisks
-            .when(!self.world.has_all_disks_since(self.request.began))
-            .or(Limit::OldHint.when(hints_grow_old && answers.iter().any(has_passed_it_on)))
+        hints_grow_old && answers.iter().any(has_passed_it_on)
     }
 
     /// Counts the request for a checker, and reports it if it is neither right nor excused.

@@ -118,11 +118,10 @@ fn each_zone_has_its_copies(case: &Case<'_>) {
             replicas == 0 || 2 * copies.iter().filter(|it| **it == zone).count() > replicas
         })
     });
-    case.demand(
-        "each_zone_has_its_copies",
-        case.excuse_for_copies(dot),
-        has_all,
-    );
+    let excuse = case
+        .excuse_for_copies()
+        .or(Limit::OldHint.when(case.has_old_hint(dot)));
+    case.demand("each_zone_has_its_copies", excuse, has_all);
 }
 
 /// Returns the copies that `local` needs. If no replica at home takes a write, another zone does.

@@ -26,7 +26,7 @@ fn safe_writes_are_elsewhere(case: &Case<'_>) {
             let is_elsewhere = copies.iter().any(|other| *other != zone);
             case.demand(
                 "safe_writes_are_elsewhere",
-                case.excuse_for_copies(dot),
+                case.excuse_for_copies(),
                 is_elsewhere,
             );
         }
