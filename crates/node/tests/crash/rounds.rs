@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use dynamokv_testkit::await_count;
 use dynamokv_testkit::process::{Machine, Process, spawn};
 use dynamokv_testkit::seeded_rng::SeededRng;
+use dynamokv_testkit::{PATIENCE, await_count};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Status;
 
 /// The writers of a run, and what they know.
 pub trait Keys: Default + 'static {
@@ -33,7 +35,7 @@ pub trait Keys: Default + 'static {
         writer: &mut Self::Writer,
         address: &str,
         rng: &mut SeededRng,
-    ) -> impl Future<Output = Result<(), tonic::Status>> + Send;
+    ) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
 /// Kills the node `kills` times. It is also stopped cleanly, killed while it stops, and killed
@@ -53,8 +55,7 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
             kill_at_start(folder.path(), &options, &mut rng).await;
             killed += 1;
         }
-        let mut node = Process::start(folder.path(), &options).await;
-        keys.check(&node).await;
+        let mut node = start_and_check(folder.path(), &options, &mut keys).await;
         let ending = Arc::new(AtomicBool::new(false));
         let mut writing = JoinSet::new();
         for writer in keys.writers() {
@@ -70,7 +71,7 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
         if rng.one_in(5) {
             node.ask_to_stop().await;
             if rng.one_in(2) {
-                assert!(node.child.wait().await.unwrap().success());
+                assert!(node.ended().await.success());
                 clean += 1;
             } else {
                 tokio::time::sleep(rng.moment(20)).await;
@@ -85,12 +86,20 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
             keys.take_back(done.unwrap());
         }
     }
-    let node = Process::start(folder.path(), &options).await;
-    keys.check(&node).await;
+    start_and_check(folder.path(), &options, &mut keys).await;
     println!(
         "{killed} kills and {clean} clean stops, {acknowledged:?} writes acknowledged, in {:?}",
         began.elapsed()
     );
+}
+
+async fn start_and_check(folder: &Path, options: &[&str], keys: &mut impl Keys) -> Process {
+    let started = timeout(PATIENCE, Process::start(folder, options)).await;
+    let node = started.expect("the node starts");
+
+    let checked = timeout(PATIENCE, keys.check(&node)).await;
+    checked.expect("the node answers the reads");
+    node
 }
 
 /// Writes until the node is gone. Returns the writer.
@@ -102,7 +111,9 @@ async fn write<K: Keys>(
     acknowledged: Arc<AtomicUsize>,
 ) -> K::Writer {
     loop {
-        if let Err(status) = K::write(&mut writer, &address, &mut rng).await {
+        // A write to a killed node may get neither an answer nor an error.
+        let written = timeout(PATIENCE, K::write(&mut writer, &address, &mut rng)).await;
+        if let Err(status) = written.unwrap_or_else(|_| Err(Status::deadline_exceeded("silence"))) {
             assert!(
                 ending.load(Ordering::SeqCst),
                 "nobody has touched the node yet: {status}"
