@@ -137,3 +137,16 @@ async fn all_sets_of_owners_catch_up_in_the_same_two_round_trips() {
         join_all(nodes.iter().map(catch_up))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn rival_admin_commands_of_far_members_all_succeed() {
+    let network = Network::of_two_sites();
+    let nodes = cluster(&network).await;
+    let delays = nodes.iter().map(|node| (node.id(), 3 * ROUND_TRIP));
+    network.delays.lock().extend(delays);
+
+    let set_ttl = async |node: &Node| order(node, "rival", &format!("ttl-s={}", node.id().0)).await;
+    for answer in join_all(nodes[..2].iter().map(set_ttl)).await {
+        answer.unwrap();
+    }
+}

@@ -168,6 +168,25 @@ async fn a_write_replaces_only_what_it_has_seen() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_addition_beside_a_delete_stays_without_an_expiry() {
+    let mut sites = Sites::open("").await;
+    let sent = "SET string 5 EX 900; INCRBY counter 5; EXPIRE counter 900; SET later 5";
+    sites.west.say(sent).await;
+    sites.cut().await;
+
+    sites
+        .west
+        .say("INCR string; INCR counter; INCR later")
+        .await;
+    sleep(ROUND_TRIP).await;
+    let sent = "SET later 7 EX 900; DEL string counter later";
+    sites.east.check(sent, "+OK; :3").await;
+
+    let sent = "MGET string counter later; TTL string; TTL counter";
+    sites.agree(sent, "*3 $1 1 $1 1 $-1; :-1; :-1").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_set_that_the_other_site_has_extended_stays_whole() {
     let mut sites = Sites::open("").await;
     sites.west.say("SADD s a; EXPIRE s 2").await;
