@@ -36,10 +36,12 @@ test-commands:
 
 # The tests that need a feature which `cargo test` lacks, such as RocksDB, or that have cases for one.
 feature_tests = crash engine_store engines folders log_disk planted rocksdb
+# The unit tests that have run in the first tier, and that no feature changes.
+repeated_tests = kind(lib) & (package(dynamokv-node) | package(dynamokv-storage) & !test(/rocks|folder|check/))
 test-features:
 	@scripts/setup.sh cargo-nextest
 	scripts/cargo.sh full build
-	scripts/cargo.sh full nextest --run-ignored all --lib $(feature_tests:%=--test %)
+	scripts/cargo.sh full nextest --run-ignored all --lib $(feature_tests:%=--test %) -E 'not ($(repeated_tests))'
 	scripts/cargo.sh full test --doc
 
 # The tests of the simulator, and its planted bugs, in an optimised build.

@@ -200,6 +200,7 @@ async fn a_salvage_restores_or_names_each_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
     let (_folder, place) = place();
     let node = single().await;

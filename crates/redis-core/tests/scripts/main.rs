@@ -43,6 +43,7 @@ fn scripts(file: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 fn a_script_that_exceeds_a_limit_has_no_effect() {
     for script in scripts(include_str!("endless.lua")) {
         let mut context = Context::at(0);

@@ -6,6 +6,7 @@ mod scripted;
 mod situation;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -43,10 +44,20 @@ fn trace_in_new_thread(plan: Plan) -> Report {
 
 #[test]
 fn the_same_seed_is_the_same_run_to_the_last_event() {
+    check_that_seeds_repeat(1..=4);
+}
+
+#[test]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
+fn sixteen_more_seeds_repeat_to_the_last_event() {
+    check_that_seeds_repeat(5..=20);
+}
+
+fn check_that_seeds_repeat(seeds: RangeInclusive<u64>) {
     let mut digests = BTreeSet::new();
-    for seed in 1..=20 {
+    for seed in seeds {
         let mut plan = Plan::new(seed, OPERATIONS);
-        if Sites::are_chosen_by(seed) {
+        if seed % 4 == 0 {
             plan = plan.in_sites(Sites::new(seed));
         }
 
@@ -61,9 +72,8 @@ fn the_same_seed_is_the_same_run_to_the_last_event() {
         assert_eq!(difference, None, "{plan}");
         assert_eq!((one.digest, one.events), (other.digest, other.events));
         assert_eq!(one.violation, None, "{plan}");
-        digests.insert(one.digest);
+        assert!(digests.insert(one.digest), "each seed is a run of its own");
     }
-    assert_eq!(digests.len(), 20, "each seed is a run of its own");
 }
 
 #[test]

@@ -23,6 +23,7 @@ fn a_write_that_a_suspended_node_has_received_is_not_done_once_more() {
 }
 
 #[test]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 fn a_key_that_exceeds_a_message_gets_through() {
     let faults = [Fault::LargeValues, Fault::BlindWrites, Fault::LongAbsence];
     for first in [1, 8, 10] {

@@ -14,6 +14,7 @@ const JOINS: usize = 10;
 const WITNESS: usize = 0;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn ten_joins_and_ten_leaves_finish_each_while_another_node_is_down() {
     let mut plan = Cluster::plan(NODES);
     plan.spare = JOINS;
