@@ -292,6 +292,7 @@ impl HandoverTransport for FaultyPeers {
         limit: Duration,
     ) -> Answer<Vec<bool>> {
         self.pass_link(to, limit).await?;
+        self.travel(to).await;
         self.reach(to)?
             .collect_tombstones(to, fence, request, limit)
             .await

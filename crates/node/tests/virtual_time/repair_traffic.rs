@@ -8,7 +8,7 @@ use dynamokv::storage::{ObjectKey, State};
 use dynamokv::vclock::CausalContext;
 use tokio::time::{Instant, interval, sleep};
 
-use crate::cluster::{Network, Node, members, put, until};
+use crate::cluster::{Network, Node, ROUND_TRIP, members, put, until};
 
 const WRITES_PER_SECOND: usize = 20;
 
@@ -159,4 +159,26 @@ async fn items_behind_an_equal_page_are_found() {
         sites.plant(owner..owner + 1, 2_000..3_100);
         assert!(sites.seconds_to_spread(2_000..3_100).await < 3);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn neighbours_remove_a_tombstone_together_so_that_neither_repairs_the_other() {
+    let nodes = members::<4>(4, &Network::of_two_sites()).await;
+    let key = key(0);
+    let written = put(&nodes[0], &key, Some("v"), CausalContext::new()).await;
+    put(&nodes[0], &key, None, written.context).await;
+    sleep(2 * ROUND_TRIP).await;
+
+    let step = ROUND_TRIP / 8;
+    let began = Instant::now();
+    let mut uneven_for = Duration::ZERO;
+    while nodes.iter().any(|node| has(node, &key)) {
+        let differs = |site: usize| has(&nodes[site], &key) != has(&nodes[site + 2], &key);
+        if differs(0) || differs(1) {
+            uneven_for += step;
+        }
+        assert!(began.elapsed() < Duration::from_secs(60));
+        sleep(step).await;
+    }
+    assert!(uneven_for <= step, "{uneven_for:?}");
 }

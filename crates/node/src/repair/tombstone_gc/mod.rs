@@ -297,7 +297,7 @@ impl Collector<'_> {
         tombstones: &[Found],
         schedule: &Schedule<'_>,
     ) -> Result<Vec<StateHash>, crate::Error> {
-        let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
+        let agreed = self.ask_to_confirm(tombstones).await?;
         let Some(since_ms) = self.gc.clock.confirmed_ms() else {
             return Ok(Vec::new());
         };
@@ -315,8 +315,14 @@ impl Collector<'_> {
     /// other nodes delete first. If only some do, a retry succeeds once anti-entropy has returned
     /// the tombstone to them.
     async fn remove(&mut self, tombstones: &[Found]) -> Result<Vec<StateHash>, crate::Error> {
-        let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
-        let gone = self.ask(CollectStep::Drop, agreed).await?;
+        let mut gone = self.ask_to_confirm(tombstones).await?;
+
+        // Other zones go first. While this node waited for them, its anti-entropy would return the
+        // tombstones to a near owner that had already deleted them.
+        for is_near in [false, true] {
+            let is_asked = |view: &View, node| view.shares_zone(node) == is_near;
+            gone = self.ask(CollectStep::Drop, gone, is_asked).await?;
+        }
         if gone.is_empty() {
             return Ok(Vec::new());
         }
@@ -354,18 +360,29 @@ impl Collector<'_> {
         nodes
     }
 
-    /// Returns the tombstones to which all required nodes agree.
+    /// Returns the tombstones that all live members confirm.
+    async fn ask_to_confirm(&mut self, tombstones: &[Found]) -> Result<Vec<Found>, crate::Error> {
+        self.ask(CollectStep::Confirm, tombstones.to_vec(), |_, _| true)
+            .await
+    }
+
+    /// Returns the tombstones to which all required nodes agree, as far as they are asked.
     async fn ask(
         &mut self,
         step: CollectStep,
         tombstones: Vec<Found>,
+        is_asked: impl Fn(&View, NodeId) -> bool,
     ) -> Result<Vec<Found>, crate::Error> {
         if tombstones.is_empty() {
             return Ok(tombstones);
         }
 
         let gc = self.gc;
-        let needed = |token| self.needed(step, token);
+        let needed = |token| {
+            let mut nodes = self.needed(step, token);
+            nodes.retain(|node| is_asked(&self.view, *node));
+            nodes
+        };
         let votes = holders::ask(gc, self.view.fence, step, &tombstones, needed).await;
 
         // Collect the votes, and note for operators which members delay the collection.
