@@ -1,11 +1,15 @@
 //! What a cluster says about the loss of a zone.
 
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
 use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::control_call::Operation;
 use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{ControlCall, PreviewChangeRequest, SurvivalRequest, SurvivalResponse};
+use tokio::time::sleep;
 
-use crate::cluster::{Network, Node, members, order, until};
+use crate::cluster::{Network, Node, members, order, start, until};
 
 async fn survival(node: &Node, after: Option<PreviewChangeRequest>) -> SurvivalResponse {
     let mut request = SurvivalRequest::default();
@@ -67,6 +71,41 @@ async fn two_sites_are_warned_of_three_replicas_and_told_what_four_survive() {
             "orders (R=3 W=each-zone): reads are degraded, writes stop; no write is lost",
             "admin commands: stop without west",
         ]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_preview_of_more_replicas_includes_the_nodes_that_wait_to_join() {
+    let mut network = Network::with_majorities();
+    network.has_sites = true;
+    let mut nodes = Vec::from(members::<3>(3, &network).await);
+
+    // The first joiner holds its change open, so the only further node of the east has to wait.
+    network.stalls_transfers.store(true, Relaxed);
+    nodes.push(start(5, 3, &network).await);
+    until(async || nodes[0].view().next.is_some()).await;
+    nodes.push(start(4, 3, &network).await);
+    sleep(Duration::from_secs(3)).await;
+
+    assert_eq!(warnings(&nodes[0], 4).await, [""; 0]);
+    let after = survival(&nodes[0], Some(with_replicas(4))).await;
+    assert!(after.summary.iter().all(|zone| {
+        zone.lines[1] == "linearizable keys: reads and writes stop; no write is lost"
+    }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_preview_of_more_replicas_says_that_a_down_member_blocks_the_change() {
+    let network = Network::with_majorities();
+    let nodes = members::<5>(3, &network).await;
+    order(&nodes[0], "carts", "strict").await.unwrap();
+    network.apart.lock().insert(nodes[4].id());
+    until(async || nodes[0].view().live.len() == 4).await;
+
+    let warnings = warnings(&nodes[0], 4).await;
+    assert!(
+        warnings[0].ends_with("would block the change"),
+        "{warnings:?}"
     );
 }
 

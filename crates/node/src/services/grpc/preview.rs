@@ -44,7 +44,8 @@ pub(super) fn preview(
     let write_quorum = quorums.write_of(target.replicas).get();
     let mut warnings = Vec::from_iter(too_few(&target, write_quorum));
     warnings.extend(survival::report(core, &next).warnings);
-    let allows_absence = core.metadata.allows_absent_members();
+    let allows_absence =
+        core.metadata.allows_absent_members() && target.replicas == before.replicas;
     if !gives_up_join {
         warnings.extend(down(&before, &target, &live, allows_absence));
     }
@@ -128,10 +129,21 @@ fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change,
             .cluster
             .gossip()
             .with(|gossip| going(gossip, request))?;
-        (
-            before.clone(),
-            planned(before, request, ordered, &(&going | &removals))?,
-        )
+
+        // A new N takes effect together with the joins and leaves that are pending.
+        let mut start = before.clone();
+        let only_replicas = pb::PreviewChangeRequest {
+            replicas: request.replicas,
+            ..pb::PreviewChangeRequest::default()
+        };
+        if *request == only_replicas
+            && let Some(coming) = core.cluster.gossip().with(|gossip| gossip.next_members())
+        {
+            start.members = coming.members;
+        }
+
+        let target = planned(&start, request, ordered, &(&going | &removals))?;
+        (before.clone(), target)
     };
 
     Ok(Change {
