@@ -103,7 +103,8 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
     Err(match outcome.account.rejected {
         0 if outcome.lost == 0 => Error::Failed(
             "the backup is incomplete; all that could be read of it is restored".to_owned(),
-        ),
+        )
+        .with_hint("do not retry; write what the gaps lack again from another source"),
         0 => Error::Failed("the records listed as lost could not be restored".to_owned())
             .with_hint("an earlier backup may have them: restore it with --backup NAME --keyspaces OLD=NEW, and copy them"),
         count => Error::Refused(format!("the cluster has refused {count} records"))
