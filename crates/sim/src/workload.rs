@@ -196,10 +196,11 @@ impl<K: Kv> Client<K> {
         (Quorum { size, strict }, true)
     }
 
+    /// Draws a timeout, which may be shorter than a round trip between sites. The requests of a
+    /// client that is alone must succeed, and so get none.
     fn timeout(&mut self) -> Option<u32> {
-        self.dice
-            .chance(300)
-            .then(|| self.dice.within(50, 2_500) as u32)
+        let has_one = !self.is_alone && self.dice.chance(300);
+        has_one.then(|| self.dice.within(50, 2_500) as u32)
     }
 
     fn context(&mut self, key: Key) -> Given {
