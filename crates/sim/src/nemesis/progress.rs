@@ -87,11 +87,23 @@ impl<'a> Progress<'a> {
         };
         let catches_up = plan.has(Fault::OlderDisk) && self.nodes.iter().any(is_learner);
 
+        // A node that has missed changes is refilled, and with `local` that needs all other owners.
+        let lacks_source = |node: &Admin| {
+            let view = node.parts.view();
+            let mut owners = view
+                .forgotten
+                .iter()
+                .flat_map(|it| view.current.owners_of(*it));
+            owners.any(|owner| missing.away.contains(owner))
+        };
+        let awaits_refill = plan.has_named_quorums() && self.nodes.iter().any(lacks_source);
+
         // The switches of an upgrade wait for all members, `absent-members` among them.
         Limit::NewReplicasWait
             .when(changes_replicas)
             .or(Limit::ChangeWaits.when(lacks_majority))
             .or(Limit::CatchUpWaits.when(catches_up))
+            .or(Limit::RefillWaits.when(awaits_refill))
             .or(Limit::FeatureOff.when(plan.has(Fault::Upgrade)))
     }
 

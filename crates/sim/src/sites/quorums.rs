@@ -166,7 +166,16 @@ fn each_site_serves(case: &Case<'_>) {
 fn waits_for_no_other_site(case: &Case<'_>) {
     let ring = case.only_ring().map(|(_, ring)| ring).filter(|ring| {
         let replicas = case.replicas_in(*ring, &case.home);
-        replicas.len() >= 2 && case.reaches(&replicas)
+
+        // A forwarded write also needs the links from the replica that coordinates it.
+        let reaches_others = |id| {
+            let reached = case.period.reached.get(id);
+            reached.is_some_and(|reached| replicas.iter().all(|it| reached.contains(it)))
+        };
+        let is_forwarded = case.request.write.is_some() && !replicas.contains(&case.node);
+        replicas.len() >= 2
+            && case.reaches(&replicas)
+            && (!is_forwarded || replicas.iter().all(reaches_others))
     });
 
     let is_local = ring.is_some_and(|ring| had_majority(case, ring, &case.home))
