@@ -66,6 +66,9 @@ impl Removals {
             self.world.count(FURTHER_KEYS, 1);
 
             let outcome = self.remove_and_write(&key, removal).await;
+
+            // The `Debug` form of an error has an instant of the real clock, so no run would repeat.
+            let outcome = outcome.map_err(|error| error.to_string());
             self.world.note(
                 Place::Client(CLIENT),
                 format_args!("{key} is written after {removal:?}: {outcome:?}"),
