@@ -6,13 +6,12 @@ use std::process::ExitCode;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
-use dynamokv::SystemMemory;
+use dynamokv::{SystemMemory, blocking_threads};
 use tokio::runtime::Builder;
 
 /// Each request allocates dozens of small objects on one thread and frees many on another. The
 /// system's allocator needs a sixth of a node's CPU time for that. Version 3 of mimalloc, because
 /// version 2 keeps up to 100 large buffers for each thread after another thread has freed them.
-/// It asks for no huge pages, which would raise the memory of a process by half.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -24,7 +23,15 @@ const ADDRESS_SPACE_MIB_MIN: usize = 512;
 fn main() -> ExitCode {
     let mut runtime = Builder::new_multi_thread();
     let serves = env::args_os().any(|word| SERVERS.iter().any(|command| word == *command));
-    if let Some(memory) = serves.then(SystemMemory::read).flatten() {
+    let memory = serves.then(SystemMemory::read).flatten();
+    if serves {
+        // Huge pages would raise the memory of a process by half. A sandbox may refuse the call.
+        #[cfg(target_os = "linux")]
+        let _refused = rustix::thread::disable_transparent_huge_pages(true);
+        fit_threads(&mut runtime, memory.map_or(usize::MAX, |it| it.limit_mib));
+    }
+
+    if let Some(memory) = memory {
         if let Some(mib @ ..ADDRESS_SPACE_MIB_MIN) = memory.address_space_mib {
             eprintln!(
                 "error: the limit of the address space (RLIMIT_AS) is {mib} MiB, but a server needs \
@@ -36,7 +43,6 @@ fn main() -> ExitCode {
         if memory.counts_reserved || memory.limit_mib <= 512 {
             restart_with_frugal_allocator();
         }
-        fit_threads(&mut runtime, memory.limit_mib);
         if memory.counts_reserved {
             // Each new thread maps memory of its own, and little of that is ever unmapped.
             runtime.thread_keep_alive(Duration::from_secs(86_400));
@@ -56,14 +62,21 @@ fn main() -> ExitCode {
     }
 }
 
-/// Keeps the threads to about a quarter of the memory. Each has a stack and a heap of its own, of
-/// up to 8 MiB together.
+/// Limits the threads to those that a server needs, and to about a quarter of the memory. Each has
+/// a stack and a heap of its own, of up to 8 MiB together.
 fn fit_threads(runtime: &mut Builder, limit_mib: usize) {
-    runtime.max_blocking_threads((limit_mib / 48).clamp(2, 512));
-    let cores = available_parallelism().map_or(1, NonZeroUsize::get);
-    if env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        runtime.worker_threads(cores.min((limit_mib / 96).max(2)));
-    }
+    let workers = match env::var("TOKIO_WORKER_THREADS") {
+        // The runtime reads the variable too, and reports an invalid one.
+        Ok(chosen) => chosen.parse().unwrap_or(1),
+        Err(_) => {
+            let cores = available_parallelism().map_or(1, NonZeroUsize::get);
+            let affordable = cores.min((limit_mib / 96).max(2));
+            runtime.worker_threads(affordable);
+            affordable
+        }
+    };
+
+    runtime.max_blocking_threads((limit_mib / 48).clamp(2, blocking_threads(workers)));
 }
 
 /// Makes the allocator take memory page by page, and unmap what is freed. By default it maps 1 GiB

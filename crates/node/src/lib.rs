@@ -44,6 +44,8 @@ pub use base::transport::{
     ExchangeTransport, HandoverTransport, ListingTransport, Network, Transport,
 };
 pub use dynamokv_settings::Invalid as ConfigError;
+#[doc(hidden)]
+pub use local::blocking::blocking_threads;
 pub use local::config::{DurabilityMode, EngineKind, NodeConfig};
 pub use local::error::Error;
 pub use local::memory::shares::SystemMemory;

@@ -16,7 +16,7 @@ use crate::base::saved_state::{LivenessRecord, SavedMembership};
 use crate::base::transport::DynTransport;
 use crate::base::view::ViewPublisher;
 use crate::cluster::settings::Metadata;
-use crate::local::blocking::Blocking;
+use crate::local::blocking::{Blocking, worker_threads};
 use crate::local::clock::Clock;
 use crate::local::prefetch::Prefetcher;
 use crate::local::problems::Problems;
@@ -100,10 +100,11 @@ pub(super) fn assemble(
     // What the higher parts share.
     let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
     let blocking = Blocking::new(store.options().sync_mode);
+    let read_threads = config.read_threads(worker_threads());
     let base = Arc::new(Base {
         me: NodeId(store.options().node),
         config: config.clone(),
-        prefetcher: Prefetcher::new(Arc::clone(&store), blocking.clone(), config.read_threads()),
+        prefetcher: Prefetcher::new(Arc::clone(&store), blocking.clone(), read_threads),
         blocking,
         store,
         cluster,

@@ -9,6 +9,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::local::blocking::Duty;
 use crate::Error;
 use crate::base::Base;
 use crate::base::saved_state::SavedMembership;
@@ -102,7 +103,7 @@ pub(super) fn spawn(
     }
 
     workers! { |n, w|
-        "gossip events", CRITICAL with events:
+        "gossip events", CRITICAL_WATCHDOG with events:
             gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events, &w);
         "quarantine", CRITICAL with ticket: quarantine::run(&n.health.quarantine, ticket, &w);
         "wall clock", TIMER: publish_clock(&n.core, &w);
@@ -111,9 +112,9 @@ pub(super) fn spawn(
         "hash trees", LOCAL:
             hash_trees::maintain(&n.core, &n.anti_entropy.trees, &n.core.registers.acceptor, &w);
         "pause detector", TIMER: endless(n.core.pauses.run(), &w);
-        "store probe", LOCAL: n.health.probe.run(&n.core.store, &w);
+        "store probe", WATCHDOG: n.health.probe.run(&n.core.store, &w);
         "peer probes", TIMER: follow_peers(&n, &w);
-        "health checks", LOCAL: health::run(&n.health, &w);
+        "health checks", WATCHDOG: health::run(&n.health, &w);
         "cluster settings", LOCAL:
             settings::run(&n.core, &n.core.metadata, &w);
         "catalog", LOCAL: catalog::fetch::run(&n.core, &n.core.metadata.catalog, &w);
@@ -151,7 +152,7 @@ pub(super) fn spawn(
 const LOCAL: Rules = Rules {
     is_critical: false,
     is_member: false,
-    may_block: true,
+    duty: Some(Duty::Background),
 };
 const MEMBER: Rules = Rules {
     is_member: true,
@@ -165,14 +166,22 @@ const CRITICAL_MEMBER: Rules = Rules {
     is_member: true,
     ..CRITICAL
 };
+const WATCHDOG: Rules = Rules {
+    duty: Some(Duty::Watchdog),
+    ..LOCAL
+};
+const CRITICAL_WATCHDOG: Rules = Rules {
+    is_critical: true,
+    ..WATCHDOG
+};
 /// For a worker that writes of clients wake. Only the jobs that it starts leave the runtime.
 const SCHEDULER: Rules = Rules {
-    may_block: false,
+    duty: None,
     ..MEMBER
 };
 /// For workers that measure time, and never touch the disk.
 const TIMER: Rules = Rules {
-    may_block: false,
+    duty: None,
     ..CRITICAL
 };
 

@@ -144,6 +144,9 @@ async fn carry_out(
         Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
             let key = ObjectKey::decode(&proposal.key)?;
             registers.prefetch_register(&key).await;
+            if !matches!(action, Action::Read(_)) {
+                registers.blocking.admit_write().await;
+            }
             vote(
                 registers,
                 fence,

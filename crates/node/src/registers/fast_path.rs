@@ -237,6 +237,8 @@ async fn accept_all<'a>(
     senders_epoch: u64,
     proposals: impl IntoIterator<Item = (&'a ObjectKey, Proposal)>,
 ) -> Result<Vec<u64>, ReplicaError> {
+    registers.blocking.admit_write().await;
+
     let mut last_write = None;
     let digest = |(key, proposal): (&ObjectKey, Proposal)| {
         let ballot = proposal.ballot;

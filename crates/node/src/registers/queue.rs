@@ -312,10 +312,8 @@ impl Queue {
         };
 
         // A stop of the node waits for this job, which holds the store.
-        registers
-            .blocking
-            .run(async { lane.run_in_place(apply) })
-            .await
+        let _job = registers.blocking.begin_job();
+        lane.run_in_place(apply)
     }
 
     /// Fails all commands whose effect depends on the present value. Returns whether any is left.

@@ -18,6 +18,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::local::blocking::Duty;
 use crate::base::Base;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
@@ -85,10 +86,8 @@ pub(crate) async fn run(
         while let Some(job) = delivery.poll(now.into_std()) {
             let target = job.target;
             let batch = deliver(base, hints, &settings, &retries, job);
-            jobs.push(
-                base.blocking
-                    .run(batch.map(move |outcome| (target, outcome))),
-            );
+            let batch = batch.map(move |outcome| (target, outcome));
+            jobs.push(base.blocking.run_as(Duty::Background, batch));
         }
 
         // Wait for the end of a batch, or for a reason to schedule again.

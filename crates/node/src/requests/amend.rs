@@ -47,7 +47,7 @@ pub(super) async fn object(
 ) -> Result<Amended, Error> {
     if kind == WriteKind::Replace && terms.last_writer {
         core.prefetch_for(&mut request).await?;
-        return core.coordinator.write(request, terms).await.map(in_full);
+        return core.write(request, terms).await.map(in_full);
     }
 
     let time = TimeLeft::of(core, &request.options);
@@ -78,7 +78,7 @@ pub(super) async fn object(
         WriteKind::KeepTtl { creates, .. } => {
             keep_ttl(&found, creates, &mut request, &mut terms)?;
             request.options = time.limit(request.options)?;
-            core.coordinator.write(request, terms).await
+            core.write(request, terms).await
         }
         WriteKind::Touch => touch(core, found, request, terms, &time).await,
         _ => Err(Error::NeedsLinearizable {
@@ -159,7 +159,7 @@ async fn replace(
     };
 
     request.options = time.limit(request.options)?;
-    let reply = core.coordinator.write(request, terms).await?;
+    let reply = core.write(request, terms).await?;
     Ok(Amended { reply, is_degraded })
 }
 
@@ -226,7 +226,7 @@ async fn touch(
             options: time.limit(request.options)?,
             ..request.clone()
         };
-        core.coordinator.write(request, terms).await
+        core.write(request, terms).await
     };
     let mut renewals = Vec::new();
     for &value in others {

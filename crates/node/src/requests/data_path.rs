@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Error, Options, PauseDetector, PutRequest, Replica};
+use dynamokv_coordinator::{Error, Options, PauseDetector, Membership, PutReply, PutRequest, Replica, ReplicaError, Terms, View};
 use dynamokv_storage::RecordKind;
+use tokio::time::timeout;
 
 use super::crdt::witnesses::Witnesses;
 use super::time_left::TimeLeft;
@@ -44,5 +45,40 @@ impl DataPath {
             write.options = time.limit(write.options)?;
         }
         Ok(())
+    }
+
+    /// Waits while the disk takes no writes, and takes that time off the timeout.
+    ///
+    /// # Errors
+    /// [`Error::TooLate`] if no time is left.
+    pub(crate) async fn admit_write(&self, options: &mut Options) -> Result<(), Error> {
+        if self.blocking.holds_writes() {
+            let time = TimeLeft::of(self, options);
+            let admitted = timeout(self.timeout(options), self.blocking.admit_write());
+            Box::pin(admitted).await.map_err(|_| Error::TooLate)?;
+            *options = time.limit(*options)?;
+        }
+        Ok(())
+    }
+
+    /// Coordinates a write once it is [admitted](Self::admit_write).
+    pub(super) async fn write(&self, mut put: PutRequest, terms: Terms) -> Result<PutReply, Error> {
+        self.admit_write(&mut put.options).await?;
+        self.coordinator.write(put, terms).await
+    }
+
+    /// Runs this node's part of a scan that was planned with `view`. The ring may change while the
+    /// scan waits for a thread, so it gets the view of that time, as at any other owner.
+    pub(super) async fn scan_own<R>(
+        &self,
+        view: &View,
+        scan: impl FnOnce(&View) -> Result<R, ReplicaError>,
+    ) -> Result<R, ReplicaError> {
+        let scanned = async {
+            let current = self.cluster.view();
+            current.fence.admit(&view.fence, current.required)?;
+            scan(&current)
+        };
+        self.blocking.run(scanned).await
     }
 }

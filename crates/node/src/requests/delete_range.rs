@@ -122,7 +122,7 @@ impl Deletion<'_> {
                 options: self.time.limit(self.options)?,
             };
             let terms = keyspaces::in_place(&state, &request.context);
-            self.core.coordinator.write(request, terms).await.map(drop)
+            self.core.write(request, terms).await.map(drop)
         };
         let outcome = deleted.await;
         (key, outcome)

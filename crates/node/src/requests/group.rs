@@ -3,6 +3,8 @@
 //! A batch waits briefly for the records that the cache lacks. If the disk is slower than that, the
 //! requests with cached records go ahead, and the others follow as a second batch.
 
+use std::time::Duration;
+
 use dynamokv_api::{Outcome, Outcomes};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms};
 use dynamokv_gossip::KeyspaceSettings;
@@ -113,6 +115,13 @@ impl<R: Batched> Group<R> {
     }
 }
 
+impl Group<(PutRequest, Terms)> {
+    fn longest_timeout(&self, core: &DataPath) -> Option<Duration> {
+        let puts = self.requests.iter();
+        puts.map(|(put, _)| core.timeout(&put.options)).max()
+    }
+}
+
 impl Batched for GetRequest {
     fn key(&self) -> &ObjectKey {
         &self.key
@@ -148,6 +157,15 @@ impl Batched for (PutRequest, Terms) {
 
     fn run(gate: &Gate, group: Group<Self>) -> Outcomes<'_> {
         let core = gate.core.as_ref();
+        if core.blocking.holds_writes()
+            && let Some(longest) = group.longest_timeout(core)
+        {
+            let time = TimeLeft::of(core, &Default::default());
+            let admitted = tokio::time::timeout(longest, core.blocking.admit_write());
+ let started = admitted.map(move |_| group.run_after(gate, &time));
+            return started.flatten_stream().boxed();
+        }
+
         let results = core.coordinator.write_all(group.requests.into_iter());
         let outcomes = outcomes(gate, results, group.open, |keyspace, reply| {
             Ok(Reply::Put(visible_after_write(core, keyspace, reply?)))

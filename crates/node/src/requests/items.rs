@@ -378,8 +378,8 @@ impl Scan for Reading<'_> {
         };
         Box::pin(async move {
             if node == view.me {
-                let own = async { scan(self.core, view, view.fence, &wanted) };
-                return self.core.blocking.run(own).await;
+                let own = |current: &View| scan(self.core, current, view.fence, &wanted);
+                return self.core.scan_own(view, own).await;
             }
 
             let transport = &self.core.transport;

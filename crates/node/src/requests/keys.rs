@@ -390,8 +390,8 @@ impl Scan for Listing<'_> {
             if node == view.me {
                 // The scan blocks this task, so the requests to the other owners are sent first.
                 tokio::task::yield_now().await;
-                let own = async { scan(self.core, view, &wanted) };
-                return self.core.blocking.run(own).await;
+                let own = |current: &View| scan(self.core, current, &wanted);
+                return self.core.scan_own(view, own).await;
             }
             self.core
                 .transport

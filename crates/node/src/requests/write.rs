@@ -41,7 +41,7 @@ pub(super) async fn write(
     let terms = terms(core, keyspace, call.repeated, call.deadline_ms);
     let visible = |reply| Reply::Put(visible_after_write(core, keyspace, reply));
     if call.kind == WriteKind::Plain {
-        return Ok(visible(core.coordinator.write(call.request, terms).await?));
+        return Ok(visible(core.write(call.request, terms).await?));
     }
 
     let amended = amend::object(core, keyspace, call.request, call.kind, terms, r);

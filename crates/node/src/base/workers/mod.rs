@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::status::{State, Status};
 use crate::Error;
 use crate::base::view::ViewPublisher;
-use crate::local::blocking::Blocking;
+use crate::local::blocking::{Blocking, Duty};
 use crate::local::problems::redaction::redact;
 use crate::local::problems::{Kind, Problems};
 
@@ -53,8 +53,8 @@ pub(crate) struct Rules {
     pub(crate) is_critical: bool,
     /// It changes data as a member of the ring, and so is suspended in quarantine.
     pub(crate) is_member: bool,
-    /// It may block, and so runs outside of the runtime's worker threads.
-    pub(crate) may_block: bool,
+    /// `None` if it never blocks. Otherwise it runs outside of the runtime's worker threads.
+    pub(crate) duty: Option<Duty>,
 }
 
 /// Runs one loop, and keeps its status.
@@ -90,9 +90,9 @@ impl Worker {
         mut start: impl FnMut() -> BoxFuture<'static, Ended>,
     ) -> Error {
         loop {
-            let work = match start() {
-                work if self.rules.may_block => blocking.run(work).boxed(),
-                work => work,
+            let work = match self.rules.duty {
+                Some(duty) => blocking.run_as(duty, start()).boxed(),
+                None => start(),
             };
             let failure = match AssertUnwindSafe(self.outside_quarantine(work))
                 .catch_unwind()

@@ -22,7 +22,7 @@ fn worker(is_critical: bool) -> Arc<Worker> {
     let rules = Rules {
         is_critical,
         is_member: true,
-        may_block: true,
+        duty: Some(Duty::Background),
     };
     Arc::new(Worker::new(
         "test",

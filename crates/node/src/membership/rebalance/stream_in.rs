@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::local::blocking::Duty;
 use crate::base::{Base, saved_state};
 use crate::local::clock::sleep_until;
 use crate::local::problems::Kind;
@@ -102,7 +103,7 @@ pub(crate) async fn run(
                     page,
                 }
             };
-            fetches.spawn(async move { blocking.run(fetch).await });
+            fetches.spawn(async move { blocking.run_as(Duty::Background, fetch).await });
             if planted::is(Bug::TransferConfirmedEarly) {
                 transfer.on_page(partition, source, None, 0, 0, now.into_std());
             }

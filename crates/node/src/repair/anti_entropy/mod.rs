@@ -41,6 +41,7 @@ use tokio::time::Instant;
 
 use self::busy::BusyPairs;
 use self::refill::RefillProgress;
+use crate::local::blocking::Duty;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
@@ -174,7 +175,7 @@ async fn compare(
         exchanges.refill.lock().attempted(peer, &began);
         compared
     };
-    (peer, blocking.run(compared).await)
+    (peer, blocking.run_as(Duty::Background, compared).await)
 }
 
 /// Returns the live nodes that share a partition with this one.

@@ -360,7 +360,7 @@ impl Run<'_> {
         let mut terms = Terms::default();
         terms.repeated = attempt.repeated;
         terms.deadline_ms = self.attempt.deadline_ms;
-        self.core.coordinator.write(write, terms).await?;
+        self.core.write(write, terms).await?;
 
         self.lifetime.current = lifetime;
         Ok(())

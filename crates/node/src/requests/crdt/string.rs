@@ -148,6 +148,6 @@ impl Run<'_> {
 
         let mut terms = self.terms(&write);
         terms.time = Some(time);
-        self.core.coordinator.write(write, terms).await.map(drop)
+        self.core.write(write, terms).await.map(drop)
     }
 }

@@ -151,7 +151,7 @@ impl Run<'_> {
                 terms.coordinator = Some(seen.owner.unwrap_or(view.me));
             }
 
-            let written = self.core.coordinator.write(write, terms).await;
+            let written = self.core.write(write, terms).await;
             written.map_err(|error| self.failure_of_addition(error))?;
             self.response.elements.extend(seen.element());
         }
@@ -285,9 +285,11 @@ impl Run<'_> {
 
     /// Writes one batch. Of several failures it returns one whose outcome is unknown.
     async fn write_all(&mut self, writes: Vec<PutRequest>) -> Result<(), Error> {
-        let timeout = self.time.limit(self.options)?.timeout;
+        let mut options = self.time.limit(self.options)?;
+        self.core.admit_write(&mut options).await?;
+
         let writes = Vec::from_iter(writes.into_iter().map(|mut write| {
-            write.options.timeout = timeout;
+            write.options.timeout = options.timeout;
             let terms = self.terms(&write);
             (write, terms)
         }));

@@ -147,8 +147,8 @@ async fn ask(
 
     // The scan blocks this task, so the requests to the others are sent first.
     tokio::task::yield_now().await;
-    let own = async { scan::own(core, view, &scan) };
-    core.blocking.run(own).await
+    let own = |current: &View| scan::own(core, current, &scan);
+    core.scan_own(view, own).await
 }
 
 impl Gathered {

@@ -141,6 +141,10 @@ impl Gate {
         &self,
         writes: Vec<(PutRequest, Terms)>,
     ) -> Vec<Result<(), Error>> {
+        if let Err(late) = self.core.admit_write(&mut Default::default()).await {
+            return vec![Err(late); writes.len()];
+        }
+
         let mut results = vec![Ok(()); writes.len()];
         let mut replies = self.core.coordinator.write_all(writes.into_iter());
         while let Some((at, reply)) = replies.next().await {

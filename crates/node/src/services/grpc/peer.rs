@@ -49,6 +49,7 @@ fn key_of(write: &ReplicaWrite) -> &ObjectKey {
 impl PeerService for Services {
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
         self.core.prefetch([&write.key]).await;
+        self.core.blocking.admit_write().await;
         self.admit_once_started().await?;
         self.check_ordinary(&write.key)?;
 
@@ -59,6 +60,7 @@ impl PeerService for Services {
 
     async fn internal_put_all(&self, writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>> {
         self.core.prefetch(writes.iter().map(key_of)).await;
+        self.core.blocking.admit_write().await;
         if let Err(error) = self.admit_once_started().await {
             return vec![Err(error); writes.len()];
         }
@@ -128,6 +130,7 @@ impl PeerService for Services {
     ) -> Result<PutReply, Error> {
         self.gate.await_start().await?;
         self.core.prefetch_for(&mut forwarded.put).await?;
+        self.core.admit_write(&mut forwarded.put.options).await?;
         self.check_ordinary(&forwarded.put.key)
             .map_err(|error| Error::Reported {
                 node: self.core.me,
@@ -155,13 +158,7 @@ impl PeerService for Services {
         fence: Fence,
         entries: Vec<Entry>,
     ) -> Result<Vec<bool>, ReplicaError> {
-        let view = self.admit(&fence)?;
-        let owned = |entry: &Entry| view.stores(self.core.me, entry.key.token());
-        let taken = entries.iter().filter(|entry| owned(entry));
-        if let Some(newest) = self.core.blocking.run(self.core.join_all(taken)).await? {
-            self.core.store.wait_fsync(newest).await?;
-        }
-        Ok(entries.iter().map(owned).collect())
+        self.core.blocking.run(self.join_hints(fence, entries)).await
     }
 
     async fn collect_tombstones(
@@ -169,8 +166,10 @@ impl PeerService for Services {
         fence: Fence,
         request: CollectRequest,
     ) -> Result<Vec<bool>, ReplicaError> {
-        self.admit(&fence)?;
-        let answer = tombstone_gc::answer(&self.tombstone_gc, fence, request);
+        let answer = async {
+            self.admit(&fence)?;
+            tombstone_gc::answer(&self.tombstone_gc, fence, request).await
+        };
         self.core.blocking.run(answer).await
     }
 
@@ -190,49 +189,24 @@ impl PeerService for Services {
         Ok(self.core.blocking.run(page).await?.page)
     }
 
-    /// Only a current owner sends a partition, and only while writes go to both rings. Everything
-    /// written before is in its copy then, and the new owner gets later writes directly.
     async fn fetch_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
-        let view = self.admit(&fence)?;
-        let gives = |partition: &PartitionId| -> Result<(), ReplicaError> {
-            if view.writes != WriteRings::Both || !view.current.owns(self.core.me, *partition) {
-                return Err(Refusal::NotOwner.into());
-            }
-            // The new owner must not take an incomplete copy for a complete one.
-            self.core.replica.check_complete(&view, *partition)
-        };
-        let partitions = stream_out::accepted(request.partition, &request.further, gives)?;
-        let core = &self.core;
-        core.cluster.seal_as_source(&fence)?;
-
-        let ring = view.current.as_ref();
-        let wanted = Wanted {
-            partitions: &partitions,
-            after: request.after.as_ref(),
-            items: PAGE_ITEMS_MAX,
-            bytes: request.bytes_max.min(PAGE_BYTES_MAX),
-        };
-        let page = async {
-            match request.asker {
-                Some(new_owner) => {
-                    stream_out::read_for(core, &self.hints, new_owner, &view, wanted).await
-                }
-                None => Ok(stream_out::read(core, ring, &wanted)?),
-            }
-        };
-        core.blocking.run(page).await
+        self.core.blocking.run(self.read_range(fence, request)).await
     }
 
     async fn fetch_keys(&self, fence: Fence, scan: KeyScan) -> Result<KeyStates, ReplicaError> {
-        let view = self.admit(&fence)?;
-        let page = async { keys::scan(&self.core, &view, &scan) };
+        let page = async {
+            let view = self.admit(&fence)?;
+            keys::scan(&self.core, &view, &scan)
+        };
         self.core.blocking.run(page).await
     }
 
     async fn fetch_items(&self, fence: Fence, scan: ItemScan) -> Result<ItemStates, ReplicaError> {
-        let view = self.admit(&fence)?;
-        self.check_ordinary(&scan.key)?;
-        let page = async { items::scan(&self.core, &view, fence, &scan) };
+        let page = async {
+            let view = self.admit(&fence)?;
+            self.check_ordinary(&scan.key)?;
+            items::scan(&self.core, &view, fence, &scan)
+        };
         self.core.blocking.run(page).await
     }
 
@@ -241,8 +215,10 @@ impl PeerService for Services {
         fence: Fence,
         question: ExchangeRequest<Entry>,
     ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
-        let view = self.admit(&fence)?;
-        let answer = anti_entropy::answer(&self.anti_entropy, &view, question);
+        let answer = async {
+            let view = self.admit(&fence)?;
+            anti_entropy::answer(&self.anti_entropy, &view, question).await
+        };
         self.core.blocking.run(answer).await
     }
 
@@ -296,6 +272,47 @@ impl PeerService for Services {
 }
 
 impl Services {
+    /// Merges the entries that this node stores, and returns for each whether it does.
+    async fn join_hints(&self, fence: Fence, entries: Vec<Entry>) -> Result<Vec<bool>, ReplicaError> {
+        let view = self.admit(&fence)?;
+        let owned = |entry: &Entry| view.stores(self.core.me, entry.key.token());
+        let taken = entries.iter().filter(|entry| owned(entry));
+        if let Some(newest) = self.core.join_all(taken).await? {
+            self.core.store.wait_fsync(newest).await?;
+        }
+        Ok(entries.iter().map(owned).collect())
+    }
+
+    /// Only a current owner sends a partition, and only while writes go to both rings. Everything
+    /// written before is in its copy then, and the new owner gets later writes directly.
+    async fn read_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
+        let view = self.admit(&fence)?;
+        let gives = |partition: &PartitionId| -> Result<(), ReplicaError> {
+            if view.writes != WriteRings::Both || !view.current.owns(self.core.me, *partition) {
+                return Err(Refusal::NotOwner.into());
+            }
+            // The new owner must not take an incomplete copy for a complete one.
+            self.core.replica.check_complete(&view, *partition)
+        };
+        let partitions = stream_out::accepted(request.partition, &request.further, gives)?;
+        let core = &self.core;
+        core.cluster.seal_as_source(&fence)?;
+
+        let ring = view.current.as_ref();
+        let wanted = Wanted {
+            partitions: &partitions,
+            after: request.after.as_ref(),
+            items: PAGE_ITEMS_MAX,
+            bytes: request.bytes_max.min(PAGE_BYTES_MAX),
+        };
+            match request.asker {
+                Some(new_owner) => {
+                    stream_out::read_for(core, &self.hints, new_owner, &view, wanted).await
+                }
+                None => Ok(stream_out::read(core, ring, &wanted)?),
+            }
+    }
+
     /// Returns whether a read needs more than the hash that the cache has.
     fn needs_record(&self, read: &ReplicaRead) -> bool {
         let is_cached = |known| self.core.store.has_cached_hash(&read.key, known);
