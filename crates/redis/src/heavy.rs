@@ -1,12 +1,14 @@
 //! Keeps work that grows with its input off the threads that serve other clients.
 //!
 //! Only running a program shows what it costs. So it first runs where it is, with a small
-//! allowance. Programs have no side effects, and one that needs more runs again in a lane.
+//! allowance, in the time slice of its keyspace. Programs have no side effects, and one that needs
+//! more runs again in a lane.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use dynamokv_redis_core::{Allowance, Exceeded};
+use dynamokv_serve::time_slices::TimeSlices;
 use dynamokv_serve::{Lane, Lanes};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
@@ -21,6 +23,8 @@ const WORK_PER_UNIT: u64 = Allowance::LIGHT.work / 256;
 const BYTES_PER_UNIT: usize = 8 << 10;
 /// So many words or keys are sorted or encoded in about the time of [`Allowance::LIGHT`].
 pub(crate) const LIGHT_ELEMENTS_MAX: usize = 10_000;
+/// So few are not worth timing.
+const FREE_ELEMENTS_MAX: usize = LIGHT_ELEMENTS_MAX / 20;
 const CPU_TIME_RESOLUTION: Duration = Duration::from_micros(100);
 
 /// Why a program has not run.
@@ -39,13 +43,15 @@ pub fn allowance() -> Allowance {
 /// Runs a program for a keyspace. `job` adds its work to its second argument. Returns `None` if the
 /// program needs a lane, and has waited for `patience` in vain.
 pub async fn run<R: Send + 'static>(
+    slices: &TimeSlices,
     keyspace: &str,
     patience: Duration,
     job: impl Fn(Allowance, &mut u64) -> Result<R, Exceeded> + Send + 'static,
 ) -> Option<Result<R, Exceeded>> {
     consume_budget().await;
+    slices.ready(keyspace).await;
     let mut work = 0;
-    let light = job(Allowance::LIGHT, &mut work);
+    let light = slices.run(keyspace, || job(Allowance::LIGHT, &mut work));
     for _ in 0..work.min(Allowance::LIGHT.work) / WORK_PER_UNIT {
         consume_budget().await;
     }
@@ -85,8 +91,13 @@ impl Keyspace<'_> {
         elements: usize,
         job: impl FnOnce() -> R,
     ) -> Result<R, Fault> {
-        if elements <= LIGHT_ELEMENTS_MAX {
+        if elements <= FREE_ELEMENTS_MAX {
             return Ok(job());
+        }
+        if elements <= LIGHT_ELEMENTS_MAX {
+            let slices = &self.front.slices;
+            slices.ready(self.name).await;
+            return Ok(slices.run(self.name, job));
         }
 
         // Any caller can select a keyspace, but only one with a role may take its turns.

@@ -98,7 +98,8 @@ impl Keyspace<'_> {
         stamp.version = 1;
         let context = about::context();
         let patience = self.front.config.timeout * 2;
-        let ran = heavy::run(self.name, patience, move |allowance, work| {
+        let slices = &self.front.slices;
+        let ran = heavy::run(slices, self.name, patience, move |allowance, work| {
             let key = match &name {
                 Some(name) => Key::new(name.clone(), None, context),
                 None => Key::none(context),

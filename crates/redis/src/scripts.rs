@@ -20,6 +20,8 @@ const BYTES_MAX: usize = 32 << 20;
 const BESIDE_BYTES: usize = 256;
 /// Compiling a byte of source takes up to the time of so many elements.
 const ELEMENTS_PER_BYTE: usize = 3;
+/// Starting the compiler takes the time of so many elements.
+const ELEMENTS_OF_START: usize = 700;
 
 #[derive(Default)]
 pub(crate) struct Scripts(Mutex<BTreeMap<String, Cache>>);
@@ -153,7 +155,7 @@ impl Keyspace<'_> {
         }
 
         let script = self
-            .by_size(source.len() * ELEMENTS_PER_BYTE, || check_script(source))
+            .by_size(ELEMENTS_OF_START + source.len() * ELEMENTS_PER_BYTE, || check_script(source))
             .await?;
         tokio::task::yield_now().await;
         let digest = Bytes::from(script?.digest);

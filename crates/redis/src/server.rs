@@ -9,6 +9,7 @@ use std::time::Duration;
 use dynamokv_api::{Slots, Store, adapt_store};
 use dynamokv_security::Guard;
 use dynamokv_serve::ports::{Port, Ports, Tcp};
+use dynamokv_serve::time_slices::TimeSlices;
 use dynamokv_serve::{Codec, Connection, Limit, Listener, PauseDetector, Running, Session};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -30,6 +31,7 @@ pub struct FrontEnd {
     /// The requests of all pipelines in progress, without the first of each.
     pub(crate) overlapping: Limit,
     pub(crate) scripts: Scripts,
+    pub(crate) slices: TimeSlices,
     pub(crate) connections: Connections,
     /// `None` behind a server of the caller.
     pub(crate) connection_limit: Option<Limit>,
@@ -51,6 +53,7 @@ impl FrontEnd {
         Self {
             store: adapt_store(store),
             scripts: Scripts::default(),
+            slices: TimeSlices::default(),
             overlapping: Limit::new(config.in_flight_max / 4, "requests overlap"),
             config,
             slots: Slots::new(random),

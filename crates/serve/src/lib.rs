@@ -18,6 +18,8 @@ mod slots;
 mod stream;
 #[doc(hidden)]
 pub mod system;
+#[doc(hidden)]
+pub mod time_slices;
 
 pub use budget::{Account, Budget, Charge, Purpose, ReplyBounds};
 pub use codec::Codec;

@@ -51,6 +51,7 @@ use dynamokv_api::Slots;
 use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::Feature;
 use dynamokv_register::{Acceptor, Now};
+use dynamokv_serve::time_slices::TimeSlices;
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, Semaphore};
 
@@ -76,6 +77,8 @@ pub(crate) struct Registers {
     /// outbid each other as two nodes would.
     queues: Cache<u128, Arc<queue::Queue>>,
     lists: lists::Lists,
+    /// For the first attempts at programs.
+    slices: TimeSlices,
     salvaged: salvage::Salvaged,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
@@ -106,6 +109,7 @@ impl Registers {
             slots: Slots::new(process),
             queues: Cache::new(QUEUES_MAX),
             lists: lists::Lists::default(),
+            slices: TimeSlices::default(),
             salvaged: salvage::Salvaged::default(),
             catching_up: Mutex::default(),
             rewrites: Semaphore::new(survey::REWRITES_MAX),

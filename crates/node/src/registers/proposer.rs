@@ -168,8 +168,10 @@ impl<'a> Proposer<'a> {
     ) -> Result<Vec<QueuedOutcome>, Error> {
         let mut promise = self.turn(queue).await?;
         let key = self.key;
+        let time_slice = || registers.slices.ready(key.keyspace().as_str());
 
         loop {
+            time_slice().await;
             let own = self.own_slot();
             if own.is_none() {
                 self.replace_if_lost(queue)?;
@@ -196,7 +198,11 @@ impl<'a> Proposer<'a> {
 
             // Phase 1, unless the last round has left a promise.
             let prepared = match self.redeem(promise.take(), own) {
-                None => Box::pin(self.prepare()).await,
+                None => {
+                    let prepared = Box::pin(self.prepare()).await;
+                    time_slice().await;
+                    prepared
+                }
                 prepared => prepared,
             };
 

@@ -425,15 +425,9 @@ impl QueueState {
         let commands = self.waiting.iter().map(|waiter| &waiter.queued);
         let commands = commands.take_while(|queued| queued.number <= last);
         let watch = &mut self.watch;
-        AppliedBatch::apply(
-            registers,
-            key,
-            found,
-            ballot,
-            watch,
-            commands,
-            Allowance::LIGHT,
-        )
+        let light = Allowance::LIGHT;
+        let apply = || AppliedBatch::apply(registers, key, found, ballot, watch, commands, light);
+        registers.slices.run(key.keyspace().as_str(), apply)
     }
 
     /// Fails as "not applied" the commands that were not proposed yet, and are too late for it:
