@@ -2,12 +2,15 @@
 
 mod collections;
 mod partial_reads;
+mod shared;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
 
+pub use self::shared::SharedCollection;
 use crate::meter::Meter;
 use crate::value::{Kind, Value};
 use crate::{Command, Exceeded, Reply, cost, errors};
@@ -125,6 +128,7 @@ pub struct Key {
     value: Value,
     /// How often reads have scanned a collection instead of decoding it.
     scans: u8,
+    shared: Option<Arc<SharedCollection>>,
     found_expires_ms: Option<u64>,
     expiry: Expiry,
     changed: Changed,
@@ -154,6 +158,7 @@ impl Key {
             name: None,
             value: Value::Missing,
             scans: 0,
+            shared: None,
             found_expires_ms: None,
             expiry: Expiry::Unstated,
             changed: Changed::Nothing,
@@ -234,6 +239,7 @@ impl Key {
         Ok(Self {
             name: self.name.clone(),
             value,
+            shared: self.shared.clone(),
             rng: self.rng.clone(),
             refusal: None,
             ..*self

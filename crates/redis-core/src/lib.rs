@@ -23,6 +23,8 @@ mod value;
 pub use allowance::{Allowance, Exceeded};
 pub use command::{Command, Group, Spec};
 pub use glob::{matches, matches_within};
+#[doc(hidden)]
+pub use key::SharedCollection;
 pub use key::{Change, Context, Entry, Expiry, Key};
 pub use number::integer;
 pub use outline::Outline;

@@ -168,7 +168,7 @@ async fn carry_out(
             let ring = ring();
             for listed in &forget.registers {
                 admit(ring.partition_of(ObjectKey::decode(&listed.key)?.token()))?;
-                acceptor.forget(ring.as_ref(), listed)?;
+                registers.forget(ring.as_ref(), listed)?;
             }
             Ok((Response::default(), None))
         }

@@ -121,7 +121,7 @@ pub(crate) async fn purge(
         let page = acceptor.list(ring, &partitions[from as usize..], after.as_ref())?;
         for listed in &page.listed {
             if is_purged(after.insert(ObjectKey::decode(&listed.key)?).keyspace()) {
-                acceptor.forget(ring, listed)?;
+                registers.forget(ring, listed)?;
                 records += 1;
             }
         }

@@ -7,7 +7,7 @@
 //!
 //! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
 //! - [`fast_path`]: the usual reads and accepts, which share [`lists`] to the other owners.
-//! - [`programs`]: commands of Redis as a function of a register.
+//! - [`programs`]: commands of Redis as a function of a register. Their reads share [`collections`].
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
 //! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
@@ -24,6 +24,7 @@ pub(crate) mod answer;
 mod ballots;
 mod batch;
 pub(crate) mod catch_up;
+mod collections;
 mod electorate;
 mod fast_path;
 mod forward;
@@ -50,7 +51,9 @@ use std::time::Duration;
 use dynamokv_api::Slots;
 use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::Feature;
-use dynamokv_register::{Acceptor, Now};
+use dynamokv_register::{Acceptor, Listed, Now};
+use dynamokv_ring::Placement;
+use dynamokv_storage::ObjectKey;
 use dynamokv_serve::time_slices::TimeSlices;
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, Semaphore};
@@ -76,6 +79,7 @@ pub(crate) struct Registers {
     /// By the hash of the key. After an eviction a key may have two queues, which is safe: they
     /// outbid each other as two nodes would.
     queues: Cache<u128, Arc<queue::Queue>>,
+    collections: collections::Collections,
     lists: lists::Lists,
     /// For the first attempts at programs.
     slices: TimeSlices,
@@ -108,6 +112,7 @@ impl Registers {
             process,
             slots: Slots::new(process),
             queues: Cache::new(QUEUES_MAX),
+            collections: collections::Collections::new(store.options().cache_bytes),
             lists: lists::Lists::default(),
             slices: TimeSlices::default(),
             salvaged: salvage::Salvaged::default(),
@@ -117,6 +122,14 @@ impl Registers {
             metadata,
             pauses,
         })
+    }
+
+    /// Deletes a register as [`Acceptor::forget`] does, and what this node has cached for its key.
+    fn forget(&self, ring: &dyn Placement, listed: &Listed) -> dynamokv_storage::Result<()> {
+        let key = ObjectKey::decode(&listed.key)?;
+        queue::Queue::forget(self, &key);
+        self.collections.forget(key.token());
+        self.acceptor.forget(ring, listed)
     }
 
     fn has_receipts(&self) -> bool {

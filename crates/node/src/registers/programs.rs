@@ -12,7 +12,7 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::Ran;
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{
-    Allowance, Change, Context, Entry, Exceeded, Expiry, Key, Outline, Program, Stamp,
+    Allowance, Change, Context, Entry, Exceeded, Expiry, Key, Outline, Program, SharedCollection, Stamp,
 };
 use dynamokv_register::functions::{Call, Effect, Ttl};
 use dynamokv_register::{Now, Register, Verdict};
@@ -39,6 +39,8 @@ pub(crate) struct Input {
     pub(crate) entry: Option<Entry>,
     /// What `WATCH` compares. Only a register has one.
     pub(crate) stamp: Option<Stamp>,
+    /// The index of the value, for a program that only reads.
+    pub(crate) shared: Option<Arc<SharedCollection>>,
 }
 
 /// Runs programs by the rules of a keyspace, at one time.
@@ -102,7 +104,7 @@ impl Runner {
         allowance: Allowance,
         work: &mut u64,
     ) -> Result<(Bytes, Change), Exceeded> {
-        let key = Key::new(name.clone(), found.entry, self.context);
+        let key = Key::new(name.clone(), found.entry, self.context).sharing(found.shared);
         let (mut answer, change) = program.run_within(key, found.stamp, allowance, work)?;
         answer.is_non_atomic = self.keyspace.non_atomic && program.commands.is_empty();
         Ok((answer.encode_to_vec().into(), change))
@@ -154,6 +156,7 @@ pub(crate) fn found(key: &ObjectKey, register: &Register, now: &Now) -> Input {
     Input {
         entry,
         stamp: Some(stamp),
+        shared: None,
     }
 }
 
@@ -175,10 +178,12 @@ pub(crate) async fn read(
     };
 
     let now = registers.now();
+    let mut found = found(key, &register, &now);
+    let share = |entry| registers.collections.share(key.token(), entry);
+    found.shared = found.entry.as_ref().and_then(share);
+
     let runner = Runner::at(registers, keyspace, &now);
-    let (answer, _) = runner
-        .run(registers, program, key, found(key, &register, &now))
-        .await?;
+    let (answer, _) = runner.run(registers, program, key, found).await?;
     let by = registers.me;
     Ok(Ran { answer, by })
 }

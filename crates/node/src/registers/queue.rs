@@ -209,8 +209,14 @@ impl Queue {
         let new = || Ok::<_, Infallible>(Arc::default());
         let Ok(queue) = registers
             .queues
-            .get_or_insert_with(&xxh3_128(&key.encode()), new);
+            .get_or_insert_with(&key.with_encoded(xxh3_128), new);
         queue
+    }
+
+    /// Frees the queue of a key, unless it is in use.
+    pub(super) fn forget(registers: &Registers, key: &ObjectKey) {
+        let is_idle = |queue: &Arc<Self>| Arc::strong_count(queue) == 1;
+        registers.queues.remove_if(&key.with_encoded(xxh3_128), is_idle);
     }
 
     /// Returns the number of the last command, if all that wait may turn out to change nothing:

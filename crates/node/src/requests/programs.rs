@@ -141,6 +141,7 @@ async fn by_last_writer(
             Input {
                 entry: found,
                 stamp,
+                shared: None,
             },
         )
     };

@@ -11,6 +11,10 @@ use crate::{Reply, cost, errors};
 impl Key {
     /// Returns the collection.
     pub(crate) fn read<T: Decode>(&mut self) -> Result<&T, Reply> {
+        if self.open_shared::<T>()? {
+            let shared = self.shared.as_ref().and_then(|shared| shared.get());
+            return shared.ok_or(errors::WRONG_TYPE);
+        }
         Ok(self.open::<T>()?)
     }
 
@@ -93,16 +97,19 @@ impl Key {
         T::decode(body, scan.chosen).ok_or_else(|| self.refuse(errors::undecodable(T::KIND)))
     }
 
+    pub(super) fn decode_all<T: Decode>(&mut self, body: Bytes) -> Result<T, Reply> {
+        self.meter.charge(cost::of_bytes(body.len()))?;
+        // The work of decoding a record includes that of passing it.
+        let all = self.scan::<T>(&body, usize::MAX, 0, |_| true)?;
+        self.decode(body, all)
+    }
+
     /// Returns the collection, which it decodes on first use.
     fn open<T: Decode>(&mut self) -> Result<&mut T, Reply> {
         match (self.kind(), &self.value) {
             (None, _) => self.value = Value::decoded(T::default()),
             (Some(kind), Value::Encoded(body, _)) if kind == T::KIND => {
-                let body = body.clone();
-                self.meter.charge(cost::of_bytes(body.len()))?;
-                // The work of decoding a record includes that of passing it.
-                let all = self.scan::<T>(&body, usize::MAX, 0, |_| true)?;
-                self.value = Value::decoded(self.decode::<T>(body, all)?);
+                self.value = Value::decoded(self.decode_all::<T>(body.clone())?);
             }
             _ => {}
         }

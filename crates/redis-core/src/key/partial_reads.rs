@@ -107,6 +107,10 @@ impl Key {
 
     /// Returns the body for one more scan, or `None` if the read must use the decoded collection.
     fn begin_scan<T: Decode>(&mut self) -> Result<Option<Bytes>, Reply> {
+        if self.shared::<T>().is_some_and(|it| !it.prefers_scan()) {
+            return Ok(None);
+        }
+
         match &self.value {
             Value::Encoded(body, _) if self.scans < SCANS_MAX && self.kind() == Some(T::KIND) => {
                 self.scans += 1;

@@ -182,7 +182,8 @@ impl ObjectKey {
     }
 
     /// As [`encode`](Self::encode), for one look-up. Short keys need no heap allocation.
-    pub(crate) fn with_encoded<R>(&self, read: impl FnOnce(&[u8]) -> R) -> R {
+    #[doc(hidden)]
+    pub fn with_encoded<R>(&self, read: impl FnOnce(&[u8]) -> R) -> R {
         const SHORT_BYTES_MAX: usize = 128;
         if self.encoded_len() > SHORT_BYTES_MAX {
             return read(&self.encode());
