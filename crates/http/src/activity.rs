@@ -1,6 +1,7 @@
 //! Activity of a connection, which decides when it may be closed.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use dynamokv_serve::{Charge, ConnectionSlot, Error, Purpose};
@@ -11,6 +12,8 @@ use tokio::time::{Instant, sleep};
 pub(crate) struct Activity {
     slot: Arc<ConnectionSlot>,
     state: Mutex<State>,
+    /// Whether hyper has passed on all bytes of its responses.
+    is_flushed: AtomicBool,
 }
 
 struct State {
@@ -41,7 +44,16 @@ impl Activity {
         Self {
             slot,
             state: Mutex::new(state),
+            is_flushed: AtomicBool::new(true),
         }
+    }
+
+    pub(crate) fn is_flushed(&self) -> bool {
+        self.is_flushed.load(Relaxed)
+    }
+
+    pub(crate) fn set_flushed(&self, is_flushed: bool) {
+        self.is_flushed.store(is_flushed, Relaxed);
     }
 
     /// Most bytes of one read. Larger reads let the buffer of each connection grow to 400 KiB.

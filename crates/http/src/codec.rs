@@ -1,8 +1,11 @@
 //! HTTP/1.1 as a protocol of the server.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
@@ -17,18 +20,21 @@ use dynamokv_proto::request_id;
 use dynamokv_security::{Need, TlsMode, audit};
 use dynamokv_serve::{Account, Codec, Connection, Limit, Session};
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use futures_util::poll;
+use parking_lot::Mutex;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
-use crate::activity::Activity;
+use crate::activity::{ActiveRequest, Activity};
 use crate::problem::Problem;
 use crate::repeat;
 use crate::stream::Stream;
 use crate::unread_body::UnreadBody;
-use crate::watch::waiters::{Waiters, watched_keyspace};
+use crate::watch::parking::{self, Parking, Waiting};
+use crate::watch::waiters::{Waiters, is_watch, watched_keyspace};
 use crate::{AllowedHosts, Site};
 
 pub(crate) struct Http {
@@ -48,41 +54,22 @@ impl Codec for Http {
 
     async fn serve(&self, stream: impl Connection, session: Session) -> io::Result<()> {
         let activity = Arc::new(Activity::new(Arc::clone(session.slot())));
-        let routes = TowerToHyperService::new(self.routes.clone());
-        let requests = service_fn(|request: Request<Incoming>| {
-            let under_way = activity.begin();
-            let mut request = request.map(UnreadBody::of);
-            let account = Some(session.slot().account())
-                .filter(|it| it.is_limited())
-                .cloned();
-            if let Some(account) = &account {
-                request.extensions_mut().insert(account.clone());
-            }
-            let rest = request.body().clone();
-            let answer = match &self.front {
-                Front::Hosts(hosts) => self.authorized(&session, Some(hosts), &routes, request),
-                Front::Site(site) => self.of_site(&session, site.as_ref(), &routes, request),
+        let mut stream = Stream::new(stream, Arc::clone(&activity));
+
+        let mut due = None;
+        loop {
+            // Boxed, so that its memory is released while the connection is parked.
+            let served = Box::pin(self.serve_requests(&mut stream, &session, &activity, due));
+            let Some(watch) = served.await? else {
+                return Ok(());
             };
-            async move {
-                let Ok(mut answer) = answer.await;
-                rest.discard(under_way);
-                if let Some(account) = account {
-                    answer = charged(answer, &account).await;
-                }
-                Ok::<_, Infallible>(without_caching(answer))
-            }
-        });
-        let stream = TokioIo::new(Stream::new(stream, Arc::clone(&activity)));
-        // `Activity` limits the time for a head; hyper's timeout would also close idle connections.
-        let connection = http1::Builder::new()
-            .header_read_timeout(None)
-            .serve_connection(stream, requests);
-        tokio::select! {
-            biased;
-            ended = session.drive(connection, http1::Connection::graceful_shutdown) => {
-                ended.map_err(io::Error::other)
-            }
-            () = activity.overdue() => Ok(()),
+
+            due = tokio::select! {
+                biased;
+                response = watch.response => Some(response),
+                closed = stream.closed() => return closed,
+            };
+            stream.put_back(&watch.stand_in);
         }
     }
 }
@@ -91,6 +78,99 @@ impl Codec for Http {
 const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
 
 impl Http {
+    /// Serves until the connection ends, or can be [parked](parking) for the returned watch. `due`
+    /// is the response to the first request, if that is the stand-in for a watch.
+    async fn serve_requests(
+        &self,
+        stream: &mut Stream<impl Connection>,
+        session: &Session,
+        activity: &Arc<Activity>,
+        due: Option<Response>,
+    ) -> io::Result<Option<Waiting>> {
+        let is_resumed = due.is_some();
+        let due = Mutex::new(due);
+        let parking = Parking::default();
+        let routes = TowerToHyperService::new(self.routes.clone());
+        let requests = service_fn(|request: Request<Incoming>| {
+            let mut request = request.map(UnreadBody::of);
+            let respond = |request| self.respond(session, &routes, request, activity.begin());
+
+            let response = if let Some(response) = due.lock().take() {
+                std::future::ready(response).boxed().left_future()
+            } else if is_watch(request.uri()) {
+                parking::detach(&mut request);
+                let body = request.body().clone();
+                let watch = Waiting {
+                    stand_in: parking::stand_in(&request),
+                    response: respond(request).boxed(),
+                };
+                parking.offer(watch, body).boxed().left_future()
+            } else {
+                respond(request).right_future()
+            };
+            response.map(Ok::<_, Infallible>)
+        });
+
+        // `Activity` limits the time for a head; hyper's timeout would also close idle connections.
+        let mut connection = http1::Builder::new()
+            .header_read_timeout(None)
+            .keep_alive(session.stopping().now_or_never().is_none())
+            .serve_connection(TokioIo::new(stream), requests);
+
+        // Hyper must read the stand-in before a stop, which closes an idle connection at once.
+        if is_resumed && let Poll::Ready(ended) = poll!(&mut connection) {
+            return ended.map(|()| None).map_err(io::Error::other);
+        }
+
+        // The connection is polled first, so this sees its latest state and needs no waker.
+        let parked = poll_fn(|_| {
+            let watch = activity.is_flushed().then(|| parking.take());
+            watch.flatten().map_or(Poll::Pending, Poll::Ready)
+        });
+        let driven = session.drive(&mut connection, |mut connection| {
+            Pin::new(&mut **connection).graceful_shutdown();
+        });
+        let watch = tokio::select! {
+            biased;
+            ended = driven => return ended.map(|()| None).map_err(io::Error::other),
+            () = activity.overdue() => return Ok(None),
+            watch = parked => watch,
+        };
+
+        let parts = connection.into_parts();
+        parts.io.into_inner().put_back(&parts.read_buf);
+        Ok(Some(watch))
+    }
+
+    fn respond(
+        &self,
+        session: &Session,
+        routes: &TowerToHyperService<Router>,
+        mut request: Request<UnreadBody>,
+        under_way: ActiveRequest,
+    ) -> impl Future<Output = Response> + use<> {
+        let account = Some(session.slot().account())
+            .filter(|it| it.is_limited())
+            .cloned();
+        if let Some(account) = &account {
+            request.extensions_mut().insert(account.clone());
+        }
+
+        let rest = request.body().clone();
+        let answer = match &self.front {
+            Front::Hosts(hosts) => self.authorized(session, Some(hosts), routes, request),
+            Front::Site(site) => self.of_site(session, site.as_ref(), routes, request),
+        };
+        async move {
+            let Ok(mut answer) = answer.await;
+            rest.discard(under_way);
+            if let Some(account) = account {
+                answer = Box::pin(charged(answer, &account)).await;
+            }
+            without_caching(answer)
+        }
+    }
+
     fn of_site(
         &self,
         session: &Session,

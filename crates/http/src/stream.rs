@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use crate::activity::Activity;
 use crate::refusal;
@@ -15,6 +15,8 @@ use crate::refusal;
 pub(crate) struct Stream<S> {
     stream: S,
     activity: Arc<Activity>,
+    /// Bytes that are read before those of the socket.
+    unread: Bytes,
     /// The rest of an error response that replaces that of hyper.
     refusal: Option<Bytes>,
     is_shut: bool,
@@ -25,9 +27,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
         Self {
             stream,
             activity,
+            unread: Bytes::new(),
             refusal: None,
             is_shut: false,
         }
+    }
+
+    /// Makes these bytes the next that are read.
+    pub(crate) fn put_back(&mut self, bytes: &[u8]) {
+        self.unread = [bytes, &self.unread].concat().into();
+    }
+
+    /// Completes when the client closes the connection, unless it has sent a further request.
+    pub(crate) async fn closed(&mut self) -> io::Result<()> {
+        if self.unread.is_empty() {
+            let mut first = [0];
+            if self.stream.read(&mut first).await? == 0 {
+                return Ok(());
+            }
+            self.put_back(&first);
+        }
+        std::future::pending().await
     }
 
     fn poll_refuse(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -48,6 +68,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let bytes = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread.split_to(bytes));
+            return Poll::Ready(Ok(()));
+        }
+
         let before = buffer.filled().len();
         match self.activity.read_bytes_max() {
             Some(max) if max < buffer.remaining() => {
@@ -83,6 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.activity.set_flushed(false);
         if let [bare] = slices
             && let Some(refusal) = refusal::with_description(bare)
             && self.activity.awaits_head()
@@ -99,7 +126,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_refuse(context))?;
-        Pin::new(&mut self.stream).poll_flush(context)
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        self.activity.set_flushed(true);
+        Poll::Ready(Ok(()))
     }
 
     /// After an error response, reads until the client closes its side too; otherwise the client

@@ -67,6 +67,8 @@ pub(crate) async fn serve(
     let options = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
     batch::check_origin(&headers)?;
+    // The headers would keep the buffer of the connection while the watch waits.
+    drop(headers);
 
     let in_progress = admission.admit(1).map_err(Failure::from)?;
     let mut charge = backend.charge(Purpose::Request);

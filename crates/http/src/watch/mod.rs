@@ -2,6 +2,7 @@
 //! it is too long for one. Both become a [`Call`], and have the same [`result`].
 
 pub(crate) mod json;
+pub(crate) mod parking;
 pub(crate) mod result;
 pub(crate) mod url;
 pub(crate) mod waiters;

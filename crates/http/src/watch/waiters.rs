@@ -78,8 +78,11 @@ fn refusal(mut failure: Failure) -> Response {
 
 /// Returns the keyspace if the path is that of a watch.
 pub(crate) fn watched_keyspace(uri: &Uri) -> Option<String> {
-    let is_watch = uri.path().split('/').nth(4) == Some("watch");
-    is_watch.then(|| path::keyspace(uri).unwrap_or_default())
+    is_watch(uri).then(|| path::keyspace(uri).unwrap_or_default())
+}
+
+pub(crate) fn is_watch(uri: &Uri) -> bool {
+    uri.path().split('/').nth(4) == Some("watch")
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ mod fixed;
 mod limits;
 mod linearizable;
 mod older_clients;
+mod parked;
 mod register;
 mod store;
 mod watches;

@@ -1,6 +1,5 @@
 //! Both spellings of a watch, and what a waiter occupies.
 
-use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use dynamokv_security::Access;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::connections::{connect, exchange};
 use crate::fixed::Fixed;
@@ -26,11 +25,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A store without keys, in which nothing ever changes.
 #[derive(Default)]
-struct Still {
+pub(crate) struct Still {
     last: Mutex<Option<Request>>,
     arrived: Notify,
     /// Each waiter holds a receiver.
-    waiters: watch::Sender<()>,
+    pub(crate) waiters: watch::Sender<()>,
 }
 
 impl Store for Still {
@@ -44,7 +43,7 @@ impl Store for Still {
             if !watch.token.is_empty() && !watch.wait.is_zero() {
                 let _waiter = self.waiters.subscribe();
                 self.arrived.notify_one();
-                pending::<()>().await;
+                sleep(watch.wait).await;
             }
             let changed = watch.token.is_empty().then(|| nothing(&watch.read));
             Ok(Watched::new("seen".into(), changed).into())
@@ -155,7 +154,7 @@ async fn a_wrong_or_unused_field_is_named() {
 #[tokio::test]
 async fn a_waiter_leaves_room_for_others_and_ends_with_its_connection_or_server() {
     const WATCH: &str =
-        "GET /v1/keyspaces/a/watch/b?token=c2Vlbg HTTP/1.1\r\nhost: localhost\r\n\r\n";
+        "GET /v1/keyspaces/a/watch/b?token=c2Vlbg&wait_ms=300000 HTTP/1.1\r\nhost: localhost\r\n\r\n";
     const GET: &str = "GET /v1/keyspaces/a/keys/b HTTP/1.1\r\nhost: localhost\r\n\r\n";
 
     let store = Arc::new(Still::default());
