@@ -116,12 +116,10 @@ impl Setup {
         // No prefix extractor: it helps scans within one prefix, but every scan here covers many
         // tokens.
         //
-        // Young tables are rewritten soon, so only old ones are compressed.
-        family.set_compression_per_level(&[
-            DBCompressionType::None,
-            DBCompressionType::None,
-            DBCompressionType::Lz4,
-        ]);
+        // The tables of level 0 are rewritten soon, so only the others are compressed. With dynamic
+        // levels the second entry is for the base level, which may be the last: without compression
+        // there, one merge would unpack the whole database.
+        family.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
         // Each merge of young tables rewrites the next level too, so fewer and larger merges cost
         // writers less. In return, a read that misses the record cache checks the filters of more
         // tables.

@@ -387,3 +387,19 @@ fn snapshots_merge_pending_puts_in_both_directions() {
         );
     }
 }
+
+#[test]
+fn the_last_level_is_compressed_while_it_is_the_base_level() {
+    let folder = tempfile::tempdir().unwrap();
+    let engine = open(folder.path(), &[Family::DEFAULT]).unwrap();
+    for _ in 0..2 {
+        let mut batch = Batch::new();
+        batch.put(&Family::DEFAULT, "key", vec![7; 1 << 20]);
+        engine.write(batch).unwrap();
+        engine.rewrite().unwrap();
+    }
+
+    engine.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+    let bytes: usize = engine.db.live_files().unwrap().iter().map(|table| table.size).sum();
+    assert!(bytes < 100 << 10, "{bytes}");
+}
