@@ -1,4 +1,4 @@
-//! Frees the room of deleted data while the disk is full.
+//! Frees the room of deleted data while the disk is full, and the memory of old write buffers.
 //!
 //! RocksDB flushes and compacts when enough is written. On a full disk nothing is, so deleted data
 //! would stay in its log and tables. A compaction also writes its tables before it deletes the old
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rocksdb::properties::{self, PropName};
 use rocksdb::{ColumnFamily, DB, FlushOptions};
@@ -22,6 +22,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Bytes of writes that may have replaced enough older values to be worth a compaction.
 const WORTH_BYTES: u64 = 8 << 20;
+
+/// Write buffers keep every overwritten value. Under few writes they would take hours to fill, and
+/// far more memory than the data. So they are flushed once they have been this large for this long.
+const LINGERING_BYTES: u64 = 8 << 20;
+const LINGERING_MAX: Duration = Duration::from_secs(60);
 
 /// A thread that ends when this handle is dropped, and with it all background work of the database.
 pub(super) struct Reclaimer {
@@ -60,8 +65,10 @@ impl Reclaimer {
         let shared = Arc::clone(&work);
         let thread = std::thread::Builder::new().name("dynamokv-reclaim".into());
         let thread = thread.spawn(move || {
+            let mut buffers = Lingering::default();
             while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
                 shared.step();
+                shared.flush_lingering(&mut buffers);
             }
         });
         let thread = thread.map_err(|error| Error::Thread {
@@ -120,6 +127,18 @@ impl Work {
         }
     }
 
+    fn flush_lingering(&self, buffers: &mut Lingering) {
+        let bytes = self.sizes(properties::CUR_SIZE_ACTIVE_MEM_TABLE).sum();
+        if !buffers.is_due(bytes, Instant::now()) || self.free_space.check_disk().is_err() {
+            return;
+        }
+
+        let handles: Vec<&ColumnFamily> = self.handles().collect();
+        if let Err(error) = self.db.flush_cfs_opt(&handles, &FlushOptions::default()) {
+            tracing::debug!(%error, "flush for memory failed");
+        }
+    }
+
     /// Returns the size of level 0 and of the level that it is merged into. The tables of level 0
     /// overlap, so one compaction may read all of both. O(tables).
     fn level_zero_merge_bytes(&self) -> u64 {
@@ -165,5 +184,42 @@ impl Work {
     fn sizes(&self, property: &'static PropName) -> impl Iterator<Item = u64> {
         self.handles()
             .filter_map(move |handle| self.db.property_int_value_cf(handle, property).ok()?)
+    }
+}
+
+/// Follows the size of the write buffers.
+#[derive(Default)]
+struct Lingering {
+    bytes: u64,
+    large_since: Option<Instant>,
+}
+
+impl Lingering {
+    /// Notes the present size, and returns whether the buffers should be flushed.
+    fn is_due(&mut self, bytes: u64, now: Instant) -> bool {
+        let was_flushed = bytes < std::mem::replace(&mut self.bytes, bytes);
+        if was_flushed || bytes < LINGERING_BYTES {
+            self.large_since = None;
+            return false;
+        }
+        now - *self.large_since.get_or_insert(now) >= LINGERING_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_buffers_that_stay_large_without_a_flush_are_due() {
+        let start = Instant::now();
+        let due = |sizes_mib: [u64; 4]| {
+            let mut buffers = Lingering::default();
+            let mut looks = sizes_mib.into_iter().zip(0..);
+            looks.position(|(mib, nth)| buffers.is_due(mib << 20, start + LINGERING_MAX / 2 * nth))
+        };
+        assert_eq!(due([1, 2, 3, 4]), None);
+        assert_eq!(due([7, 8, 9, 9]), Some(3));
+        assert_eq!(due([30, 60, 20, 50]), None);
     }
 }

@@ -105,7 +105,8 @@ impl RecordCache {
             Some(cached) => {
                 if cached.hash != Cached::NO_HASH {
                     let bytes = cached.record.len();
-                    parts.fingerprints.put(engine_key, cached.hash, bytes);
+                    let cached_bytes = || parts.records.weight() as usize;
+ parts.fingerprints.put(engine_key, cached.hash, bytes, cached_bytes);
                 }
                 parts.absent.remove(engine_key);
                 parts.records.insert(key, cached);

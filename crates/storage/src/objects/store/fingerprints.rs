@@ -20,8 +20,8 @@ const EMPTY: u64 = 0;
 /// A direct-mapped cache. `put` needs the lock of the key, and `clear` the locks of all keys.
 pub(super) struct Fingerprints {
     chunks: Box<[OnceLock<Box<[AtomicU64]>>]>,
-    /// Bytes of records to pass over at first, so that a store with little data needs no table.
-    /// All slots are empty until this is 0.
+    /// Bytes of records to pass over before the next look at the size of the cache, so that a store
+    /// with little data needs no table. All slots are empty until this is 0.
     bytes_to_skip: AtomicUsize,
 }
 
@@ -39,8 +39,20 @@ impl Fingerprints {
             .is_some_and(|slot| slot.load(Ordering::Acquire) == fingerprint(hash))
     }
 
-    pub(super) fn put(&self, engine_key: &[u8], hash: StateHash, record_bytes: usize) {
-        let skip = |left: usize| (left > 0).then(|| left.saturating_sub(record_bytes));
+    /// Keeps a hash, once the records in the cache take more bytes than the table would.
+    pub(super) fn put(
+        &self,
+        engine_key: &[u8],
+        hash: StateHash,
+        record_bytes: usize,
+        cached_bytes: impl Fn() -> usize,
+    ) {
+        let skip = |left: usize| match left {
+            0 => None,
+            _ if left > record_bytes => Some(left - record_bytes),
+            // Overwrites have not made the cache larger.
+            _ => Some(self.bytes().saturating_sub(cached_bytes() + record_bytes)),
+        };
         let skipped = self
             .bytes_to_skip
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, skip);
@@ -62,14 +74,17 @@ impl Fingerprints {
 
     /// Repeated calls are O(1), since a membership change purges many ranges in a row.
     pub(super) fn clear(&self) {
-        let bytes = self.chunks.len() * CHUNK_BYTES;
-        if self.bytes_to_skip.swap(bytes, Ordering::Relaxed) > 0 {
+        if self.bytes_to_skip.swap(self.bytes(), Ordering::Relaxed) > 0 {
             return;
         }
 
         for slot in self.chunks.iter().filter_map(OnceLock::get).flatten() {
             slot.store(EMPTY, Ordering::Release);
         }
+    }
+
+    fn bytes(&self) -> usize {
+        self.chunks.len() * CHUNK_BYTES
     }
 
     fn slot(&self, engine_key: &[u8]) -> Option<&AtomicU64> {
@@ -85,4 +100,20 @@ impl Fingerprints {
 
 fn fingerprint(hash: StateHash) -> u64 {
     (hash.0 as u64).max(EMPTY + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_is_allocated_for_much_data_and_not_for_many_writes() {
+        let table = Fingerprints::new(CHUNK_BYTES);
+        for (cached_bytes, is_kept) in [(1_000, false), (CHUNK_BYTES, true)] {
+            for _ in 0..1_000 {
+                table.put(b"key", StateHash(7), 1_000, || cached_bytes);
+            }
+            assert_eq!(table.matches(b"key", StateHash(7)), is_kept);
+        }
+    }
 }
