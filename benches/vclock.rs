@@ -3,6 +3,9 @@
 //! actor and get the same one, of 16 bytes; what has no binary form of its own is written by
 //! postcard.
 //!
+//! `dson` has contexts with gaps and dotted values. Its actors have 4 bytes, so its encoding is not
+//! compared. `vclock` has no choice of hasher.
+//!
 //! `cargo bench --bench vclock`
 #![allow(missing_docs, clippy::unwrap_used)]
 
@@ -16,6 +19,7 @@ use criterion::measurement::WallTime;
 use criterion::{
     BatchSize, BenchmarkGroup, BenchmarkId, Criterion, criterion_group, criterion_main,
 };
+use dson::sentinel::DummySentinel;
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, Siblings, VersionVector};
 
 type CrdtsClock = crdts::VClock<ActorId>;
@@ -33,12 +37,12 @@ criterion_group! {
         .measurement_time(Duration::from_millis(900))
         .sample_size(40)
         .without_plots();
-    targets = compare, merge, increment, sibling_join, encode, decode, covers
+    targets = compare, merge, increment, sibling_join, encode, decode, covers, merge_gaps
 }
 criterion_main!(benches);
 
-/// Two clocks of the same actors: one after the other, and concurrent, which is seen at the first
-/// and the last actor only.
+/// Two clocks of the same actors: one after the other, and concurrent, which shows at the last
+/// actor only, or already at the second.
 fn compare(c: &mut Criterion) {
     let mut compared = |name, left: fn(u64) -> Counts, right: fn(u64) -> Counts| {
         for_each_size(c, name, |group, actors| {
@@ -53,10 +57,15 @@ fn compare(c: &mut Criterion) {
             group.bench_function(BenchmarkId::new("vclock", actors), |b| {
                 b.iter(|| black_box(&l.hashed).partial_cmp(black_box(&r.hashed)));
             });
+            group.bench_function(BenchmarkId::new("dson", actors), |b| {
+                assert_eq!(l.dson.partial_cmp(&r.dson), l.ours.partial_cmp(&r.ours));
+                b.iter(|| black_box(&l.dson).partial_cmp(black_box(&r.dson)));
+            });
         });
     };
     compared("compare, before", counts, last_raised);
     compared("compare, concurrent", first_raised, last_raised);
+    compared("compare, concurrent early", first_raised, second_raised);
 }
 
 /// Cloning the inputs is not part of the time, though `crdts` consumes the other clock.
@@ -86,6 +95,13 @@ fn merge(c: &mut Criterion) {
                     BATCH,
                 );
             });
+            group.bench_function(BenchmarkId::new("dson", actors), |b| {
+                b.iter_batched_ref(
+                    || clones_of(&l.dson, &r.dson),
+                    |(l, r)| l.union(black_box(r)),
+                    BATCH,
+                );
+            });
         });
     };
     merged("merge, nothing new", last_raised, counts);
@@ -109,11 +125,18 @@ fn increment(c: &mut Criterion) {
         group.bench_function(BenchmarkId::new("vclock", actors), |b| {
             b.iter(|| clocks.hashed.incr(black_box(&last)));
         });
+        let last = dson_actor(last);
+        group.bench_function(BenchmarkId::new("dson", actors), |b| {
+            b.iter(|| {
+                let dot = clocks.dson.next_dot_for(*black_box(&last));
+                clocks.dson.insert_next_dot(dot);
+            });
+        });
     });
 }
 
 /// A replica that holds one value takes the delta of a put that has seen it, and of one that has
-/// not.
+/// not. `crdts` takes it as an operation, which saves the lists that its `merge` allocates.
 fn sibling_join(c: &mut Criterion) {
     let mut joined = |name, sees_it: bool| {
         for_each_size(c, name, |group, actors| {
@@ -135,11 +158,10 @@ fn sibling_join(c: &mut Criterion) {
 
             let put = |mut clock: CrdtsClock, actor, val| {
                 clock.apply(clock.inc(actor));
-                let mut register = MVReg::default();
-                register.apply(mvreg::Op::Put { clock, val });
-                register
+                mvreg::Op::Put { clock, val }
             };
-            let state = put(seen.crdts.clone(), first, 1_u64);
+            let mut state = MVReg::default();
+            state.apply(put(seen.crdts.clone(), first, 1_u64));
             let client = if sees_it {
                 state.read().add_clock
             } else {
@@ -148,8 +170,29 @@ fn sibling_join(c: &mut Criterion) {
             let delta = put(client, second, 2);
             group.bench_function(BenchmarkId::new("crdts", actors), |b| {
                 b.iter_batched_ref(
+                    || (state.clone(), Some(delta.clone())),
+                    |(state, delta)| delta.take().map(|delta| state.apply(black_box(delta))),
+                    BATCH,
+                );
+            });
+
+            let put = |mut context: dson::CausalContext, actor, value| {
+                let dot = context.next_dot_for(dson_actor(actor));
+                context.insert_next_dot(dot);
+                let mut store = dson::DotFun::default();
+                store.set(dot, value);
+                dson::CausalDotStore { store, context }
+            };
+            let state = put(seen.dson.clone(), first, 1_u64);
+            let client = if sees_it { &state.context } else { &seen.dson };
+            let delta = put(client.clone(), second, 2);
+            group.bench_function(BenchmarkId::new("dson", actors), |b| {
+                b.iter_batched_ref(
                     || clones_of(&state, &delta),
-                    |(state, delta)| state.merge(mem::take(black_box(delta))),
+                    |(state, delta)| {
+                        let values = mem::take(black_box(&mut delta.store));
+                        state.join_with(values, &delta.context, &mut DummySentinel)
+                    },
                     BATCH,
                 );
             });
@@ -199,14 +242,31 @@ fn decode(c: &mut Criterion) {
     });
 }
 
-/// A dot looked for in a context with a gap. No peer has contexts with gaps.
+/// A dot looked for in a context with a gap.
 fn covers(c: &mut Criterion) {
     for_each_size(c, "covers", |group, actors| {
-        let mut context = CausalContext::from(Clocks::of(&counts(actors)).ours);
-        context.insert(Dot::new(actor(actors - 1), 9));
+        let contexts = Contexts::with_gap(actors, actor(actors - 1));
         let dot = Dot::new(actor(actors / 2), 8);
         group.bench_function(ours(actors), |b| {
-            b.iter(|| black_box(&context).covers(black_box(&dot)));
+            b.iter(|| black_box(&contexts.ours).covers(black_box(&dot)));
+        });
+        let dot = dson_dot(dot.actor, dot.counter);
+        group.bench_function(BenchmarkId::new("dson", actors), |b| {
+            b.iter(|| black_box(&contexts.dson).dot_in(*black_box(&dot)));
+        });
+    });
+}
+
+/// Two contexts of the same actors, with a different gap each.
+fn merge_gaps(c: &mut Criterion) {
+    for_each_size(c, "merge, gaps", |group, actors| {
+        let l = Contexts::with_gap(actors, actor(0));
+        let r = Contexts::with_gap(actors, actor(actors - 1));
+        group.bench_function(ours(actors), |b| {
+            b.iter_batched_ref(|| l.ours.clone(), |l| l.merge(black_box(&r.ours)), BATCH);
+        });
+        group.bench_function(BenchmarkId::new("dson", actors), |b| {
+            b.iter_batched_ref(|| l.dson.clone(), |l| l.union(black_box(&r.dson)), BATCH);
         });
     });
 }
@@ -232,6 +292,7 @@ struct Clocks {
     ours: VersionVector,
     crdts: CrdtsClock,
     hashed: HashClock,
+    dson: dson::CausalContext,
 }
 
 impl Clocks {
@@ -241,8 +302,37 @@ impl Clocks {
             ours: each().map(|(actor, n)| Dot::new(actor, n)).collect(),
             crdts: each().map(|(actor, n)| crdts::Dot::new(actor, n)).collect(),
             hashed: each().collect::<HashMap<_, _>>().into(),
+            dson: each()
+                .flat_map(|(actor, n)| (1..=n).map(move |n| dson_dot(actor, n)))
+                .collect(),
         }
     }
+}
+
+/// One context in the form of each crate that has gaps.
+struct Contexts {
+    ours: CausalContext,
+    dson: dson::CausalContext,
+}
+
+impl Contexts {
+    fn with_gap(actors: u64, gap: ActorId) -> Self {
+        let clocks = Clocks::of(&counts(actors));
+        let mut ours = CausalContext::from(clocks.ours);
+        ours.insert(Dot::new(gap, 9));
+        let mut dson = clocks.dson;
+        dson.insert_dot(dson_dot(gap, 9));
+        Self { ours, dson }
+    }
+}
+
+fn dson_dot(actor: ActorId, counter: u64) -> dson::Dot {
+    dson::Dot::mint(dson_actor(actor), counter)
+}
+
+/// Keeps the bits in which the actors of [`counts`] and [`others`] differ, and so their order.
+fn dson_actor(actor: ActorId) -> dson::Identifier {
+    dson::Identifier::new((actor.node >> 56) as u8, (actor.epoch.0 >> 24) as u16)
 }
 
 fn clones_of<T: Clone>(left: &T, right: &T) -> (T, T) {
@@ -259,6 +349,12 @@ fn counts(actors: u64) -> Counts {
 fn first_raised(actors: u64) -> Counts {
     let mut counts = counts(actors);
     counts[0].1 += 1;
+    counts
+}
+
+fn second_raised(actors: u64) -> Counts {
+    let mut counts = counts(actors);
+    counts[1].1 += 1;
     counts
 }
 

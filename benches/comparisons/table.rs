@@ -1,7 +1,8 @@
-//! Prints what the benches measured last as a table in Markdown: the mean of each, and in brackets the quotient by ours.
+//! Prints what the benches measured last as a table in Markdown: the median of each, and in
+//! brackets the quotient by ours.
 //!
-//! `cargo run -p dynamokv-benches --example table dynamokv` for the clocks, `… table partitions` for the ring, after
-//! `cargo bench`.
+//! After `cargo bench`, run `cargo run -p dynamokv-benches --example table dynamokv` for the clocks,
+//! or `… table partitions` for the ring.
 #![allow(missing_docs)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +67,7 @@ fn collect(
             let row = (id.group_id, size.parse().unwrap_or(u64::MAX), size);
             let column = id.function_id.unwrap_or_default();
             let times = rows.entry(row).or_default();
-            times.insert(column, estimates.mean.point_estimate);
+            times.insert(column, estimates.median.point_estimate);
         } else if path.is_dir() {
             collect(&path, rows)?;
         }
@@ -87,7 +88,7 @@ struct Id {
 
 #[derive(Deserialize)]
 struct Estimates {
-    mean: Estimate,
+    median: Estimate,
 }
 
 #[derive(Deserialize)]
