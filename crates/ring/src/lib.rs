@@ -14,6 +14,7 @@ mod member;
 mod members;
 mod named_member;
 mod named_ring;
+mod names;
 mod node;
 mod partition_ring;
 mod placement;

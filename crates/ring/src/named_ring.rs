@@ -1,14 +1,14 @@
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::names::Names;
 use crate::{Error, Member, NamedMember, NodeId, PartitionId, PartitionRing, Placement};
 use crate::{Result, Token};
 
 /// A placement whose members are named by strings, and whose keys are bytes.
 ///
 /// The id of a member is [`NodeId::from_name`], and the token of a key is [`Token::of`] with an
-/// empty keyspace. A look-up costs that of the placement, and O(log members) for each name.
+/// empty keyspace. A look-up costs that of the placement, and usually O(1) for each name.
 ///
 /// After a change, [`diff`](crate::diff) and [`releases`](crate::releases) say which partitions to
 /// copy and which to delete:
@@ -29,7 +29,7 @@ use crate::{Result, Token};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedRing<P = PartitionRing> {
     placement: P,
-    names: BTreeMap<NodeId, String>,
+    names: Names,
 }
 
 impl NamedRing {
@@ -60,10 +60,10 @@ impl NamedRing {
         let next = Self::with_placement(members, |members| self.placement.next(replicas, members))?;
         // A new name must not have the id of a present one, or its member would be taken to have
         // that one's data.
-        for (id, name) in &next.names {
+        for (id, name) in next.names.iter() {
             if let Some(present) = self.names.get(id).filter(|present| *present != name) {
-                let first = present.clone();
-                let second = name.clone();
+                let first = present.into();
+                let second = name.into();
                 return Err(Error::NameCollision { first, second });
             }
         }
@@ -106,6 +106,7 @@ impl<P: Placement> NamedRing<P> {
             placed.push(member);
         }
         let placement = place(placed)?;
+        let names = Names::new(names);
         Ok(NamedRing { placement, names })
     }
 
@@ -131,9 +132,9 @@ impl<P: Placement> NamedRing<P> {
         self.placement.partition_of(Token::of(b"", key.as_ref()))
     }
 
-    /// Returns the name of the member with this id. O(log members).
+    /// Returns the name of the member with this id. Usually O(1), at most O(log members).
     pub fn name(&self, id: NodeId) -> Option<&str> {
-        self.names.get(&id).map(String::as_str)
+        self.names.get(id)
     }
 
     /// Returns the members ordered by id, from which a caller derives those of the next ring.
