@@ -168,6 +168,7 @@ impl<A: Ord + Clone> VersionVector<A> {
     }
 
     /// Appends an entry, whose actor must be greater than all before.
+    #[inline(always)]
     pub(crate) fn push(&mut self, entry: Dot<A>) -> Result<(), Error> {
         let ascends = self
             .tips()
@@ -332,8 +333,11 @@ impl<A: Actor> VersionVector<A> {
         let mut vector = Self {
             entries: InlineVec::with_capacity(wire::justified(count, input)),
         };
+        let mut previous = None;
         for _ in 0..count {
-            vector.push(Dot::decode_after(vector.tips().last(), input)?)?;
+            let entry = Dot::decode_after(previous.as_ref(), input)?;
+            vector.push(entry)?;
+            previous = Some(entry);
         }
         Ok(vector)
     }
@@ -372,6 +376,7 @@ impl<A: Ord + Clone> PartialOrd for VersionVector<A> {
             if a.actor != b.actor {
                 break;
             }
+            // An early return for concurrent clocks would slow down the usual, short ones.
             more |= a.counter > b.counter;
             less |= a.counter < b.counter;
             at += 1;
