@@ -21,12 +21,12 @@ use dynamokv_security::{Need, TlsMode, audit};
 use dynamokv_serve::{Account, Codec, Connection, Limit, Session};
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use futures_util::poll;
-use parking_lot::Mutex;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
 
 use crate::activity::{ActiveRequest, Activity};
 use crate::problem::Problem;

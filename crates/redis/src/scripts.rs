@@ -155,7 +155,9 @@ impl Keyspace<'_> {
         }
 
         let script = self
-            .by_size(ELEMENTS_OF_START + source.len() * ELEMENTS_PER_BYTE, || check_script(source))
+            .by_size(ELEMENTS_OF_START + source.len() * ELEMENTS_PER_BYTE, || {
+                check_script(source)
+            })
             .await?;
         tokio::task::yield_now().await;
         let digest = Bytes::from(script?.digest);

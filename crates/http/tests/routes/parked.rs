@@ -38,7 +38,14 @@ async fn send(store: Arc<Still>, requests: &str, wait_ms: &str) -> (Server, Dupl
         address: String::new(),
     };
     let routes = key_routes(store, Limits::default());
-    let server = Server::start_on(port, routes, 8, None, Arc::default(), AllowedHosts::default());
+    let server = Server::start_on(
+        port,
+        routes,
+        8,
+        None,
+        Arc::default(),
+        AllowedHosts::default(),
+    );
 
     let requests = requests.replace("WAIT", wait_ms);
     client.write_all(requests.as_bytes()).await.unwrap();
@@ -73,13 +80,18 @@ async fn a_long_wait_has_the_responses_of_a_short_one() {
     ];
 
     for case in cases {
-        let short = if case.starts_with("POST") { "   1" } else { "1" };
+        let short = if case.starts_with("POST") {
+            "   1"
+        } else {
+            "1"
+        };
         let (_server, client) = send(Arc::default(), &(case.clone() + LAST), short).await;
         let expected = responses(client).await;
         assert!(expected.contains(" 200 OK"), "{case}: {expected}");
 
         for (before, during) in [0, 9, LAST.len()].map(|at| LAST.split_at(at)) {
-            let (_server, mut client) = send(Arc::default(), &(case.clone() + before), "9000").await;
+            let (_server, mut client) =
+                send(Arc::default(), &(case.clone() + before), "9000").await;
             client.write_all(during.as_bytes()).await.unwrap();
             assert_eq!(responses(client).await, expected, "{case}{before}");
         }

@@ -153,8 +153,7 @@ async fn a_wrong_or_unused_field_is_named() {
 
 #[tokio::test]
 async fn a_waiter_leaves_room_for_others_and_ends_with_its_connection_or_server() {
-    const WATCH: &str =
-        "GET /v1/keyspaces/a/watch/b?token=c2Vlbg&wait_ms=300000 HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    const WATCH: &str = "GET /v1/keyspaces/a/watch/b?token=c2Vlbg&wait_ms=300000 HTTP/1.1\r\nhost: localhost\r\n\r\n";
     const GET: &str = "GET /v1/keyspaces/a/keys/b HTTP/1.1\r\nhost: localhost\r\n\r\n";
 
     let store = Arc::new(Still::default());

@@ -9,12 +9,12 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::local::blocking::Duty;
 use crate::Error;
 use crate::base::Base;
 use crate::base::saved_state::SavedMembership;
 use crate::base::workers::{Ended, Rules, Worker};
 use crate::cluster::{catalog, probes, quotas, settings};
+use crate::local::blocking::Duty;
 use crate::membership::change_executor::ChangeExecutor;
 use crate::membership::rebalance::cleanup;
 use crate::membership::rebalance::stream_in::StreamInStatus;

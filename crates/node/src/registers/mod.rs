@@ -53,8 +53,8 @@ use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::Feature;
 use dynamokv_register::{Acceptor, Listed, Now};
 use dynamokv_ring::Placement;
-use dynamokv_storage::ObjectKey;
 use dynamokv_serve::time_slices::TimeSlices;
+use dynamokv_storage::ObjectKey;
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, Semaphore};
 

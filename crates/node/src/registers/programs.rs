@@ -12,7 +12,8 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::Ran;
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{
-    Allowance, Change, Context, Entry, Exceeded, Expiry, Key, Outline, Program, SharedCollection, Stamp,
+    Allowance, Change, Context, Entry, Exceeded, Expiry, Key, Outline, Program, SharedCollection,
+    Stamp,
 };
 use dynamokv_register::functions::{Call, Effect, Ttl};
 use dynamokv_register::{Now, Register, Verdict};

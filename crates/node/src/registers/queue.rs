@@ -216,7 +216,9 @@ impl Queue {
     /// Frees the queue of a key, unless it is in use.
     pub(super) fn forget(registers: &Registers, key: &ObjectKey) {
         let is_idle = |queue: &Arc<Self>| Arc::strong_count(queue) == 1;
-        registers.queues.remove_if(&key.with_encoded(xxh3_128), is_idle);
+        registers
+            .queues
+            .remove_if(&key.with_encoded(xxh3_128), is_idle);
     }
 
     /// Returns the number of the last command, if all that wait may turn out to change nothing:

@@ -18,10 +18,10 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::local::blocking::Duty;
 use crate::base::Base;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
+use crate::local::blocking::Duty;
 use crate::local::clock::sleep_until;
 use crate::local::config::HandoffSettings;
 use crate::local::problems::Kind;

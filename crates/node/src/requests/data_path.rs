@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Error, Options, PauseDetector, Membership, PutReply, PutRequest, Replica, ReplicaError, Terms, View};
+use dynamokv_coordinator::{
+    Error, Membership, Options, PauseDetector, PutReply, PutRequest, Replica, ReplicaError, Terms,
+    View,
+};
 use dynamokv_storage::RecordKind;
 use tokio::time::timeout;
 

@@ -162,7 +162,7 @@ impl Batched for (PutRequest, Terms) {
         {
             let time = TimeLeft::of(core, &Default::default());
             let admitted = tokio::time::timeout(longest, core.blocking.admit_write());
- let started = admitted.map(move |_| group.run_after(gate, &time));
+            let started = admitted.map(move |_| group.run_after(gate, &time));
             return started.flatten_stream().boxed();
         }
 

@@ -114,7 +114,10 @@ mod tests {
             run(&mut key, &write.replace('#', &number.to_string()));
         }
 
-        let Change::Write { body, media_type, .. } = key.finish() else {
+        let Change::Write {
+            body, media_type, ..
+        } = key.finish()
+        else {
             panic!("{write} has not written");
         };
         Entry::new(body, media_type, None)

@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::local::blocking::Duty;
 use crate::base::{Base, saved_state};
+use crate::local::blocking::Duty;
 use crate::local::clock::sleep_until;
 use crate::local::problems::Kind;
 use crate::local::problems::retries::{PartitionName, Retries};

@@ -41,11 +41,11 @@ use tokio::time::Instant;
 
 use self::busy::BusyPairs;
 use self::refill::RefillProgress;
-use crate::local::blocking::Duty;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::settings::Metadata;
+use crate::local::blocking::Duty;
 use crate::local::problems::Kind;
 use crate::local::problems::retries::Retries;
 

@@ -158,7 +158,10 @@ impl PeerService for Services {
         fence: Fence,
         entries: Vec<Entry>,
     ) -> Result<Vec<bool>, ReplicaError> {
-        self.core.blocking.run(self.join_hints(fence, entries)).await
+        self.core
+            .blocking
+            .run(self.join_hints(fence, entries))
+            .await
     }
 
     async fn collect_tombstones(
@@ -190,7 +193,10 @@ impl PeerService for Services {
     }
 
     async fn fetch_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
-        self.core.blocking.run(self.read_range(fence, request)).await
+        self.core
+            .blocking
+            .run(self.read_range(fence, request))
+            .await
     }
 
     async fn fetch_keys(&self, fence: Fence, scan: KeyScan) -> Result<KeyStates, ReplicaError> {
@@ -273,7 +279,11 @@ impl PeerService for Services {
 
 impl Services {
     /// Merges the entries that this node stores, and returns for each whether it does.
-    async fn join_hints(&self, fence: Fence, entries: Vec<Entry>) -> Result<Vec<bool>, ReplicaError> {
+    async fn join_hints(
+        &self,
+        fence: Fence,
+        entries: Vec<Entry>,
+    ) -> Result<Vec<bool>, ReplicaError> {
         let view = self.admit(&fence)?;
         let owned = |entry: &Entry| view.stores(self.core.me, entry.key.token());
         let taken = entries.iter().filter(|entry| owned(entry));
@@ -305,12 +315,12 @@ impl Services {
             items: PAGE_ITEMS_MAX,
             bytes: request.bytes_max.min(PAGE_BYTES_MAX),
         };
-            match request.asker {
-                Some(new_owner) => {
-                    stream_out::read_for(core, &self.hints, new_owner, &view, wanted).await
-                }
-                None => Ok(stream_out::read(core, ring, &wanted)?),
+        match request.asker {
+            Some(new_owner) => {
+                stream_out::read_for(core, &self.hints, new_owner, &view, wanted).await
             }
+            None => Ok(stream_out::read(core, ring, &wanted)?),
+        }
     }
 
     /// Returns whether a read needs more than the hash that the cache has.

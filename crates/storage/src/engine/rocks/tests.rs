@@ -400,6 +400,12 @@ fn the_last_level_is_compressed_while_it_is_the_base_level() {
     }
 
     engine.db.compact_range(None::<&[u8]>, None::<&[u8]>);
-    let bytes: usize = engine.db.live_files().unwrap().iter().map(|table| table.size).sum();
+    let bytes: usize = engine
+        .db
+        .live_files()
+        .unwrap()
+        .iter()
+        .map(|table| table.size)
+        .sum();
     assert!(bytes < 100 << 10, "{bytes}");
 }

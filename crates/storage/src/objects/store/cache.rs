@@ -106,7 +106,9 @@ impl RecordCache {
                 if cached.hash != Cached::NO_HASH {
                     let bytes = cached.record.len();
                     let cached_bytes = || parts.records.weight() as usize;
- parts.fingerprints.put(engine_key, cached.hash, bytes, cached_bytes);
+                    parts
+                        .fingerprints
+                        .put(engine_key, cached.hash, bytes, cached_bytes);
                 }
                 parts.absent.remove(engine_key);
                 parts.records.insert(key, cached);
