@@ -17,7 +17,15 @@ pub fn shown_values(state: &State) -> Vec<dynamokv_api::Value> {
         shown.expires_ms = value.expires_ms;
         Some(shown)
     };
-    visible_values(state).into_iter().filter_map(show).collect()
+
+    let mut shown = Vec::with_capacity(state.len());
+    if state.len() == 1 {
+        let only = state.values().map(|(_, value)| value);
+        shown.extend(only.filter(|value| !value.is_tombstone()).filter_map(show));
+    } else {
+        shown.extend(visible_values(state).into_iter().filter_map(show));
+    }
+    shown
 }
 
 /// As `to_string`, in a fifth of its time: each value that is read has such a text.

@@ -155,7 +155,8 @@ impl<V: Merge> ReadOp<V> {
             merged: None,
             responded: false,
             ended: false,
-            actions: VecDeque::new(),
+            // An action is large, and the usual read has at most two at a time.
+            actions: VecDeque::with_capacity(2),
         }
     }
 

@@ -2,10 +2,15 @@
 
 use bytes::Bytes;
 use prost::Message;
+use prost::encoding::{self, WireType};
 
 use crate::cost::ReplySize;
 use crate::meter::Meter;
+use crate::value::element;
 use crate::{Allowance, Change, Command, Exceeded, Group, Key, Protocol, Reply};
+
+/// The tag and length of a command take at most so many bytes, and so do the flags of a program.
+const FRAME_BYTES_MAX: usize = 6;
 
 /// Commands that run on one key with nothing between them. One without commands only looks at the
 /// key, and is answered with its [`Stamp`].
@@ -131,16 +136,32 @@ impl Program {
 
     /// Returns the bytes in which it travels.
     pub fn encode(&self) -> Bytes {
-        let words = |command: &Command| Words {
-            words: command.words().to_vec(),
-        };
-        let encoded = Encoded {
-            is_resp3: self.protocol == Protocol::Resp3,
-            commands: self.commands.iter().map(words).collect(),
-            watched: self.watched,
-            is_pipeline: self.is_pipeline,
-        };
-        encoded.encode_to_vec().into()
+        // The fields of `Encoded`, without a copy of the words.
+        let words_len =
+            |command: &Command| encoding::bytes::encoded_len_repeated(1, command.words());
+        let commands_len = self
+            .commands
+            .iter()
+            .map(words_len)
+            .map(|len| len + FRAME_BYTES_MAX);
+        let mut out = Vec::with_capacity(commands_len.sum::<usize>() + FRAME_BYTES_MAX);
+
+        encoding::bool::encode(1, &(self.protocol == Protocol::Resp3), &mut out);
+        for command in &self.commands {
+            encoding::encode_key(2, WireType::LengthDelimited, &mut out);
+            encoding::encode_varint(words_len(command) as u64, &mut out);
+            for word in command.words() {
+                encoding::encode_key(1, WireType::LengthDelimited, &mut out);
+                element::put(word, &mut out);
+            }
+        }
+        if let Some(watched) = &self.watched {
+            encoding::message::encode(3, watched, &mut out);
+        }
+        if self.is_pipeline {
+            encoding::bool::encode(4, &true, &mut out);
+        }
+        out.into()
     }
 
     /// Returns `None` if the bytes are no program, or have a command that this release lacks.
@@ -282,6 +303,26 @@ mod tests {
             let replies: &[&str] = if runs { &["_\r\n", ":1\r\n"] } else { &[] };
             assert_eq!(answer.replies, replies, "{then:?} {now:?}");
             assert_eq!([answer.is_aborted, change == Change::None], [!runs; 2]);
+        }
+    }
+
+    #[test]
+    fn a_program_has_the_bytes_of_its_message() {
+        for lines in [&[][..], &["GET k"], &["SET k ", "INCR k"]] {
+            let mut program = program(lines);
+            program.watched = (lines.len() == 2).then(Stamp::default);
+            program.is_pipeline = !lines.is_empty();
+
+            let words = |command: &Command| Words {
+                words: command.words().to_vec(),
+            };
+            let message = Encoded {
+                is_resp3: true,
+                commands: program.commands.iter().map(words).collect(),
+                watched: program.watched,
+                is_pipeline: program.is_pipeline,
+            };
+            assert_eq!(program.encode(), message.encode_to_vec());
         }
     }
 

@@ -27,6 +27,13 @@ pub(crate) const LIGHT_ELEMENTS_MAX: usize = 10_000;
 const FREE_ELEMENTS_MAX: usize = LIGHT_ELEMENTS_MAX / 20;
 const CPU_TIME_RESOLUTION: Duration = Duration::from_micros(100);
 
+/// About 4 µs, less than the rest of a request. Such work needs neither a time slice nor a yield.
+pub const TRIVIAL: Allowance = {
+    let mut allowance = Allowance::LIGHT;
+    allowance.work = WORK_PER_UNIT;
+    allowance
+};
+
 /// Why a program has not run.
 pub const NO_LANE: &str =
     "the command has waited too long behind other heavy commands; send fewer at once";

@@ -20,6 +20,7 @@ use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::task::Poll;
 
 use bytes::Bytes;
 use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
@@ -31,6 +32,7 @@ use dynamokv_storage::{
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
+use crate::digest::{GenerationsHash, StoredVote};
 use crate::message::{PAGE_ITEMS, PAGE_KEY_BYTES};
 use crate::summary::Summary;
 use crate::{Listed, Outline, ReadVote, Response, Slot, Standing, Survey};
@@ -60,6 +62,8 @@ pub struct Acceptor {
 #[derive(Default)]
 struct Partition {
     saved: SavedStanding,
+    /// Of the saved standing.
+    generations: GenerationsHash,
     /// The last write since the opening.
     written: Option<WriteSeq>,
     /// `None` until it is needed, and after a loss or a failed write.
@@ -243,11 +247,35 @@ impl Acceptor {
             let (slot, _) = self.slot(partition, key)?;
             admit()?;
 
-            let is_synced = partition
-                .written
-                .is_none_or(|seq| self.store.is_synced(seq));
-            Ok(ReadVote::new(slot, &partition.saved.standing).filter(|_| is_synced))
+            let vote = ReadVote::new(slot, &partition.saved.standing);
+            Ok(vote.filter(|_| self.is_synced(partition)))
         })
+    }
+
+    /// As [`read_vote`](Self::read_vote), but pending if the record cache does not know the key.
+    #[doc(hidden)]
+    pub fn cached_vote<E: From<Error>>(
+        &self,
+        id: PartitionId,
+        key: &ObjectKey,
+        admit: impl FnOnce() -> Result<(), E>,
+    ) -> Result<Poll<Option<StoredVote>>, E> {
+        self.locked(id, |partition| {
+            let record = self.store.cached_register(key)?;
+            admit()?;
+
+            let counts = partition.saved.standing.counts() && self.is_synced(partition);
+            Ok(record.map(|record| {
+                StoredVote::new(record.unwrap_or_default(), partition.generations)
+                    .filter(|_| counts)
+            }))
+        })
+    }
+
+    fn is_synced(&self, partition: &Partition) -> bool {
+        partition
+            .written
+            .is_none_or(|seq| self.store.is_synced(seq))
     }
 
     /// Reads a slot, and stores what `step` changes. `step` runs under the lock of the partition,
@@ -614,6 +642,7 @@ impl Acceptor {
                 }
 
                 vacant.insert(Partition {
+                    generations: GenerationsHash::of(&saved.standing),
                     saved,
                     ..Partition::default()
                 })
@@ -649,6 +678,7 @@ impl Partition {
         let name = entry_name(saved.standing.partition);
         ObjectStore::stage_meta(&mut batch, &name, saved.encode_to_vec());
         self.written = Some(write(batch)?);
+        self.generations = GenerationsHash::of(&saved.standing);
         self.saved = saved;
         Ok(())
     }

@@ -2,8 +2,10 @@
 
 use std::num::NonZeroU64;
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use bytes::Bytes;
+use prost::Message;
 
+use crate::summary::mix;
 use crate::{Register, Response, Slot, Standing};
 
 /// What a proven voter has synced for a key. If the votes of a majority have one digest, their
@@ -28,6 +30,39 @@ impl ReadVote {
     }
 }
 
+/// A [`ReadVote`] whose value is not decoded. An owner that only compares votes never needs it.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct StoredVote {
+    /// The encoded slot; empty for a key without a record.
+    record: Bytes,
+    /// See [`ReadVote::digest`].
+    pub digest: NonZeroU64,
+}
+
+/// The one field of a [`Slot`] that a digest needs.
+#[derive(Message)]
+struct Ballot {
+    #[prost(uint64, tag = "2")]
+    accepted: u64,
+}
+
+impl StoredVote {
+    /// Returns `None` if the record is no slot.
+    pub(crate) fn new(record: Bytes, generations: GenerationsHash) -> Option<Self> {
+        let digest = generations.with(Ballot::decode(&record[..]).ok()?.accepted)?;
+        Some(Self { record, digest })
+    }
+
+    /// Returns `None` if the record is no slot.
+    pub fn decode(self) -> Option<ReadVote> {
+        Some(ReadVote {
+            register: Slot::decode(self.record).ok()?.register,
+            digest: self.digest,
+        })
+    }
+}
+
 impl Response {
     /// Returns the [digest](ReadVote::digest) of a vote; `None` if it is refused or does not count.
     pub fn digest(&self) -> Option<NonZeroU64> {
@@ -35,12 +70,25 @@ impl Response {
     }
 }
 
+/// The part of a digest that all keys of a partition share.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct GenerationsHash(u64);
+
+impl GenerationsHash {
+    pub(crate) fn of(standing: &Standing) -> Self {
+        let generations = standing.generations.iter();
+        let numbers = generations.flat_map(|(node, generation)| [*node, *generation]);
+        Self(numbers.fold(0, mix))
+    }
+
+    fn with(self, accepted: u64) -> Option<NonZeroU64> {
+        NonZeroU64::new(mix(self.0, accepted))
+    }
+}
+
 fn digest(slot: &Slot, standing: &Standing) -> Option<NonZeroU64> {
-    let generations = standing.generations.iter();
-    let generations = generations.flat_map(|(node, generation)| [*node, *generation]);
-    let numbers = generations.chain([slot.accepted]);
-    let hash = numbers.fold(0, |hash, it| xxh3_64_with_seed(&it.to_le_bytes(), hash));
-    NonZeroU64::new(hash).filter(|_| standing.counts())
+    let digest = GenerationsHash::of(standing).with(slot.accepted);
+    digest.filter(|_| standing.counts())
 }
 
 #[cfg(test)]

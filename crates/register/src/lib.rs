@@ -21,6 +21,8 @@ mod write;
 pub use acceptor::Acceptor;
 pub use command::{Command, Outcome, Verdict};
 pub use digest::ReadVote;
+#[doc(hidden)]
+pub use digest::StoredVote;
 pub use lease::{Now, Watch};
 pub use message::{Action, Forget, Listed, Proposal, Request, Response, Survey};
 pub use owners::{Owners, Vote};

@@ -109,6 +109,6 @@ fn page(index: &Index, until_ms: u64) -> impl Iterator<Item = (&TimedKey, &SlotB
     due.take(PAGE_ITEMS)
 }
 
-fn mix(digest: u64, number: u64) -> u64 {
+pub(crate) fn mix(digest: u64, number: u64) -> u64 {
     xxh3_64_with_seed(&number.to_le_bytes(), digest)
 }

@@ -33,9 +33,9 @@ pub(crate) async fn encoded(
         return Box::pin(answer_question(registers, fence, question)).await;
     }
 
-    let answered = answer(registers, fence, &request);
+    // Boxed, so that the future of a list or of a forwarded command stays small.
+    let answered = Box::pin(answer(registers, fence, &request));
     let response = match request.action {
-        // Boxed, so that the future of a vote stays small.
         Some(Action::Survey(_) | Action::Forget(_)) => {
             Box::pin(registers.blocking.run(answered)).await?
         }

@@ -12,11 +12,15 @@ use dynamokv_register::{Action, Owners, Request, Response};
 use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, WriteRings};
 use dynamokv_storage::planted::{self, Bug};
 use prost::Message;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::Registers;
 use super::answer::answer;
 use super::message::{Question, Subject};
+
+/// Needs no allocation for the usual number of owners.
+pub(super) type Nodes = SmallVec<[NodeId; 4]>;
 
 /// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
 /// when it has all values.
@@ -37,12 +41,9 @@ pub(super) fn sorted_owners(ring: &dyn Placement, partition: PartitionId) -> Vec
 
 /// Returns the live nodes in the order in which to ask them: this node first, then its zone,
 /// avoided ones last. Ties go to the ids that follow this node's, which spreads the load.
-pub(super) fn order_live(
-    registers: &Registers,
-    view: &View,
-    mut nodes: Vec<NodeId>,
-) -> Vec<NodeId> {
+pub(super) fn order_live(registers: &Registers, view: &View, nodes: &[NodeId]) -> Nodes {
     let me = registers.me;
+    let mut nodes = Nodes::from_slice(nodes);
     nodes.retain(|node| *node == me || view.live.contains(node));
 
     let cluster = &registers.cluster;
@@ -115,8 +116,8 @@ impl<'a> Electorate<'a> {
     }
 
     /// See [`order_live`].
-    pub(super) fn live(&self) -> Vec<NodeId> {
-        order_live(self.registers, &self.view, self.owners.nodes())
+    pub(super) fn live(&self) -> Nodes {
+        order_live(self.registers, &self.view, &self.owners.nodes())
     }
 
     /// Returns whether the partition moves while an old owner is absent. Owners that have restarted

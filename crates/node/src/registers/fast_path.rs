@@ -11,10 +11,11 @@
 use std::num::NonZeroU64;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Fence, Membership, ReplicaError, View};
-use dynamokv_register::{Action, Proposal, ReadVote};
+use dynamokv_register::{Action, Proposal, ReadVote, StoredVote};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, RecordKind, Usage};
@@ -25,10 +26,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Registers;
 use super::answer::{admit_vote, await_sync, malformed, vote};
-use super::electorate::{epoch, order_live};
+use super::electorate::{Nodes, epoch, order_live};
 use super::lists::{self, Kind, Place};
 use super::message::Digests;
-use super::requests::Found;
+use super::requests::{Found, Wanted};
 use crate::local::prefetch::BATCH_WAIT_MAX;
 
 /// Why a read is left to a proposer.
@@ -41,10 +42,9 @@ pub(super) enum Undecided {
 
 /// The owners of a key, where the fast path is open.
 struct Voters<'a> {
-    partition: PartitionId,
     all: &'a [NodeId],
     /// This node first, and at least a majority.
-    live: Vec<NodeId>,
+    live: Nodes,
     majority: usize,
     now: Instant,
 }
@@ -64,10 +64,9 @@ impl<'a> Voters<'a> {
 
         let partition = view.current.partition_of(key.token());
         let all = view.current.owners_of(partition);
-        let live = order_live(registers, view, all.to_vec());
+        let live = order_live(registers, view, all);
         let majority = all.len() / 2 + 1;
         (live.len() >= majority && live[0] == registers.me).then_some(Self {
-            partition,
             all,
             live,
             majority,
@@ -99,21 +98,29 @@ pub(super) async fn read(
     registers: &Arc<Registers>,
     key: &ObjectKey,
     deadline: Instant,
+    wanted: Wanted,
 ) -> Result<Found, Undecided> {
     let view = registers.cluster.view();
     let voters = Voters::of(registers, &view, key, deadline).ok_or(Undecided::NoMajority)?;
-    let own = read_vote(registers, view.fence, epoch(&view), voters.partition, key);
+    let reader = Reader {
+        registers,
+        view: &view,
+        fence: view.fence,
+        senders_epoch: epoch(&view),
+    };
+    let own = match reader.cached_vote(key) {
+        Poll::Ready(vote) => vote.and_then(StoredVote::decode),
+        Poll::Pending => {
+            registers.prefetch_register(key).await;
+            reader.vote(key)
+        }
+    };
     let own = own.ok_or(Undecided::NoMajority)?;
 
     let asked = &voters.live[..voters.majority];
-    let places = lists::add(
-        registers,
-        &view,
-        Kind::Reads,
-        &asked[1..],
-        &key.encode(),
-        voters.now,
-    );
+    let places = key.with_encoded(|key| {
+        lists::add(registers, &view, Kind::Reads, &asked[1..], key, voters.now)
+    });
     for place in places.ok_or(Undecided::NoMajority)? {
         let digest = place.digest().await.ok_or(Undecided::NoAnswer)?;
         if digest != own.digest.get() && !planted::is(Bug::DigestIgnored) {
@@ -126,7 +133,10 @@ pub(super) async fn read(
     registers.metadata.quotas.resized(key, usage, usage);
     Ok(Found {
         register: own.register,
-        answers: voters.answers(|node| asked.contains(&node)),
+        answers: match wanted {
+            Wanted::Value => Vec::new(),
+            Wanted::ValueAndAnswers => voters.answers(|node| asked.contains(&node)),
+        },
         proposer: registers.me,
     })
 }
@@ -144,7 +154,7 @@ pub(super) async fn accept(
         return None;
     }
 
-    let entry = proposal.encode_to_vec().into();
+    let entry = proposal.encode_to_vec();
     let places = lists::add(
         registers,
         view,
@@ -187,25 +197,34 @@ pub(super) async fn serve_reads(
     senders_epoch: u64,
     entries: Vec<Bytes>,
 ) -> Result<Digests, ReplicaError> {
-    let keys: Vec<_> = entries
-        .iter()
-        .map(ObjectKey::decode)
-        .collect::<Result<_, _>>()?;
-    let is_loaded = match registers.begin_prefetch(RecordKind::Register, &keys) {
+    let reader = Reader {
+        registers,
+        view: &registers.cluster.view(),
+        fence,
+        senders_epoch,
+    };
+
+    let mut digests = vec![0; entries.len()];
+    let mut missing = Vec::new();
+    for (entry, digest) in entries.iter().zip(&mut digests) {
+        let key = ObjectKey::decode(entry)?;
+        match reader.cached_vote(&key) {
+            Poll::Ready(vote) => *digest = vote.map_or(0, |vote| vote.digest.get()),
+            Poll::Pending => missing.push((key, digest)),
+        }
+    }
+
+    // Wait briefly for the records that the cache lacks. Those that are late get no vote.
+    let prefetch = registers.begin_prefetch(RecordKind::Register, missing.iter().map(|it| &it.0));
+    let is_loaded = match prefetch {
         Some(prefetch) => timeout(BATCH_WAIT_MAX, prefetch).await.is_ok(),
         None => true,
     };
-
-    let view = registers.cluster.view();
-    let digest = |key: &ObjectKey| {
-        if !is_loaded && !registers.store.is_cached(RecordKind::Register, key) {
-            return 0;
+    for (key, digest) in missing {
+        if is_loaded || registers.store.is_cached(RecordKind::Register, &key) {
+            *digest = reader.vote(&key).map_or(0, |vote| vote.digest.get());
         }
-        let partition = view.current.partition_of(key.token());
-        let vote = read_vote(registers, fence, senders_epoch, partition, key);
-        vote.map_or(0, |vote| vote.digest.get())
-    };
-    let digests = keys.iter().map(digest).collect();
+    }
     Ok(Digests { digests })
 }
 
@@ -256,14 +275,40 @@ async fn accept_all<'a>(
     Ok(digests)
 }
 
-/// A failure is left for the proposer to find and report.
-fn read_vote(
-    registers: &Registers,
+/// Casts this node's votes in the reads of one sender. A failure is left for the proposer to find
+/// and report.
+struct Reader<'a> {
+    registers: &'a Registers,
+    view: &'a View,
     fence: Fence,
     senders_epoch: u64,
-    partition: PartitionId,
-    key: &ObjectKey,
-) -> Option<ReadVote> {
-    let admit = || admit_vote(registers, fence, senders_epoch, partition, key);
-    registers.acceptor.read_vote(partition, key, admit).ok()?
+}
+
+impl Reader<'_> {
+    fn cached_vote(&self, key: &ObjectKey) -> Poll<Option<StoredVote>> {
+        let acceptor = &self.registers.acceptor;
+        let vote = acceptor.cached_vote(self.partition(key), key, || self.admit(key));
+        vote.unwrap_or(Poll::Ready(None))
+    }
+
+    fn vote(&self, key: &ObjectKey) -> Option<ReadVote> {
+        let acceptor = &self.registers.acceptor;
+        let vote = acceptor.read_vote(self.partition(key), key, || self.admit(key));
+        vote.ok()?
+    }
+
+    fn admit(&self, key: &ObjectKey) -> Result<(), ReplicaError> {
+        let partition = self.partition(key);
+        admit_vote(
+            self.registers,
+            self.fence,
+            self.senders_epoch,
+            partition,
+            key,
+        )
+    }
+
+    fn partition(&self, key: &ObjectKey) -> PartitionId {
+        self.view.current.partition_of(key.token())
+    }
 }

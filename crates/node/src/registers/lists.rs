@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_ring::NodeId;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 
@@ -24,6 +25,7 @@ use super::message::{Digests, Entries, Subject};
 /// A list is full at so many entries or bytes.
 const ENTRIES_MAX: usize = 128;
 pub(super) const BYTES_MAX: usize = 32 << 10;
+const BUFFER_BYTES: usize = 4 << 10;
 /// An owner that has failed or was slow gets no list for so long. It may be of an earlier release.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -41,6 +43,8 @@ pub(super) struct Lists(Mutex<BTreeMap<(NodeId, Kind), Recipient>>);
 struct Recipient {
     latest: Option<Arc<List>>,
     paused_until: Option<Instant>,
+    /// Room for the next entries, which so share an allocation.
+    buffer: BytesMut,
 }
 
 struct List {
@@ -63,6 +67,9 @@ pub(super) struct Place {
     index: usize,
 }
 
+/// One for each other owner.
+type Places = SmallVec<[Place; 2]>;
+
 impl Place {
     /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, or
     /// has not answered within `slow-ms`.
@@ -77,10 +84,10 @@ pub(super) fn add(
     view: &Arc<View>,
     kind: Kind,
     nodes: &[NodeId],
-    entry: &Bytes,
+    entry: &[u8],
     now: Instant,
-) -> Option<Vec<Place>> {
-    let mut places = Vec::with_capacity(nodes.len());
+) -> Option<Places> {
+    let mut places = Places::new();
     let mut recipients = registers.lists.0.lock();
     let paused_until = |node: &NodeId| recipients.get(&(*node, kind))?.paused_until;
     if nodes.iter().any(|node| paused_until(node) > Some(now)) {
@@ -89,7 +96,7 @@ pub(super) fn add(
 
     for &to in nodes {
         let recipient = recipients.entry((to, kind)).or_default();
-        places.push(recipient.add(view, to, entry.clone()));
+        places.push(recipient.add(view, to, entry));
     }
     drop(recipients);
 
@@ -102,7 +109,13 @@ pub(super) fn add(
 }
 
 impl Recipient {
-    fn add(&mut self, view: &Arc<View>, to: NodeId, entry: Bytes) -> Place {
+    fn add(&mut self, view: &Arc<View>, to: NodeId, entry: &[u8]) -> Place {
+        if self.buffer.capacity() < entry.len() {
+            self.buffer = BytesMut::with_capacity(BUFFER_BYTES.max(entry.len()));
+        }
+        self.buffer.extend_from_slice(entry);
+        let entry = self.buffer.split().freeze();
+
         if let Some(list) = &self.latest
             && Arc::ptr_eq(&list.view, view)
             && let Some(unsent) = &mut *list.unsent.lock()

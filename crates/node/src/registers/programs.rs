@@ -21,10 +21,11 @@ use dynamokv_rpc::pb;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage};
 use prost::Message;
+use tokio::task::coop::consume_budget;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Registers;
-use super::requests::{self, applied, check_copies, command, decide};
+use super::requests::{self, Wanted, applied, check_copies, command, decide};
 use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 
@@ -97,6 +98,12 @@ impl Runner {
         .await
     }
 
+    /// Returns the answer to a read that is too cheap to need a turn.
+    fn try_at_once(&self, program: &Program, key: &ObjectKey, found: &Input) -> Option<Bytes> {
+        let ran = self.run_within(program, key.key(), found.clone(), heavy::TRIVIAL, &mut 0);
+        Some(ran.ok()?.0)
+    }
+
     fn run_within(
         &self,
         program: &Program,
@@ -164,28 +171,40 @@ pub(crate) fn found(key: &ObjectKey, register: &Register, now: &Now) -> Input {
 /// Runs a program on the value that a read finds. Without `options` there is no read, and no value.
 pub(crate) async fn read(
     registers: &Arc<Registers>,
-    keyspace: KeyspaceSettings,
+    keyspace: &KeyspaceSettings,
     key: &ObjectKey,
-    program: Arc<Program>,
+    program: Program,
     options: Option<&Options>,
 ) -> Result<Ran, Error> {
     if !can_run(registers, &program) {
         return Err(no_scripts(registers.me));
     }
 
+    // On a single node a read never waits, and one `MGET` has many.
+    consume_budget().await;
     let register = match options {
-        Some(options) => requests::read(registers, key, options).await?.register,
+        Some(options) => {
+            requests::read(registers, key, options, Wanted::Value)
+                .await?
+                .register
+        }
         None => Register::default(),
     };
 
-    let now = registers.now();
-    let mut found = found(key, &register, &now);
-    let share = |entry| registers.collections.share(key.token(), entry);
-    found.shared = found.entry.as_ref().and_then(share);
-
-    let runner = Runner::at(registers, keyspace, &now);
-    let (answer, _) = runner.run(registers, program, key, found).await?;
     let by = registers.me;
+    let ran = {
+        let now = registers.now();
+        let mut found = found(key, &register, &now);
+        let share = |entry| registers.collections.share(key.token(), entry);
+        found.shared = found.entry.as_ref().and_then(share);
+
+        let runner = Runner::at(registers, *keyspace, &now);
+        if let Some(answer) = runner.try_at_once(&program, key, &found) {
+            return Ok(Ran { answer, by });
+        }
+        Box::pin(runner.run(registers, Arc::new(program), key, found))
+    };
+    let (answer, _) = ran.await?;
     Ok(Ran { answer, by })
 }
 

@@ -31,7 +31,13 @@ pub(crate) async fn get(
     registers: &Arc<Registers>,
     request: GetRequest,
 ) -> Result<RegisterReply, Error> {
-    let found = read(registers, &request.key, &request.options).await?;
+    let found = read(
+        registers,
+        &request.key,
+        &request.options,
+        Wanted::ValueAndAnswers,
+    )
+    .await?;
     Ok(RegisterReply {
         content: content_of(found.register),
         answers: found.answers,
@@ -46,17 +52,24 @@ pub(super) struct Found {
     pub(super) proposer: NodeId,
 }
 
+/// Whether the reply to a read names the owners that have answered. That to a program does not.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted {
+    Value,
+    ValueAndAnswers,
+}
+
 pub(super) async fn read(
     registers: &Arc<Registers>,
     key: &ObjectKey,
     options: &Options,
+    wanted: Wanted,
 ) -> Result<Found, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
-    registers.prefetch_register(key).await;
 
     // Rare work is boxed, so that the future of a usual read stays small.
     let by_proposer = |reach| Box::pin(read_by_proposer(registers, key, reach, deadline));
-    let chosen = match fast_path::read(registers, key, deadline).await {
+    let chosen = match fast_path::read(registers, key, deadline, wanted).await {
         Ok(found) => Some(found),
         Err(Undecided::NoMajority) => by_proposer(Reach::Fewest).await?,
         Err(Undecided::NoAnswer) => by_proposer(Reach::Quorum).await?,
@@ -68,8 +81,16 @@ pub(super) async fn read(
     }
 
     // The owners usually differ because of a write, which should not be interrupted.
+    Box::pin(read_in_round(registers, key, deadline)).await
+}
+
+async fn read_in_round(
+    registers: &Arc<Registers>,
+    key: &ObjectKey,
+    deadline: tokio::time::Instant,
+) -> Result<Found, Error> {
     let read = Command::new(Read::default().call());
-    let decided = Box::pin(forward::submit(registers, key, read, deadline)).await?;
+    let decided = forward::submit(registers, key, read, deadline).await?;
     let register = Register::decode(applied(decided.outcome, None)?.answer);
     Ok(Found {
         register: register.map_err(super::unreadable)?,
@@ -85,6 +106,7 @@ async fn read_by_proposer(
     reach: Reach,
     deadline: tokio::time::Instant,
 ) -> Result<Option<Found>, Error> {
+    registers.prefetch_register(key).await;
     let mut proposer = Proposer::new(registers, key, deadline);
     let chosen = proposer.read_chosen(reach).await;
     let answers = proposer.answers;

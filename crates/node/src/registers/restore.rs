@@ -38,7 +38,7 @@ pub(crate) async fn latest_copy(
     }));
 
     let mut owners = electorate.live();
-    owners.retain(is_present);
+    owners.retain(|owner| is_present(owner));
     let deadline = Instant::now() + timeout;
     let calls = owners
         .into_iter()

@@ -8,12 +8,12 @@ use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_objects::{Call, Reply, Responder, parse};
 use dynamokv_redis::inquiry::Inquiry;
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use tokio::time::Instant;
 
 use super::gate::{Admitted, Way};
 use super::group::Group;
-use super::{Arrival, Gate};
+use super::{Arrival, Gate, programs};
 
 pub(super) fn serve<'a>(
     gate: &'a Gate,
@@ -118,6 +118,15 @@ impl Sorter<'_> {
             Ok(Way::Get(request, keyspace)) => self.gets.push(request, (open, keyspace), further),
             Ok(Way::Put(request, terms, keyspace)) => {
                 self.puts.push((request, terms), (open, keyspace), further);
+            }
+            Ok(Way::Program(run, _)) if run.write.is_some() => {
+                let ran = programs::write_register(&gate.core, run);
+                self.others.push(open.alone(gate, ran.map_ok(Reply::Run)));
+            }
+            Ok(Way::Program(run, keyspace)) => {
+                let ran = async move { programs::read_register(&gate.core, &keyspace, &run).await };
+                self.others.reserve_exact(1 + further);
+                self.others.push(open.alone(gate, ran.map_ok(Reply::Run)));
             }
             Ok(Way::Alone(admitted)) => {
                 let reply = admitted.run(Degrade::IfInformed);

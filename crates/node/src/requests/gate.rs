@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynamokv_api::{Deleted, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, PutRequest, Terms, View};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
+use dynamokv_objects::{Call, ItemsRequest, Reply, Run, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
 use dynamokv_storage::{Error as StorageError, ObjectKey, State};
@@ -250,6 +250,8 @@ pub(super) enum Way<'a> {
     Get(GetRequest, KeyspaceSettings),
     /// Likewise, with [`visible_after_write`].
     Put(PutRequest, Terms, KeyspaceSettings),
+    /// As a program for a register, whose future is far smaller than that for any request.
+    Program(Run, KeyspaceSettings),
     /// In steps of its own.
     Alone(Admitted<'a>),
 }
@@ -298,6 +300,7 @@ impl<'a> Admitted<'a> {
         let core = self.core;
         let keyspace = self.keyspace;
         match self.call {
+            Call::Run(run) if keyspace.linearizable => Way::Program(run, keyspace),
             _ if keyspace.linearizable => Way::Alone(self),
             Call::Get(request) => Way::Get(request, keyspace),
             Call::Write(write)

@@ -8,6 +8,7 @@ use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, PutRequest};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::{Ran, Run, WriteKind};
+use dynamokv_redis::heavy;
 use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program, Stamp};
 use dynamokv_register::functions::Ttl;
 use dynamokv_storage::{Keyspace, State, visible_values};
@@ -53,45 +54,63 @@ pub(super) async fn run(
     keyspace: KeyspaceSettings,
     run: Run,
 ) -> Result<Ran, Error> {
-    let registers = &core.registers;
     if keyspace.last_writer {
         return Box::pin(by_last_writer(core, &keyspace, run)).await;
     }
-    match run.write {
-        Some(attempt) if keyspace.linearizable => {
-            let options = TimeLeft::of(core, &run.options).limit(run.options)?;
-            programs::write(registers, &run.key, run.program, attempt, options).await
+
+    match (keyspace.linearizable, run.write.is_some()) {
+        (true, true) => write_register(core, run).await,
+        (true, false) => read_register(core, &keyspace, &run).await,
+        (false, true) => {
+            Err(Box::pin(first_use::create(core, &core.metadata, run.key.keyspace())).await)
         }
-        Some(_) => Err(Box::pin(first_use::create(core, &core.metadata, run.key.keyspace())).await),
-        None => {
-            let options = keyspace.linearizable.then_some(&run.options);
-            if options.is_none() {
-                let time = TimeLeft::of(core, &run.options);
-                let ordinary = Box::pin(read(core, &keyspace, &run, &time, Degrade::Never)).await?;
-                entry(&ordinary).map_or(Ok(()), |_| {
-                    Err(first_use::has_keys(core.me, run.key.keyspace().as_str()))
-                })?;
+        (false, false) => {
+            let time = TimeLeft::of(core, &run.options);
+            let ordinary = Box::pin(read(core, &keyspace, &run, &time, Degrade::Never)).await?;
+            if entry(&ordinary).is_some() {
+                return Err(first_use::has_keys(core.me, run.key.keyspace().as_str()));
             }
-            let program = decode(core, &run).await?;
-            programs::read(registers, keyspace, &run.key, program, options).await
+            read_register(core, &keyspace, &run).await
         }
     }
 }
 
-async fn decode(core: &DataPath, run: &Run) -> Result<Arc<Program>, Error> {
-    let encoded = run.program.clone();
-    let decoded = programs::in_turn(&core.registers, &run.key, move |allowance, _| {
-        Outline::of(&encoded).check(allowance)?;
-        Ok(Program::decode(encoded.clone()))
-    });
+/// Runs a program that only reads. In a keyspace that is not created yet, it finds no value.
+pub(super) async fn read_register(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    run: &Run,
+) -> Result<Ran, Error> {
+    let options = keyspace.linearizable.then_some(&run.options);
+    let program = decode(core, run).await?;
+    programs::read(&core.registers, keyspace, &run.key, program, options).await
+}
 
-    let program = decoded.await?.ok_or(Error::FunctionUnknown)?;
+pub(super) async fn write_register(core: &DataPath, run: Run) -> Result<Ran, Error> {
+    let options = TimeLeft::of(core, &run.options).limit(run.options)?;
+    let attempt = run.write.unwrap_or_default();
+    programs::write(&core.registers, &run.key, run.program, attempt, options).await
+}
+
+async fn decode(core: &DataPath, run: &Run) -> Result<Program, Error> {
+    let encoded = run.program.clone();
+    let decoded = if Outline::of(&encoded).check(heavy::TRIVIAL).is_ok() {
+        Program::decode(encoded)
+    } else {
+        let decoding = programs::in_turn(&core.registers, &run.key, move |allowance, _| {
+            Outline::of(&encoded).check(allowance)?;
+            Ok(Program::decode(encoded.clone()))
+        });
+        Box::pin(decoding).await?
+    };
+
+    let program = decoded.ok_or(Error::FunctionUnknown)?;
     match program.is_write() && run.write.is_none() {
         true => Err(Error::Malformed {
             field: "program",
             rule: "a read has commands that write",
         }),
-        false => Ok(Arc::new(program)),
+        false => Ok(program),
     }
 }
 
@@ -102,7 +121,7 @@ async fn by_last_writer(
     run: Run,
 ) -> Result<Ran, Error> {
     let time = TimeLeft::of(core, &run.options);
-    let program = decode(core, &run).await?;
+    let program = Arc::new(decode(core, &run).await?);
     let all = |is: fn(&Command) -> bool| program.is_write() && program.commands.iter().all(is);
     // A value that this side of a partition cannot read must be deleted too.
     let deletes = all(is_delete);

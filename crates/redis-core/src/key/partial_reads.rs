@@ -115,6 +115,9 @@ impl Key {
             Value::Encoded(body, _) if self.scans < SCANS_MAX && self.kind() == Some(T::KIND) => {
                 self.scans += 1;
                 self.meter.charge(cost::of_scanned_bytes(body.len()))?;
+                if let Some(shared) = self.shared::<T>() {
+                    shared.count_scan();
+                }
                 Ok(Some(body.clone()))
             }
             _ => Ok(None),

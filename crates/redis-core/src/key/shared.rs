@@ -52,9 +52,12 @@ impl SharedCollection {
         4 * self.body.len()
     }
 
-    /// Counts a read, and returns whether it should still scan the body.
     pub(super) fn prefers_scan(&self) -> bool {
-        self.decoded.get().is_none() && self.scans.fetch_add(1, Relaxed) < SCANS_MAX
+        self.decoded.get().is_none() && self.scans.load(Relaxed) < SCANS_MAX
+    }
+
+    pub(super) fn count_scan(&self) {
+        self.scans.fetch_add(1, Relaxed);
     }
 
     pub(super) fn get<T: Decode>(&self) -> Option<&T> {

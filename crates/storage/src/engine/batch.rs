@@ -1,11 +1,13 @@
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::{Claim, Family};
 
 /// Operations that an engine applies atomically and in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    ops: Vec<Op>,
+    /// Most batches have one.
+    ops: SmallVec<[Op; 1]>,
     /// The claim of the puts.
     claim: Claim,
 }
@@ -49,7 +51,7 @@ impl Batch {
 
     pub(crate) fn with_capacity(operations: usize) -> Self {
         Self {
-            ops: Vec::with_capacity(operations),
+            ops: SmallVec::with_capacity(operations),
             claim: Claim::default(),
         }
     }
@@ -131,7 +133,13 @@ impl Batch {
     /// Consumes the batch and returns its operations, in order.
     #[must_use]
     pub fn into_ops(self) -> Vec<Op> {
-        self.ops
+        self.ops.into_vec()
+    }
+
+    /// As [`into_ops`](Self::into_ops), without an allocation.
+    #[cfg(feature = "rocksdb")]
+    pub(crate) fn drain(self) -> impl Iterator<Item = Op> {
+        self.ops.into_iter()
     }
 
     /// Number of operations.

@@ -1,5 +1,6 @@
 //! Keyspaces and their incarnations.
 
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
@@ -32,8 +33,17 @@ impl Keyspace {
         if name == DEFAULT_KEYSPACE {
             return Ok(Self { stored: None });
         }
-        name::check(NameKind::Keyspace, name)?;
-        let stored = Some(name.into());
+
+        // Requests in a row mostly have one keyspace, which is then checked and allocated once.
+        thread_local!(static LAST: Cell<Option<Arc<str>>> = const { Cell::new(None) });
+        let mut stored = LAST.try_with(Cell::take).unwrap_or_default();
+        if stored.as_deref() != Some(name) {
+            name::check(NameKind::Keyspace, name)?;
+            stored = Some(name.into());
+        }
+
+        // This fails only while the thread ends.
+        let _ = LAST.try_with(|last| last.set(stored.clone()));
         Ok(Self { stored })
     }
 

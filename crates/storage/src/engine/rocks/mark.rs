@@ -3,7 +3,7 @@
 //! missing.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -92,8 +92,7 @@ impl Mark {
         if sequence <= noted.sequence {
             return Ok(());
         }
-        noted.file.rewind()?;
-        noted.file.write_all(&encode(sequence))?;
+        overwrite(&noted.file, &encode(sequence))?;
         if noted.sequence == 0 || noted.synced_at.elapsed() >= SYNC_EVERY {
             noted.file.sync_data()?;
             noted.synced_at = Instant::now();
@@ -101,6 +100,17 @@ impl Mark {
         noted.sequence = sequence;
         Ok(())
     }
+}
+
+#[cfg(unix)]
+fn overwrite(file: &File, bytes: &[u8]) -> io::Result<()> {
+    std::os::unix::fs::FileExt::write_all_at(file, bytes, 0)
+}
+
+#[cfg(not(unix))]
+fn overwrite(mut file: &File, bytes: &[u8]) -> io::Result<()> {
+    io::Seek::rewind(&mut file)?;
+    io::Write::write_all(&mut file, bytes)
 }
 
 #[cfg(test)]

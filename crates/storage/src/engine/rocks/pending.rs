@@ -8,6 +8,7 @@
 //! write that begins after it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -24,11 +25,18 @@ const BYTES_MAX: usize = 256 << 10;
 /// Puts of the family `objects`.
 #[derive(Default)]
 pub(super) struct Pending {
-    list: Mutex<List>,
-    /// The length of the list, which spares readers the lock while nothing is written.
+    lists: Mutex<Lists>,
+    /// The number of puts, which spares readers the lock while nothing is written.
     count: AtomicUsize,
     /// Held while puts are passed on.
     turn: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Lists {
+    /// The puts that are being passed on, or that RocksDB has refused. Writers go on meanwhile.
+    leaving: Option<Arc<List>>,
+    open: List,
 }
 
 #[derive(Default)]
@@ -39,6 +47,25 @@ struct List {
     bytes: usize,
 }
 
+impl Lists {
+    fn oldest_first(&self) -> impl DoubleEndedIterator<Item = &List> {
+        self.leaving.as_deref().into_iter().chain([&self.open])
+    }
+
+    /// Returns the list that is leaving. If there is none, the open one becomes it.
+    fn close(&mut self) -> Arc<List> {
+        let leaving = self.leaving.get_or_insert_with(|| {
+            let next = List {
+                puts: Vec::with_capacity(self.open.puts.len()),
+                hashes: Vec::with_capacity(self.open.puts.len()),
+                bytes: 0,
+            };
+            Arc::new(std::mem::replace(&mut self.open, next))
+        });
+        Arc::clone(leaving)
+    }
+}
+
 impl Pending {
     /// Adds a batch of `bytes`, or returns it if it must be written at once.
     pub(super) fn add(&self, batch: Batch, bytes: usize) -> Option<Batch> {
@@ -46,17 +73,17 @@ impl Pending {
             return Some(batch);
         }
 
-        let mut list = self.list.lock();
+        let list = &mut self.lists.lock().open;
         let fits = list.puts.len() + batch.len() <= PUTS_MAX && list.bytes + bytes <= BYTES_MAX;
         if !fits {
             return Some(batch);
         }
 
+        self.count.fetch_add(batch.len(), Ordering::Release);
         let puts = batch.ops().filter_map(object_put);
         list.hashes.extend(puts.map(|(key, _)| xxh3_64(key)));
-        list.puts.extend(batch.into_ops());
+        list.puts.extend(batch.drain());
         list.bytes += bytes;
-        self.count.store(list.puts.len(), Ordering::Release);
         None
     }
 
@@ -67,11 +94,10 @@ impl Pending {
         }
 
         let hash = xxh3_64(key);
-        let list = self.list.lock();
-        let alike = list
-            .hashes
-            .iter()
-            .zip(&list.puts)
+        let lists = self.lists.lock();
+        let alike = lists
+            .oldest_first()
+            .flat_map(|list| list.hashes.iter().zip(&list.puts))
             .filter(|(it, _)| **it == hash);
         let mut puts = alike.filter_map(|(_, op)| object_put(op));
         puts.rfind(|(of, _)| **of == key)
@@ -80,36 +106,34 @@ impl Pending {
 
     /// Returns a snapshot of RocksDB from `take`, and the puts that it may lack.
     pub(super) fn with_snapshot<S>(&self, take: impl FnOnce() -> S) -> (S, BTreeMap<Bytes, Bytes>) {
-        let list = self.list.lock();
+        let lists = self.lists.lock();
         let snapshot = take();
+
         let mut latest = BTreeMap::new();
-        for (key, value) in list.puts.iter().filter_map(object_put) {
+        let puts = lists.oldest_first().flat_map(|list| &list.puts);
+        for (key, value) in puts.filter_map(object_put) {
             latest.insert(key.clone(), value.clone());
         }
         (snapshot, latest)
     }
 
     /// Passes all puts so far to `write`, with their size in bytes. They stay if it fails.
-    pub(super) fn pass_on(&self, write: impl FnOnce(&[Op], usize) -> Result<()>) -> Result<()> {
+    pub(super) fn pass_on(&self, write: impl Fn(&[Op], usize) -> Result<()>) -> Result<()> {
         if self.count.load(Ordering::Acquire) == 0 {
             return Ok(());
         }
 
+        // After a failure, the puts so far are in two lists.
         let _turn = waiting::lock(&self.turn);
-        let list = self.list.lock();
-        let puts = list.puts.clone();
-        let bytes = list.bytes;
-        drop(list);
-        if puts.is_empty() {
-            return Ok(());
-        }
-        write(&puts, bytes)?;
+        let mut due = self.count.load(Ordering::Acquire);
+        while due > 0 {
+            let list = self.lists.lock().close();
+            write(&list.puts, list.bytes)?;
 
-        let mut list = self.list.lock();
-        list.puts.drain(..puts.len());
-        list.hashes.drain(..puts.len());
-        list.bytes -= bytes;
-        self.count.store(list.puts.len(), Ordering::Release);
+            self.lists.lock().leaving = None;
+            self.count.fetch_sub(list.puts.len(), Ordering::Release);
+            due = due.saturating_sub(list.puts.len());
+        }
         Ok(())
     }
 }
@@ -159,7 +183,16 @@ mod tests {
         assert_eq!(pending.with_snapshot(|| ()).1.len(), 1);
         assert_eq!(get(&pending).unwrap(), "1");
 
-        pending.pass_on(|_, _| Ok(())).unwrap();
+        assert!(add(&pending, "2"));
+        assert_eq!(pending.with_snapshot(|| ()).1[&b"key"[..]], "2");
+        let written = Mutex::new(Vec::new());
+        let passed = pending.pass_on(|puts, _| {
+            let values = puts.iter().filter_map(object_put).map(|put| put.1.clone());
+            written.lock().extend(values);
+            Ok(())
+        });
+        passed.unwrap();
+        assert_eq!(*written.lock(), ["1", "2"]);
         assert_eq!(get(&pending), None);
         assert!(add(&pending, "3"));
     }

@@ -5,6 +5,7 @@
 //! its key only against a [preload](super::preload).
 
 use std::ops::{Bound, ControlFlow};
+use std::task::Poll;
 
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
@@ -38,11 +39,11 @@ impl ObjectStore {
     /// # Errors
     /// [`Error::Damaged`], [`Error::KeyspaceDropped`], or the engine's failure.
     pub fn register(&self, key: &ObjectKey) -> Result<Option<Bytes>> {
-        self.dropped.check(key)?;
-        let engine_key = key.with_encoded(short_engine_key);
-        if let Some(entry) = self.cache.get(&engine_key) {
-            return Ok(entry.map(|cached| cached.record));
+        if let Poll::Ready(cached) = self.cached_register(key) {
+            return cached;
         }
+
+        let engine_key = key.with_encoded(short_engine_key);
         let record = match self.engine().get(&Family::OBJECTS, &engine_key) {
             Ok(None) => return Ok(None),
             Ok(Some(stored)) => meta::open(&engine_key, &stored).ok_or(Damage::Checksum),
@@ -56,6 +57,16 @@ impl ObjectStore {
         })?;
         self.cache_register(&engine_key, record.clone());
         Ok(Some(record))
+    }
+
+    /// As [`register`](Self::register), but pending if the cache does not know the key.
+    #[doc(hidden)]
+    pub fn cached_register(&self, key: &ObjectKey) -> Poll<Result<Option<Bytes>>> {
+        self.dropped.check(key)?;
+        match self.cache.get(&key.with_encoded(short_engine_key)) {
+            Some(entry) => Poll::Ready(Ok(entry.map(|cached| cached.record))),
+            None => Poll::Pending,
+        }
     }
 
     /// Writes the record of a register: `len` bytes that `append` adds to the buffer.
@@ -85,10 +96,14 @@ impl ObjectStore {
     ) -> Result<WriteSeq> {
         self.refuse_if_closed()?;
         self.format.raise(identity::REGISTERS_FORMAT, &self.sync)?;
-        let engine_key = key.with_encoded(engine_key);
+        let engine_key = key.with_encoded(short_engine_key);
         let stored = meta::seal(&engine_key, len, append);
         let mut batch = Batch::new();
-        batch.put(&Family::OBJECTS, engine_key.clone(), stored.clone());
+        batch.put(
+            &Family::OBJECTS,
+            Bytes::copy_from_slice(&engine_key),
+            stored.clone(),
+        );
         batch.set_claim(claim);
 
         let _lock = self.stripes.lock(key.token());
