@@ -5,7 +5,7 @@ use dynamokv_api::{
 };
 use dynamokv_proto::KvRequest;
 use dynamokv_ring::Token;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 
 use crate::prepare::Prepared;
 use crate::retry::Kind;
@@ -27,9 +27,17 @@ impl<T: Transport> Store for Client<T> {
         caller: &'a dyn Caller,
         requests: Vec<dynamokv_api::Request>,
     ) -> Outcomes<'a> {
-        concurrently(requests, |request| async move {
+        concurrently(requests, |mut request| async move {
             caller.authorize(&request)?;
-            on_behalf_of(caller, self.forward(request)).await
+            // The client's own wait is bounded by it too, so it cannot leave the check to a node.
+            request.timeout = request.method().timeout(request.timeout)?;
+
+            // Boxed, so that a waiting watch does not keep the memory that other requests need.
+            let outcome = match request.is_watch() {
+                true => self.forward_watch(request).boxed(),
+                false => self.forward(request).boxed(),
+            };
+            on_behalf_of(caller, outcome).await
         })
     }
 
@@ -43,13 +51,11 @@ impl<T: Transport> Store for Client<T> {
 }
 
 impl<T: Transport> Client<T> {
-    async fn forward(&self, mut request: dynamokv_api::Request) -> Outcome {
-        // The client's own wait is bounded by it too, so it cannot leave the check to a node.
-        request.timeout = request.method().timeout(request.timeout)?;
-        if request.is_watch() {
-            return Ok(Box::pin(self.shared.call_watch(request)).await?.into());
-        }
+    fn forward_watch(&self, request: dynamokv_api::Request) -> impl Future<Output = Outcome> {
+        self.shared.call_watch(request).ok_into().err_into()
+    }
 
+    async fn forward(&self, mut request: dynamokv_api::Request) -> Outcome {
         let mut options = Options {
             timeout: request.timeout,
             mode: request.mode,

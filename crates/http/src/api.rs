@@ -60,13 +60,11 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
 
     // A waiting watch is no request in progress: server and store have limits for waiters.
     let watch_by_url = get(watch::url::serve);
+    let watch_by_json = post(watch::json::serve).route_layer(Extension(admission.clone()));
     let watches = Router::new()
-        .route("/v1/keyspaces/{keyspace}/watch", post(watch::json::serve))
+        .route("/v1/keyspaces/{keyspace}/watch", watch_by_json)
         .route("/v1/keyspaces/{keyspace}/watch/", watch_by_url.clone())
         .route("/v1/keyspaces/{keyspace}/watch/{*key}", watch_by_url)
-        .route_layer(middleware::from_fn(unsupported::refuse_conditions))
-        .route_layer(middleware::from_fn(unsupported::refuse))
-        .route_layer(Extension(admission.clone()))
         .with_state(Arc::clone(&shared));
 
     Router::new()

@@ -1,11 +1,12 @@
 //! Refuses requests with headers that would change their meaning but are not supported. Ignoring
 //! them would do something else than the client asked for.
 
-use axum::extract::Request;
+use axum::extract::{FromRequestParts, Request};
 use axum::http::header::{
     CONTENT_ENCODING, CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE,
     TRANSFER_ENCODING,
 };
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -14,8 +15,12 @@ use crate::problem::Problem;
 
 /// Refuses a request whose body the routes would misread.
 pub(crate) async fn refuse(request: Request, next: Next) -> Result<Response, Problem> {
-    let headers = request.headers();
-    if matches!(*request.method(), Method::PUT | Method::POST) {
+    check_coding(request.method(), request.headers())?;
+    Ok(next.run(request).await)
+}
+
+fn check_coding(method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
+    if matches!(*method, Method::PUT | Method::POST) {
         check_body(headers)?;
     }
     // The framing of the message has already been decoded.
@@ -23,23 +28,40 @@ pub(crate) async fn refuse(request: Request, next: Next) -> Result<Response, Pro
         let detail = format!("transfer-encoding: {coding}, but only chunked is supported");
         return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
     }
-    Ok(next.run(request).await)
+    Ok(())
 }
 
 /// Refuses conditions, for the routes of many keys or items. Those of a cache are ignored, since
 /// the whole response is correct for it.
 pub(crate) async fn refuse_conditions(request: Request, next: Next) -> Result<Response, Problem> {
-    let refused: &[_] = if request.method().is_safe() {
+    check_conditions(request.method(), request.headers())?;
+    Ok(next.run(request).await)
+}
+
+fn check_conditions(method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
+    let refused: &[_] = if method.is_safe() {
         &[IF_MATCH]
     } else {
         &[IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE]
     };
-    let headers = request.headers();
     if let Some(name) = refused.iter().find(|name| headers.contains_key(*name)) {
         let detail = format!("{name}: only the request for a single key can have a condition");
         return Err(Problem::bad_request(detail));
     }
-    Ok(next.run(request).await)
+    Ok(())
+}
+
+/// Makes both checks for a watch. A middleware would keep its memory for as long as that waits.
+pub(crate) struct Supported;
+
+impl<S: Sync> FromRequestParts<S> for Supported {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        check_coding(&parts.method, &parts.headers)?;
+        check_conditions(&parts.method, &parts.headers)?;
+        Ok(Self)
+    }
 }
 
 /// Refuses a body that is not the value itself.

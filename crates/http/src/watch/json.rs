@@ -17,6 +17,7 @@ use crate::listed::Listed;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
 use crate::query::query;
+use crate::unsupported::Supported;
 use crate::{batch, body};
 
 /// A read that waits for a change. It needs `key` or `key_base64`.
@@ -57,6 +58,7 @@ pub(crate) struct WatchRequest {
 }
 
 pub(crate) async fn serve(
+    _: Supported,
     backend: Backend,
     Extension(admission): Extension<Limit>,
     uri: Uri,

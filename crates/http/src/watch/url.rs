@@ -9,6 +9,7 @@ use crate::backend::Backend;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
 use crate::query::query;
+use crate::unsupported::Supported;
 
 const PARAMETERS: &[&str] = &[
     "key", "token", "wait_ms", "type", "sort", "from", "to", "reverse", "limit", "member", "field",
@@ -26,7 +27,7 @@ struct Parameters {
     limit: Option<u32>,
 }
 
-pub(crate) async fn serve(backend: Backend, uri: Uri) -> Result<Response, Problem> {
+pub(crate) async fn serve(_: Supported, backend: Backend, uri: Uri) -> Result<Response, Problem> {
     path::check_parameters(&uri, &[PARAMETERS, OPTIONS].concat())?;
     let options = query(&uri)?;
     let parameters: Parameters = query(&uri)?;
