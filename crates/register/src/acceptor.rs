@@ -272,6 +272,12 @@ impl Acceptor {
         })
     }
 
+    /// Returns whether a call for the partition would have to wait for another one.
+    #[doc(hidden)]
+    pub fn is_locked(&self, id: PartitionId) -> bool {
+        self.stripes[id.0 as usize % STRIPES].is_locked()
+    }
+
     fn is_synced(&self, partition: &Partition) -> bool {
         partition
             .written

@@ -17,4 +17,4 @@ pub(crate) mod workers; // paces, restarts and reports the background loops
 pub(crate) mod joiner_copies; // whether a former joiner may still send its copies
 pub(crate) mod question; // the node's own call between peers
 
-pub(crate) use shared::{Base, deref_to_base, has_several_zones};
+pub(crate) use shared::{Base, deref_to_base, has_several_zones, stalled};

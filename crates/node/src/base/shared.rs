@@ -2,8 +2,9 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
-use dynamokv_coordinator::{Coordinator, Membership, View};
+use dynamokv_coordinator::{Coordinator, Membership, ReplicaError, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, Placement};
 use dynamokv_storage::planted::{self, Bug};
@@ -80,6 +81,16 @@ impl Base {
         OptionFuture::from(self.begin_prefetch(RecordKind::Register, [key])).await;
     }
 
+    /// Waits while the disk takes no writes, before this node stores a copy or a vote.
+    ///
+    /// # Errors
+    /// After the usual timeout, when the sender has given up.
+    pub(crate) async fn admit_copy(&self) -> Result<(), ReplicaError> {
+        let patience = Duration::from_millis(self.config.timeout_ms);
+        let is_admitted = self.blocking.admit_write(patience).await;
+        is_admitted.then_some(()).ok_or_else(stalled)
+    }
+
     /// R for requests that do not name one, under this view.
     pub(crate) fn read_quorum(&self, view: &View) -> NonZeroUsize {
         let copies = view.read_ring().replicas_wanted();
@@ -146,6 +157,11 @@ impl Base {
         }
         outcome.map(|()| newest)
     }
+}
+
+/// The failure of a replica whose disk does not answer.
+pub(crate) fn stalled() -> ReplicaError {
+    ReplicaError::Failed("its disk has stalled".to_owned())
 }
 
 pub(crate) fn has_several_zones(ring: &dyn Placement) -> bool {

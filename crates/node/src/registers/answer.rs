@@ -20,6 +20,7 @@ use super::electorate::epoch;
 use super::message::{Digests, Question, Subject};
 use super::{Registers, fast_path, forward, lost_votes, salvage};
 use crate::base::keyspaces::OTHER_INCARNATION;
+use crate::base::stalled;
 
 /// Answers the encoded request of another node.
 pub(crate) async fn encoded(
@@ -145,7 +146,9 @@ async fn carry_out(
             let key = ObjectKey::decode(&proposal.key)?;
             registers.prefetch_register(&key).await;
             if !matches!(action, Action::Read(_)) {
-                registers.blocking.admit_write().await;
+                registers.admit_copy().await?;
+            } else if registers.would_stall(&key) {
+                return Err(stalled());
             }
             vote(
                 registers,

@@ -57,8 +57,7 @@ impl<'a> Voters<'a> {
         deadline: Instant,
     ) -> Option<Self> {
         let now = Instant::now();
-        // A proposer must still have time after a slow owner.
-        if view.next.is_some() || deadline < now + 2 * registers.slow() {
+        if view.next.is_some() || !has_time(registers, now, deadline) {
             return None;
         }
 
@@ -93,6 +92,11 @@ impl<'a> Voters<'a> {
     }
 }
 
+/// Returns whether a proposer would still have time after a slow owner.
+fn has_time(registers: &Registers, now: Instant, deadline: Instant) -> bool {
+    now + 2 * registers.slow() <= deadline
+}
+
 /// Returns this node's copy of a register, if it is the chosen one. It may have expired.
 pub(super) async fn read(
     registers: &Arc<Registers>,
@@ -112,7 +116,9 @@ pub(super) async fn read(
         Poll::Ready(vote) => vote.and_then(StoredVote::decode),
         Poll::Pending => {
             registers.prefetch_register(key).await;
-            reader.vote(key)
+            reader
+                .vote(key)
+                .filter(|_| has_time(registers, Instant::now(), deadline))
         }
     };
     let own = own.ok_or(Undecided::NoMajority)?;
@@ -256,7 +262,7 @@ async fn accept_all<'a>(
     senders_epoch: u64,
     proposals: impl IntoIterator<Item = (&'a ObjectKey, Proposal)>,
 ) -> Result<Vec<u64>, ReplicaError> {
-    registers.blocking.admit_write().await;
+    registers.admit_copy().await?;
 
     let mut last_write = None;
     let digest = |(key, proposal): (&ObjectKey, Proposal)| {
@@ -286,6 +292,10 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn cached_vote(&self, key: &ObjectKey) -> Poll<Option<StoredVote>> {
+        if self.registers.would_stall(key) {
+            return Poll::Ready(None);
+        }
+
         let acceptor = &self.registers.acceptor;
         let vote = acceptor.cached_vote(self.partition(key), key, || self.admit(key));
         vote.unwrap_or(Poll::Ready(None))

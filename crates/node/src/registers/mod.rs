@@ -132,6 +132,13 @@ impl Registers {
         self.acceptor.forget(ring, listed)
     }
 
+    /// Returns whether a read of this node's copy may have to wait for a stalled write, while there
+    /// is no thread to spare for that. The other owners then answer.
+    fn would_stall(&self, key: &ObjectKey) -> bool {
+        let partition = || self.cluster.view().current.partition_of(key.token());
+        self.blocking.holds_writes() && self.acceptor.is_locked(partition())
+    }
+
     fn has_receipts(&self) -> bool {
         self.metadata.is_on(Feature::Receipts)
     }

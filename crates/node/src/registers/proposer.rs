@@ -287,7 +287,7 @@ impl<'a> Proposer<'a> {
     fn replace_if_lost(&self, queue: &Queue) -> Result<(), Error> {
         let registers = self.electorate.registers;
         let key = self.key;
-        if !lost::has_only_copies(&self.electorate.view) {
+        if !lost::has_only_copies(&self.electorate.view) || registers.would_stall(key) {
             return Ok(());
         }
         let read = registers.acceptor.read(self.partition, key);
@@ -563,7 +563,9 @@ impl<'a> Proposer<'a> {
     /// This node's slot, which may be unsynced or outdated.
     fn own_slot(&self) -> Option<Slot> {
         let registers = self.electorate.registers;
-        if !self.electorate.view.stores(registers.me, self.key.token()) {
+        if !self.electorate.view.stores(registers.me, self.key.token())
+            || registers.would_stall(self.key)
+        {
             return None;
         }
         registers.acceptor.read(self.partition, self.key).ok()

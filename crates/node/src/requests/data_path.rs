@@ -7,10 +7,11 @@ use dynamokv_coordinator::{
     Error, Membership, Options, PauseDetector, PutReply, PutRequest, Replica, ReplicaError, Terms,
     View,
 };
-use dynamokv_storage::RecordKind;
+use dynamokv_storage::{ItemRange, ObjectKey, RecordKind};
 use tokio::time::timeout;
 
 use super::crdt::witnesses::Witnesses;
+use super::items;
 use super::time_left::TimeLeft;
 use crate::base::hints::Hints;
 use crate::base::view::ViewPublisher;
@@ -57,8 +58,7 @@ impl DataPath {
     pub(crate) async fn admit_write(&self, options: &mut Options) -> Result<(), Error> {
         if self.blocking.holds_writes() {
             let time = TimeLeft::of(self, options);
-            let admitted = timeout(self.timeout(options), self.blocking.admit_write());
-            Box::pin(admitted).await.map_err(|_| Error::TooLate)?;
+            self.blocking.admit_write(self.timeout(options)).await;
             *options = time.limit(*options)?;
         }
         Ok(())
@@ -68,6 +68,23 @@ impl DataPath {
     pub(super) async fn write(&self, mut put: PutRequest, terms: Terms) -> Result<PutReply, Error> {
         self.admit_write(&mut put.options).await?;
         self.coordinator.write(put, terms).await
+    }
+
+    /// Returns whether this node has a live item of a key in a range. Returns `None` if it is no
+    /// owner, or gets no thread for the scan within `patience`.
+    pub(super) async fn has_own_items(
+        &self,
+        key: &ObjectKey,
+        range: &ItemRange,
+        patience: Duration,
+    ) -> Option<bool> {
+        let is_owner = || self.cluster.view().answers(key.token());
+        if !is_owner() {
+            return None;
+        }
+
+        let scan = async { is_owner().then(|| items::has_live(self, key, range)) };
+        timeout(patience, self.blocking.run(scan)).await.ok()?
     }
 
     /// Runs this node's part of a scan that was planned with `view`. The ring may change while the

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use dynamokv_api::Deleted;
 use dynamokv_coordinator::{
-    Degrade, Error, ErrorKind, GetRequest, Membership, Options, PutRequest, QuorumMode,
+    Degrade, Error, ErrorKind, GetRequest, Options, PutRequest, QuorumMode,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::crdt::all_elements;
@@ -78,11 +78,9 @@ pub(super) async fn value_only(
     let remains = async {
         // Most keys have only a value, which an owner sees without a message. Another node asks only
         // if the delete reads anyway.
-        let has_own = async { items::has_live(core, &key, &ItemRange::default()) };
-        let may_have = match core.cluster.view().answers(key.token()) {
-            true => core.blocking.run(has_own).await,
-            false => !is_blind && core.metadata.is_on(Feature::Items),
-        };
+        let all = ItemRange::default();
+        let has_own = core.has_own_items(&key, &all, core.timeout(&options)).await;
+        let may_have = has_own.unwrap_or(!is_blind && core.metadata.is_on(Feature::Items));
         if !may_have {
             return Vec::new();
         }

@@ -161,7 +161,7 @@ impl Batched for (PutRequest, Terms) {
             && let Some(longest) = group.longest_timeout(core)
         {
             let time = TimeLeft::of(core, &Default::default());
-            let admitted = tokio::time::timeout(longest, core.blocking.admit_write());
+            let admitted = core.blocking.admit_write(longest);
             let started = admitted.map(move |_| group.run_after(gate, &time));
             return started.flatten_stream().boxed();
         }

@@ -1,4 +1,4 @@
-//! A read that waits for the disk delays no other request.
+//! A request that waits for the disk delays no other request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -9,8 +9,10 @@ use dynamokv::storage::bytes::Bytes;
 use dynamokv::storage::{Batch, Engine, Family, Result, Snapshot, waiting};
 use dynamokv_api::{ErrorKind, Get, Request, Store, Trusted, Values, Write};
 use futures_util::StreamExt;
+use tokio::runtime::Builder;
+use tokio::task::JoinSet;
 
-use crate::support::{await_count, bodies, cluster, cluster_with, memory};
+use crate::support::{await_count, bodies, cluster, cluster_with, eventually, memory};
 
 /// A disk whose reads of keys that end with `slow` wait until it is released. It foresees
 /// a wait for the keys that contain `known-`.
@@ -18,6 +20,8 @@ struct Slow {
     content: Arc<dyn Engine>,
     waiting: AtomicUsize,
     is_released: AtomicBool,
+    /// Whether all writes wait too.
+    holds_writes: AtomicBool,
 }
 
 impl Slow {
@@ -26,7 +30,19 @@ impl Slow {
             content: memory(),
             waiting: 0.into(),
             is_released: false.into(),
+            holds_writes: false.into(),
         })
+    }
+
+    fn hang(&self) {
+        waiting::run(|| {
+            self.waiting.fetch_add(1, SeqCst);
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while !self.is_released.load(SeqCst) && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            self.waiting.fetch_sub(1, SeqCst);
+        });
     }
 
     /// Returns this disk for the first node, and fast ones for the others.
@@ -46,14 +62,7 @@ impl Engine for Slow {
 
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
         if key.ends_with(b"slow") {
-            waiting::run(|| {
-                self.waiting.fetch_add(1, SeqCst);
-                let deadline = Instant::now() + Duration::from_secs(60);
-                while !self.is_released.load(SeqCst) && Instant::now() < deadline {
-                    std::thread::sleep(Duration::from_millis(1));
-                }
-                self.waiting.fetch_sub(1, SeqCst);
-            });
+            self.hang();
         }
         self.content.get(family, key)
     }
@@ -66,6 +75,9 @@ impl Engine for Slow {
     }
 
     fn write(&self, batch: Batch) -> Result<()> {
+        if self.holds_writes.load(SeqCst) {
+            self.hang();
+        }
         self.content.write(batch)
     }
 
@@ -141,4 +153,67 @@ async fn a_prefetch_that_hangs_holds_up_no_later_one() {
 
     disk.is_released.store(true, SeqCst);
     hung.await.unwrap();
+}
+
+#[test]
+#[ignore = "not checked: it holds the writes of all nodes, and so needs a process of its own"]
+fn a_hung_disk_leaves_a_small_pool_enough_threads_to_read_and_to_report_it() {
+    let threads = dynamokv::blocking_threads(2);
+    let mut runtime = Builder::new_multi_thread();
+    runtime.worker_threads(2).max_blocking_threads(threads);
+
+    runtime.enable_all().build().unwrap().block_on(async {
+        let disk = Slow::new();
+        let nodes = cluster_with(3, |number, _| disk.of_first(number == 1)).await;
+        let client = nodes[0].client();
+        client.put("cached", "v", b"").await.unwrap();
+        client
+            .order_keyspace("locks", Some("linearizable"))
+            .await
+            .unwrap();
+        for node in &nodes {
+            node.client()
+                .await_keyspace("locks", Some("linearizable"))
+                .await;
+        }
+
+        let send = |request: Request| {
+            let service = nodes[0].running().parts().service();
+            async move { service.send::<Values>(&Trusted, request).await }
+        };
+        let lock = || send(Request::new("locks", "lock", Write::put("v")));
+        eventually("a register is written", async || lock().await.is_ok()).await;
+
+        // The write of the register hangs under the lock that its readers need.
+        disk.holds_writes.store(true, SeqCst);
+        let mut requests = JoinSet::new();
+        requests.spawn(lock());
+        await_count("a write hangs", &disk.waiting, 1).await;
+        for number in 0..100 {
+            requests.spawn(send(Request::new("locks", "lock", Get::default())));
+            requests.spawn(send(Request::new(
+                "default",
+                number.to_string(),
+                Write::put("v"),
+            )));
+        }
+
+        // All but the few that have stalled a thread end while the disk hangs.
+        let began = Instant::now();
+        while requests.len() > threads {
+            requests.join_next().await;
+        }
+        eventually("it is reported", async || {
+            client.has_problem("writes").await
+        })
+        .await;
+        assert_eq!(client.values("cached").await, ["v"]);
+        assert!(
+            began.elapsed() < Duration::from_secs(50),
+            "the disk has given in"
+        );
+
+        disk.is_released.store(true, SeqCst);
+        eventually("writes go on", async || lock().await.is_ok()).await;
+    });
 }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{patience, reach};
 use crate::base::Base;
+use crate::local::blocking::Duty;
 
 /// The entry that each test of the disk writes.
 pub(crate) const ENTRY: &str = "probe";
@@ -62,7 +63,7 @@ impl SelfTest {
 /// fails delays no request, and has its own kinds of problems.
 async fn is_write_slow(base: &Base) -> bool {
     let store = &base.store;
-    let write = base.blocking.run(async {
+    let write = base.blocking.run_as(Duty::Watchdog, async {
         store.engine().check_room()?;
         let written = write_entry(store)?;
 

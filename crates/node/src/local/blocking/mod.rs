@@ -15,18 +15,20 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::ready;
+use std::time::Duration;
 
 use dynamokv_serve::in_place::block_in_place;
 use dynamokv_storage::SyncMode;
 use futures_util::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 pub(crate) use self::stalls::hook_storage;
 use self::turns::Turns;
 
-/// Also on one core, two hung reads must leave a turn to other work.
-const TURNS_MIN: usize = 3;
+/// The store probe, the health checks, the test write for peers, and the follower of gossip.
+const WATCHDOGS: usize = 4;
 
 /// Work waits only for the turns of its own duty.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +37,7 @@ pub(crate) enum Duty {
     Request,
     /// Repair, transfers and housekeeping.
     Background,
-    /// The three workers that notice faults, and so must run while all others hang on the disk.
+    /// Work that notices faults. Each has a turn, since it must run while all others hang.
     Watchdog,
 }
 
@@ -44,9 +46,9 @@ impl Duty {
 
     fn turns(self, worker_threads: usize) -> usize {
         match self {
-            Self::Request => worker_threads.max(TURNS_MIN),
-            Self::Background => (worker_threads / 2).max(TURNS_MIN),
-            Self::Watchdog => TURNS_MIN,
+            Self::Request => worker_threads.max(3),
+            Self::Background => (worker_threads / 2).max(2),
+            Self::Watchdog => WATCHDOGS,
         }
     }
 }
@@ -142,11 +144,13 @@ impl Blocking {
         stalls::are_too_many() && self.leaves_runtime()
     }
 
-    /// Waits while a write would only [stall](stalls) one more thread.
-    pub(crate) async fn admit_write(&self) {
-        if self.holds_writes() {
-            Box::pin(stalls::until_few()).await;
-        }
+    /// Waits while a write would only [stall](stalls) one more thread. Returns `false` if that lasts
+    /// for all of `patience`.
+    pub(crate) async fn admit_write(&self, patience: Duration) -> bool {
+        !self.holds_writes()
+            || Box::pin(timeout(patience, stalls::until_few()))
+                .await
+                .is_ok()
     }
 
     /// Returns whether work runs on other threads than those of the runtime.
@@ -170,7 +174,6 @@ impl Blocking {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use tokio::sync::oneshot;
 

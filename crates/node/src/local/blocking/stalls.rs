@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::{has_turn, has_worker_threads, with_turn};
 
 /// Writes wait while so many threads are stalled.
-pub(super) const STALLED_MAX: usize = 3;
+pub(super) const STALLED_MAX: usize = 2;
 
 /// The hook does not know its node, and the nodes of a process share their threads.
 static STALLED: AtomicUsize = AtomicUsize::new(0);

@@ -52,6 +52,9 @@ impl Removal<'_> {
 
     /// Removes the hidden siblings of these elements, as one batch.
     pub(super) async fn remove(&self, elements: Vec<(ObjectKey, State)>) -> Result<(), Error> {
+        let mut options = self.read;
+        self.core.admit_write(&mut options).await?;
+
         let mut writes = Vec::new();
         for (key, state) in elements {
             if siblings(&state).any(|sibling| self.lifetime.hides(sibling)) {
@@ -59,7 +62,7 @@ impl Removal<'_> {
                 let mut write = deletion::tombstone(key, &state, context)?;
                 write.options = Options {
                     quorum: self.w,
-                    ..self.read
+                    ..options
                 };
                 writes.push((write, Terms::default()));
             }

@@ -15,7 +15,7 @@ use super::Run;
 use super::read::Purpose;
 use crate::repair::expiry;
 use crate::requests::data_types::Search;
-use crate::requests::{items, ordinary};
+use crate::requests::ordinary;
 
 /// A read for a check leaves most of the time to the write after it.
 const CHECK_SHARES: u32 = 4;
@@ -125,9 +125,9 @@ impl Run<'_> {
         }
 
         let core = self.core;
-        let own = async { items::has_live(core, &self.key, &range_of(kind, b"")) };
-        let is_found =
-            core.cluster.view().answers(self.key.token()) && core.blocking.run(own).await;
+        let range = range_of(kind, b"");
+        let patience = core.timeout(&self.options);
+        let is_found = core.has_own_items(&self.key, &range, patience).await == Some(true);
         *self.evidence.has_own_elements.insert(is_found)
     }
 

@@ -140,7 +140,8 @@ impl Run<'_> {
 
         let ask = |node| core.transport.read(node, read.clone(), timeout);
         let mut answers = join_all(others.into_iter().map(ask)).await;
-        answers.push(core.blocking.run(async { core.replica.read(&read) }).await);
+        let own = core.blocking.run(async { core.replica.read(&read) });
+        answers.extend(tokio::time::timeout(timeout, own).await);
 
         for answer in answers {
             if let Ok(ReplicaAnswer::Copy(copy)) = answer {

@@ -141,6 +141,7 @@ impl Gate {
         &self,
         writes: Vec<(PutRequest, Terms)>,
     ) -> Vec<Result<(), Error>> {
+        // Each step of a bulk write has a timeout of its own, and so has this wait.
         if let Err(late) = self.core.admit_write(&mut Default::default()).await {
             return vec![Err(late); writes.len()];
         }

@@ -49,7 +49,7 @@ fn key_of(write: &ReplicaWrite) -> &ObjectKey {
 impl PeerService for Services {
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
         self.core.prefetch([&write.key]).await;
-        self.core.blocking.admit_write().await;
+        self.core.admit_copy().await?;
         self.admit_once_started().await?;
         self.check_ordinary(&write.key)?;
 
@@ -60,8 +60,8 @@ impl PeerService for Services {
 
     async fn internal_put_all(&self, writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>> {
         self.core.prefetch(writes.iter().map(key_of)).await;
-        self.core.blocking.admit_write().await;
-        if let Err(error) = self.admit_once_started().await {
+        let admitted = self.core.admit_copy().await;
+        if let Err(error) = admitted.and(self.admit_once_started().await) {
             return vec![Err(error); writes.len()];
         }
         // If a write may be refused, the batch is handled one by one, so that this write fails

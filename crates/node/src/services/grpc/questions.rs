@@ -19,8 +19,12 @@ use crate::repair::recipients::offer::{self, OfferStates};
 use crate::requests::records::scan::{self, ScanRecords};
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
-/// The questions that never wait for the disk.
-const IN_MEMORY: [u32; 2] = [RenewSubscriptions::NUMBER, WakeSubscriber::NUMBER];
+/// The questions that never wait for the disk, or that have a thread of their own for it.
+const NON_BLOCKING: [u32; 3] = [
+    ProbeHealth::NUMBER,
+    RenewSubscriptions::NUMBER,
+    WakeSubscriber::NUMBER,
+];
 
 impl Services {
     pub(super) async fn answer(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
@@ -28,7 +32,7 @@ impl Services {
             return Err(Refusal::OtherCluster.into());
         }
 
-        if IN_MEMORY.contains(&number_of(&request)?) {
+        if NON_BLOCKING.contains(&number_of(&request)?) {
             return self.dispatch(fence, request).await;
         }
         self.core.blocking.run(self.dispatch(fence, request)).await
