@@ -147,7 +147,7 @@ async fn carry_out(
             registers.prefetch_register(&key).await;
             if !matches!(action, Action::Read(_)) {
                 registers.admit_copy().await?;
-            } else if registers.would_stall(&key) {
+            } else if registers.would_stall(ring().partition_of(key.token())) {
                 return Err(stalled());
             }
             vote(

@@ -94,6 +94,14 @@ pub(crate) fn gossip_standing(registers: &Registers) {
 
 /// Returns the partitions that this node must catch up with. O(own partitions).
 pub(crate) fn behind(registers: &Registers, view: &View) -> Vec<PartitionId> {
+    behind_among(registers, view, |_| true)
+}
+
+fn behind_among(
+    registers: &Registers,
+    view: &View,
+    is_asked: impl Fn(&PartitionId) -> bool,
+) -> Vec<PartitionId> {
     if !registers.keyspaces.has_linearizable() {
         return Vec::new();
     }
@@ -104,13 +112,17 @@ pub(crate) fn behind(registers: &Registers, view: &View) -> Vec<PartitionId> {
         view.answers(token) && view.takes_writes(registers.me, token) && !votes()
     };
     let own = registers.cluster.own_partitions.under(view);
-    own.in_any_ring().filter(is_behind).collect()
+    own.in_any_ring()
+        .filter(is_asked)
+        .filter(is_behind)
+        .collect()
 }
 
 /// Returns those of the partitions [`behind`] in which no request can count this node.
 pub(crate) fn unusable(registers: &Registers, view: &View) -> Vec<PartitionId> {
     let is_voter = |id| registers.acceptor.is_voter(id).unwrap_or(false);
-    let mut partitions = behind(registers, view);
+    // Health checks ask, which must answer while a write hangs.
+    let mut partitions = behind_among(registers, view, |id| !registers.would_stall(*id));
     partitions.retain(|id| view.current.owns(view.me, *id) || view.read_ring().owns(view.me, *id));
     partitions.retain(|id| registers.config.require_catch_up || !is_voter(*id));
     partitions

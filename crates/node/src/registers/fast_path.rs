@@ -292,7 +292,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn cached_vote(&self, key: &ObjectKey) -> Poll<Option<StoredVote>> {
-        if self.registers.would_stall(key) {
+        if self.registers.would_stall(self.partition(key)) {
             return Poll::Ready(None);
         }
 

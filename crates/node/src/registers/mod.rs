@@ -52,7 +52,7 @@ use dynamokv_api::Slots;
 use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::Feature;
 use dynamokv_register::{Acceptor, Listed, Now};
-use dynamokv_ring::Placement;
+use dynamokv_ring::{PartitionId, Placement};
 use dynamokv_serve::time_slices::TimeSlices;
 use dynamokv_storage::ObjectKey;
 use quick_cache::sync::Cache;
@@ -134,9 +134,8 @@ impl Registers {
 
     /// Returns whether a read of this node's copy may have to wait for a stalled write, while there
     /// is no thread to spare for that. The other owners then answer.
-    fn would_stall(&self, key: &ObjectKey) -> bool {
-        let partition = || self.cluster.view().current.partition_of(key.token());
-        self.blocking.holds_writes() && self.acceptor.is_locked(partition())
+    fn would_stall(&self, partition: PartitionId) -> bool {
+        self.blocking.holds_writes() && self.acceptor.is_locked(partition)
     }
 
     fn has_receipts(&self) -> bool {

@@ -287,7 +287,7 @@ impl<'a> Proposer<'a> {
     fn replace_if_lost(&self, queue: &Queue) -> Result<(), Error> {
         let registers = self.electorate.registers;
         let key = self.key;
-        if !lost::has_only_copies(&self.electorate.view) || registers.would_stall(key) {
+        if !lost::has_only_copies(&self.electorate.view) || registers.would_stall(self.partition) {
             return Ok(());
         }
         let read = registers.acceptor.read(self.partition, key);
@@ -564,7 +564,7 @@ impl<'a> Proposer<'a> {
     fn own_slot(&self) -> Option<Slot> {
         let registers = self.electorate.registers;
         if !self.electorate.view.stores(registers.me, self.key.token())
-            || registers.would_stall(self.key)
+            || registers.would_stall(self.partition)
         {
             return None;
         }

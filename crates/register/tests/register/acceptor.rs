@@ -1,13 +1,14 @@
 //! What an acceptor keeps across a restart, a forgotten register and a damaged record.
 
 use std::sync::Arc;
+use std::task::Poll;
 
-use dynamokv_register::{Acceptor, Register, Slot, Survey};
+use dynamokv_register::{Acceptor, ReadVote, Register, Slot, Survey};
 use dynamokv_ring::{PartitionId, PartitionRing, Placement};
 use dynamokv_storage::engine::EVERYTHING;
 use dynamokv_storage::{
-    Batch, Engine, Error, Family, FaultEngine, MemoryEngine, ObjectKey, ObjectStore, StoreOptions,
-    SyncMode,
+    Batch, Engine, Error, Family, FaultEngine, MemoryEngine, ObjectKey, ObjectStore, RecordKind,
+    StoreOptions, SyncMode,
 };
 
 const ALL: PartitionId = PartitionId(0);
@@ -200,20 +201,38 @@ fn a_learner_whose_later_generation_is_known_is_not_enlisted() {
 fn a_read_vote_tells_only_what_is_synced() {
     let mut options = StoreOptions::new(1, 100);
     options.sync_mode = SyncMode::Manual;
+    options.cache_bytes = 1 << 20;
     let store = ObjectStore::open(Arc::new(FaultEngine::new(Family::CLUSTER)), options).unwrap();
     let acceptor = Acceptor::open(Arc::clone(&store)).unwrap();
     let key = ObjectKey::new("locks", "a").unwrap();
     let vote = || {
-        acceptor
-            .read_vote(ALL, &key, || Ok::<_, Error>(()))
-            .unwrap()
-    };
+        let admit = || Ok::<_, Error>(());
+        let parts = |vote: ReadVote| (vote.digest, vote.register);
+        let vote = acceptor.read_vote(ALL, &key, admit).unwrap().map(parts);
 
-    acceptor.promote(ALL, 0, 0).unwrap();
-    accept(&acceptor, 10);
+        store.preload(RecordKind::Register, &key);
+        let cached = acceptor.cached_vote(ALL, &key, admit).unwrap();
+        let cached = cached.map(|vote| vote?.decode().map(parts));
+        assert_eq!(cached, Poll::Ready(vote.clone()));
+        vote
+    };
+    let sync = || {
+        let _waiting = store.wait_fsync(acceptor.last_write(ALL).unwrap().unwrap());
+        store.run_pending_syncs();
+    };
     assert!(vote().is_none());
 
-    let _waiting = store.wait_fsync(acceptor.last_write(ALL).unwrap().unwrap());
-    store.run_pending_syncs();
-    assert!(vote().is_some());
+    acceptor.promote(ALL, 0, 0).unwrap();
+    sync();
+    let vacant = vote().unwrap();
+
+    accept(&acceptor, 10);
+    assert!(vote().is_none());
+    sync();
+    let accepted = vote().unwrap();
+    assert_ne!(accepted.0, vacant.0);
+
+    acceptor.raise_generation(ALL).unwrap();
+    sync();
+    assert_ne!(vote().unwrap().0, accepted.0);
 }

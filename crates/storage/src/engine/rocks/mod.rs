@@ -121,7 +121,8 @@ impl RocksEngine {
             .iter()
             .filter(|family| **family != Family::DEFAULT)
             .chain([&Family::DEFAULT]) // RocksDB insists on having it open.
-            .map(|family| ColumnFamilyDescriptor::new(family.as_str(), setup.family()));
+            .map(Family::as_str)
+            .map(|name| ColumnFamilyDescriptor::new(name, setup.family(name)));
         let db = DB::open_cf_descriptors(&setup.database, path, descriptors)
             .map_err(|error| explain(path, &error))?;
         let mark = Mark::keep(path).map_err(|error| Error::NotWritable {
@@ -160,7 +161,7 @@ impl RocksEngine {
         families.sort();
         let descriptors = names
             .iter()
-            .map(|name| ColumnFamilyDescriptor::new(name, setup.family()));
+            .map(|name| ColumnFamilyDescriptor::new(name, setup.family(name)));
         let db = DB::open_cf_descriptors_read_only(&setup.database, path, descriptors, false)
             .map_err(|error| explain(path, &error))?;
         Ok(Self::opened(db, path, noted, families, setup, options))

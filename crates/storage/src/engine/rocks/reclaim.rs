@@ -202,7 +202,12 @@ impl Lingering {
             self.large_since = None;
             return false;
         }
-        now - *self.large_since.get_or_insert(now) >= LINGERING_MAX
+
+        self.large_since.get_or_insert(now);
+        let due = self
+            .large_since
+            .take_if(|since| now - *since >= LINGERING_MAX);
+        due.is_some()
     }
 }
 

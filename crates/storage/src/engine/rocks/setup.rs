@@ -6,6 +6,8 @@ use rocksdb::{
     DataBlockIndexType, Options, WriteBufferManager,
 };
 
+use crate::engine::Family;
+
 /// Memory and disk settings of a [`RocksEngine`](super::RocksEngine).
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
@@ -59,6 +61,8 @@ pub(super) const COMPACTION_BYTES_TARGET: u64 = 1 << 30;
 const BLOCK_BYTES: usize = 4 << 10;
 /// Inserts into a larger write buffer miss the caches of the processor more often.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 20;
+/// A write buffer grows by so much. The C library keeps freed blocks for each thread that has written.
+const ARENA_BLOCK_BYTES: usize = 128 << 10;
 /// Number of young tables that are merged at once.
 const YOUNG_TABLES: usize = 8;
 const MEMORY_BYTES_MIN: usize = 4 << 20;
@@ -93,7 +97,7 @@ impl Setup {
         self.write_buffers.get_usage() >= self.write_buffers_max
     }
 
-    pub(super) fn family(&self) -> Options {
+    pub(super) fn family(&self, name: &str) -> Options {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(&self.cache);
         // Charged to the cache too, since they grow with the data. Those of the newest tables stay
@@ -129,9 +133,15 @@ impl Setup {
         family.set_max_compaction_bytes(COMPACTION_BYTES_TARGET);
         family.set_write_buffer_size(self.write_buffer_bytes);
         family.set_max_write_buffer_number(4);
-        // A filter for data that is in no table yet.
-        family.set_memtable_prefix_bloom_ratio(0.02);
-        family.set_memtable_whole_key_filtering(true);
+        family.set_arena_block_size(ARENA_BLOCK_BYTES);
+
+        // A filter for data that is in no table yet. Its size does not follow the data, so the
+        // small families of a node have none.
+        let is_of_node = Family::CLUSTER.iter().any(|family| family.as_str() == name);
+        if !is_of_node || name == Family::OBJECTS.as_str() {
+            family.set_memtable_prefix_bloom_ratio(0.02);
+            family.set_memtable_whole_key_filtering(true);
+        }
         family
     }
 }
