@@ -177,7 +177,8 @@ fn a_hung_disk_leaves_a_small_pool_enough_threads_to_read_and_to_report_it() {
                 .await;
         }
 
-        let send = |request: Request| {
+        let send = |mut request: Request| {
+            request.timeout = Some(Duration::from_secs(2));
             let service = nodes[0].running().parts().service();
             async move { service.send::<Values>(&Trusted, request).await }
         };
