@@ -60,6 +60,15 @@ pub(super) struct Outgoing {
     encoded: Bytes,
 }
 
+/// What the timeout of a call tells of its receiver.
+#[derive(PartialEq, Eq)]
+enum Timeout {
+    IsFailure,
+    /// A forwarded command waits behind others of its keyspace, and probes judge its owner
+    /// meanwhile. Otherwise one keyspace's burst would make that owner count as down for all.
+    MayBeQueue,
+}
+
 /// The nodes that decide the registers of a partition.
 pub(super) struct Electorate<'a> {
     pub(super) registers: &'a Registers,
@@ -167,7 +176,8 @@ impl<'a> Electorate<'a> {
                 tokio::time::timeout_at(deadline, answer(registers, fence, request)).await;
             return answered.map_err(|_| ReplicaError::Lost("not synced in time".to_owned()))?;
         }
-        self.send(to, encoded.clone(), deadline).await
+        self.send(to, encoded.clone(), deadline, Timeout::IsFailure)
+            .await
     }
 
     /// Asks another node something that is no part of a round.
@@ -177,11 +187,15 @@ impl<'a> Electorate<'a> {
         subject: Subject,
         deadline: Instant,
     ) -> Result<R, ReplicaError> {
+        let meaning = match subject {
+            Subject::Submit(_) => Timeout::MayBeQueue,
+            _ => Timeout::IsFailure,
+        };
         let question = Question {
             epoch: epoch(&self.view),
             subject: Some(subject),
         };
-        self.send(to, question.encode_to_vec().into(), deadline)
+        self.send(to, question.encode_to_vec().into(), deadline, meaning)
             .await
     }
 
@@ -190,6 +204,7 @@ impl<'a> Electorate<'a> {
         to: NodeId,
         request: Bytes,
         deadline: Instant,
+        meaning: Timeout,
     ) -> Result<R, ReplicaError> {
         let registers = self.registers;
         let asked = Instant::now();
@@ -199,9 +214,10 @@ impl<'a> Electorate<'a> {
             .ask_acceptor(to, self.view.fence, request, timeout)
             .await;
 
-        registers
-            .coordinator
-            .report_timed(to, &answered, asked, deadline);
+        if meaning == Timeout::IsFailure || Instant::now() < deadline {
+            let coordinator = &registers.coordinator;
+            coordinator.report_timed(to, &answered, asked, deadline);
+        }
         if let Err(ReplicaError::Refused(Refusal::StaleRing { .. })) = answered {
             registers.cluster.gossip().gossip_now();
         }

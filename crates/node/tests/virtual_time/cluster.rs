@@ -53,6 +53,8 @@ pub(crate) struct Network {
     pub(crate) forwarded_terms: Arc<Mutex<Terms>>,
     /// Nodes that reach only each other.
     pub(crate) apart: Arc<Mutex<BTreeSet<NodeId>>>,
+    /// Forwarded commands wait in the queues of their owners until their time is over.
+    pub(crate) has_long_queues: Arc<AtomicBool>,
     /// All calls but gossip fail.
     pub(crate) broken: Arc<AtomicBool>,
     /// Hints are not delivered.

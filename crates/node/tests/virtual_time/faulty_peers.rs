@@ -30,11 +30,13 @@ pub(crate) struct FaultyPeers {
 
 type Answer<T> = Result<T, ReplicaError>;
 
-/// The part of a request to an owner that has a list of accepts.
+/// The part of a request to an owner that has a list of accepts, or a forwarded command.
 #[derive(prost::Message)]
 struct Question {
     #[prost(message, required, tag = "14")]
     accepts: Accepts,
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    submit: Option<Bytes>,
 }
 
 #[derive(prost::Message)]
@@ -181,7 +183,13 @@ impl ReplicaTransport for FaultyPeers {
         let surveys_fail = self.network.failing_surveys.lock().contains(&self.sender);
         fail_if(is_survey && surveys_fail, "not now")?;
 
-        let listed = Question::decode(request.clone()).unwrap().accepts.entries;
+        let question = Question::decode(request.clone()).unwrap();
+        if question.submit.is_some() && self.network.has_long_queues.load(Relaxed) {
+            sleep(limit).await;
+            return Err(ReplicaError::Lost("timed out".to_owned()));
+        }
+
+        let listed = question.accepts.entries;
         let accepts = listed.into_iter().map(Action::Accept);
         let asked = action.clone().into_iter().chain(accepts);
         self.network.actions.lock().extend(asked);

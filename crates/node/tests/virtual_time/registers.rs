@@ -214,3 +214,20 @@ async fn registers_expire_and_are_repaired_while_a_change_is_open() {
     until(async || nodes.iter().chain([&joining]).all(is_empty)).await;
     assert!(joining.view().next.is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn commands_that_time_out_in_a_queue_do_not_make_their_owner_count_as_down() {
+    let network = Network::default();
+    let nodes = cluster(&network).await;
+    sleep(Duration::from_secs(30)).await;
+
+    network.has_long_queues.store(true, Ordering::Relaxed);
+    let burst = (0..60).map(async |number: u32| {
+        let outcome = write(&nodes[0], &number.to_string(), Write::put("v")).await;
+        outcome.is_err()
+    });
+    assert!(join_all(burst).await.contains(&true));
+
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(nodes[0].view().live, nodes[1].view().live);
+}
