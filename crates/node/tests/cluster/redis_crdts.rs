@@ -150,7 +150,8 @@ async fn random_pipelines_get_the_replies_of_redis() {
         let mut commands = Vec::from_iter((0..25).map(|_| command(&mut rng)));
         // A listing passes all partitions, and so takes as long as many other commands.
         if round % 15 == 0 {
-            commands.extend(["DBSIZE", "KEYS *"].map(str::to_owned));
+            // Redis counts an expired key until a command looks at it.
+            commands.extend(["EXISTS x y z", "DBSIZE", "KEYS *"].map(str::to_owned));
         }
 
         let pipeline = commands.join(";");
