@@ -14,6 +14,7 @@ mod node;
 mod output;
 mod redis;
 mod security;
+mod systemd;
 mod view;
 
 use std::ffi::OsString;

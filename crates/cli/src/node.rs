@@ -119,10 +119,14 @@ impl Connect {
 
     /// The advice if no node can be reached. A user who names nodes already has a cluster.
     pub(crate) fn no_node_hint(&self) -> &'static str {
-        if self.nodes().all(|node| node == DEFAULT_NODE) {
-            "name a running node with --node, or start one with `dynamokv serve --single`"
-        } else {
+        if self.nodes().any(|node| node != DEFAULT_NODE) {
             NO_NODE
+        } else if std::env::var_os("SUDO_USER").is_some() {
+            "sudo drops your profile and variables: put the profile into \
+             /etc/dynamokv/profile.toml, name a running node with --node, or start one with \
+             `dynamokv serve --single`"
+        } else {
+            "name a running node with --node, or start one with `dynamokv serve --single`"
         }
     }
 

@@ -4,23 +4,30 @@ use serde::Serialize;
 
 /// The worst thing about the cluster.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Health {
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Health {
     /// `good`, `warn` or `bad`.
-    level: &'static str,
-    sentence: String,
+    pub level: &'static str,
+    pub sentence: String,
     /// Commands are in backticks.
-    help: Option<String>,
+    pub help: Option<String>,
 }
 
 /// A problem, with all nodes that report it.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct Problem {
-    pub(crate) kind: String,
-    pub(crate) what: String,
-    pub(crate) help: String,
-    pub(crate) lasts_ms: u64,
-    pub(crate) not_ready: bool,
-    pub(crate) nodes: Vec<String>,
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Problem {
+    pub kind: String,
+    pub what: String,
+    pub help: String,
+    pub lasts_ms: u64,
+    pub not_ready: bool,
+    pub nodes: Vec<String>,
+    /// Whether members that are down or cut off can explain it.
+    #[serde(skip)]
+    pub is_symptom: bool,
 }
 
 /// What the sentence is made from. Nodes have their names.
@@ -47,8 +54,8 @@ impl Findings<'_> {
             let cut_off = are(&self.cut_off);
             let down = down.unwrap_or_default();
             let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
-            let help = "check the network between the nodes; `dynamokv status --all` shows which \
-                members each node cannot reach";
+            let help = "check the network between the nodes, and remove no running node; \
+                `dynamokv status NODE` shows which members a node cannot reach";
             ("bad", sentence, Some(help.to_owned()))
         } else if !self.down.is_empty() {
             let help = match self.down.as_slice() {

@@ -4,6 +4,8 @@ mod cancel;
 mod cluster;
 mod copies;
 mod curves;
+#[doc(hidden)]
+pub mod diagnosis;
 mod error;
 mod events;
 mod health;

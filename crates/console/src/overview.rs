@@ -13,13 +13,12 @@ use serde_json::{Value, json};
 
 use crate::cluster::{AT_ONCE, method};
 use crate::curves::{Curves, Point};
+use crate::diagnosis::{Answer, Diagnosis, Report, START_MS};
 use crate::events::{self, Event};
-use crate::health::{Findings, Health, Problem};
+use crate::health::{Health, Problem};
 use crate::{Cluster, Error, ring};
 
 const EVENTS_MAX: usize = 300;
-/// The others notice a start within this time.
-const START_MS: u64 = 10_000;
 
 /// What the looks so far have shown.
 #[derive(Default)]
@@ -185,33 +184,18 @@ impl Overview {
             .iter()
             .filter_map(|member| Some((member, self.answer(member)?)));
         let answers: Vec<_> = answers.collect();
-        let cut_off = cut_off(&answers);
-        let problems = problems(&answers);
 
-        let state = |member: &Member| match self.answer(member) {
-            Some(_) if cut_off.contains(member.node.as_str()) => "cut",
-            None if !member.live => "down",
-            None if matches!(self.failure(member), Some(Error::Unreachable(_))) => "silent",
-            _ => "up",
+        let report = |member| Report {
+            member,
+            answer: self.answer(member).map(|answer| Answer {
+                uptime_ms: answer.uptime_ms,
+                problems: &answer.problems,
+            }),
+            is_silent: matches!(self.failure(member), Some(Error::Unreachable(_))),
         };
-        let in_state = |wanted| members.iter().filter(move |member| state(member) == wanted);
-        let names = |wanted| Vec::from_iter(in_state(wanted).map(|member| member.name.as_str()));
-        let down =
-            BTreeSet::from_iter(in_state("down").filter_map(|member| member.node.parse().ok()));
-
+        let reports: Vec<Report<'_>> = members.iter().map(report).collect();
         let ring = self.ring.as_ref().and_then(|(_, ring)| ring.as_ref());
-        let findings = Findings {
-            members: members.len(),
-            replicas: shares.replicas as usize,
-            down: names("down"),
-            owners_left: ring
-                .filter(|_| !down.is_empty())
-                .map(|ring| ring::owners_left(ring, &down)),
-            cut_off: names("cut"),
-            silent: names("silent"),
-            problems: &problems,
-            is_changing: shares.open.is_some() || !shares.pending.is_empty(),
-        };
+        let diagnosis = Diagnosis::new(&reports, &shares, ring);
 
         let mut waiting = BTreeMap::<&str, u64>::new();
         for (target, count) in answers.iter().flat_map(|(_, answer)| &answer.hints) {
@@ -219,7 +203,7 @@ impl Overview {
         }
         let owned = BTreeMap::from_iter(shares.shares.iter().map(|of| (&of.node, of.partitions)));
         let member = |member: &Member| {
-            let mut shown = self.member(member, state(member));
+            let mut shown = self.member(member, diagnosis.state(&member.node));
             shown["hints_for"] = json!(waiting.get(member.node.as_str()).unwrap_or(&0));
             shown["partitions"] = json!(owned.get(&member.node).unwrap_or(&0));
             shown
@@ -240,9 +224,9 @@ impl Overview {
                 .first()
                 .map(|(_, answer)| answer.cluster_name.as_str()),
             now_ms: self.now_ms,
-            health: findings.health(),
             members: members.iter().map(member).collect(),
-            problems,
+            health: diagnosis.health,
+            problems: diagnosis.problems,
             partitions: shares.partitions,
             replicas: shares.replicas,
             replicas_asked: replicas_set.filter(|set| *set != shares.replicas),
@@ -305,58 +289,6 @@ impl Overview {
             "resources": resources,
         })
     }
-}
-
-type Answers<'a> = [(&'a Member, &'a ReadActivityResponse)];
-
-/// Returns the ids of the nodes that run, and that the largest side of a cut takes to be down.
-fn cut_off<'a>(answers: &Answers<'a>) -> BTreeSet<&'a str> {
-    let running = answers
-        .iter()
-        .filter(|(_, answer)| answer.uptime_ms > START_MS);
-    let ids = BTreeSet::from_iter(running.clone().map(|(member, _)| member.node.as_str()));
-    let missed = running.map(|(_, answer)| {
-        let down = answer
-            .problems
-            .iter()
-            .filter(|problem| problem.kind == "down");
-        BTreeSet::from_iter(down.filter_map(|problem| ids.get(problem.subject.as_str()).copied()))
-    });
-    missed
-        .filter(|missed| !missed.is_empty())
-        .min_by_key(BTreeSet::len)
-        .unwrap_or_default()
-}
-
-/// Returns each problem once, the worst first. The state of a member tells that it is down.
-fn problems(answers: &Answers<'_>) -> Vec<Problem> {
-    let mut all = BTreeMap::<&str, (usize, Problem)>::new();
-    for (member, answer) in answers {
-        let reported = answer
-            .problems
-            .iter()
-            .filter(|problem| problem.kind != "down");
-        for (rank, problem) in reported.enumerate() {
-            let new = || Problem {
-                kind: problem.kind.clone(),
-                what: problem.what.clone(),
-                help: problem.help.clone(),
-                lasts_ms: 0,
-                not_ready: problem.not_ready,
-                nodes: Vec::new(),
-            };
-            let (worst, known) = all.entry(&problem.what).or_insert_with(|| (rank, new()));
-            *worst = rank.max(*worst);
-            known.lasts_ms = problem.lasts_ms.max(known.lasts_ms);
-            known.nodes.push(member.name.clone());
-        }
-    }
-    let mut all: Vec<_> = all.into_values().collect();
-    all.sort_by_key(|(rank, problem)| (!problem.not_ready, *rank, problem.nodes.len()));
-    all.into_iter()
-        .map(|(_, problem)| problem)
-        .take(100)
-        .collect()
 }
 
 fn change(open: &pb::OpenChange) -> Value {

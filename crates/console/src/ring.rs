@@ -10,7 +10,8 @@ use dynamokv_rpc::pb;
 const ARCS_MAX: usize = 256;
 
 /// Computes the ring of a topology. O(partitions * N * log N).
-pub(crate) fn of(topology: pb::Topology) -> Option<PartitionRing> {
+#[doc(hidden)]
+pub fn of(topology: pb::Topology) -> Option<PartitionRing> {
     let members = topology.nodes.into_iter().map(|node| {
         let weight = NonZeroU32::new(node.weight).unwrap_or(NonZeroU32::MIN);
         Member::new(NodeId(node.id))

@@ -14,6 +14,8 @@ pub struct Layers {
     values: BTreeMap<String, (Value, Origin)>,
     /// Origins of values that had quotes.
     quoted: Vec<Origin>,
+    /// The values of the file that a variable has replaced by others.
+    overridden: Table,
 }
 
 impl Layers {
@@ -23,6 +25,7 @@ impl Layers {
             schema: Schema::of::<T>(),
             values: BTreeMap::new(),
             quoted: Vec::new(),
+            overridden: Table::new(),
         }
     }
 
@@ -114,6 +117,13 @@ impl Layers {
                 .map_err(|reason| Invalid::new(&setting.key, reason))
                 .and_then(|value| setting.accept(value))
                 .map_err(from(&origin))?;
+
+            if let Some((old, Origin::File { .. })) = self.values.get(&setting.key)
+                && matches!(origin, Origin::Environment { .. })
+                && *old != value
+            {
+                self.overridden.insert(setting.key.clone(), old.clone());
+            }
             self.values.insert(setting.key.clone(), (value, origin));
         }
         Ok(self)
@@ -152,6 +162,7 @@ impl Layers {
                 .map(|(key, (_, from))| (key, from))
                 .collect(),
             quoted: self.quoted,
+            overridden: self.overridden,
             schema: self.schema,
         })
     }

@@ -11,6 +11,9 @@ use crate::{Origin, Schema, Settings};
 pub struct Loaded<T> {
     /// The settings, validated.
     pub settings: T,
+    /// The values of the file that a variable has replaced by others.
+    #[doc(hidden)]
+    pub overridden: Table,
     pub(crate) origins: BTreeMap<String, Origin>,
     pub(crate) quoted: Vec<Origin>,
     pub(crate) schema: Schema,

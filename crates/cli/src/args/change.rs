@@ -9,7 +9,7 @@ use dynamokv_settings::{Loaded, Settings, cli};
 
 use crate::error::{Error, Result};
 use crate::node::Connect;
-use crate::output::Screen;
+use crate::output::{Screen, note};
 
 /// Confirmation and progress of a change.
 #[derive(Debug, Args)]
@@ -141,11 +141,24 @@ pub(crate) struct Flags<T>(ArgMatches, PhantomData<T>);
 
 impl<T: Settings> Flags<T> {
     /// Returns the merged settings; `None` if they were only printed (`--print-config`).
-    /// `adapt` changes the defaults that depend on the machine.
-    pub(crate) fn settings(&self, screen: &Screen, adapt: fn(&mut Loaded<T>)) -> Result<Option<T>> {
+    /// `adapt` changes the defaults that depend on the machine, and returns warnings.
+    pub(crate) fn settings(
+        &self,
+        screen: &Screen,
+        adapt: fn(&mut Loaded<T>) -> Vec<String>,
+    ) -> Result<Option<T>> {
         let invalid = |error: dynamokv_settings::Error| Error::Usage(error.to_string());
         let mut loaded = cli::load::<T>(&self.0).map_err(invalid)?;
-        adapt(&mut loaded);
+
+        for warning in adapt(&mut loaded) {
+            note(&format!("warning: {warning}"));
+        }
+        for key in loaded.overridden.keys() {
+            let origin = loaded.origin(key);
+            note(&format!(
+                "warning: {origin} overrides `{key}` of the settings file"
+            ));
+        }
 
         if cli::prints(&self.0) {
             let printed = screen.write(loaded.to_string().as_bytes());
@@ -172,7 +185,11 @@ impl<T: Settings> FromArgMatches for Flags<T> {
 
 impl<T: Settings> Args for Flags<T> {
     fn augment_args(command: Command) -> Command {
-        cli::flags::<T>(command)
+        // Newcomers mistake the raw store for `--single`. The manual lists its settings.
+        cli::flags::<T>(command).mut_args(|arg| {
+            let is_raw = matches!(arg.get_long(), Some("standalone" | "families"));
+            arg.hide(is_raw)
+        })
     }
 
     fn augment_args_for_update(command: Command) -> Command {

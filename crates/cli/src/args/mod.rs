@@ -17,9 +17,11 @@ mod lookup;
 mod parse;
 mod profile;
 mod rows;
+mod status;
 mod suggest;
 mod time;
 mod token;
+mod variables;
 mod watch;
 
 pub(crate) use backup::{
@@ -43,6 +45,7 @@ pub(crate) use keyspace::{
 };
 pub(crate) use parse::{NoCommand, command_line, parse};
 pub(crate) use rows::{ExportArgs, ImportArgs, ImportSource};
+pub(crate) use status::{Check, StatusArgs};
 pub(crate) use token::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 pub(crate) use watch::{WatchArgs, WatchType};
 
@@ -119,7 +122,7 @@ pub(crate) enum Command {
     /// Prints a key, and prints it again whenever it changes
     Watch(WatchArgs),
     /// Shows the health of one node or of all nodes
-    Status(NodeOrAll),
+    Status(StatusArgs),
     /// Lists the nodes of the cluster, and which of them are down
     Members(MembersArgs),
     /// Shows how partitions are spread over nodes and zones
@@ -204,11 +207,6 @@ pub(crate) enum Command {
     ///
     /// At the first start, pass --single to create a one-node cluster, --bootstrap to create a
     /// replicated cluster, or --seed to join an existing cluster.
-    ///
-    /// For one machine, use --single rather than --standalone. A --single node works with all
-    /// commands and clients, and more nodes can join it later. A --standalone node is not part of a
-    /// cluster and serves only the low-level gRPC service RawKV, so `dynamokv put` and the client
-    /// libraries cannot use it.
     Serve(Flags<NodeConfig>),
     /// Runs a new node that joins the cluster
     ///

@@ -14,7 +14,7 @@ use super::key::{decoding_if_asked, with_encoded_flag};
 use super::lookup::{levels, option};
 use super::profile::Defaults;
 use super::suggest::with_suggestion;
-use super::{Cli, Keyspace, profile};
+use super::{Cli, Keyspace, profile, variables};
 use crate::error::Error;
 use crate::node::Connect;
 use crate::security::{refuse_visible_token, without_passwords};
@@ -68,6 +68,7 @@ pub(crate) fn parse(args: &[OsString]) -> Result<Cli, NoCommand> {
         unreachable!("the program itself is a level");
     };
 
+    variables::check(&plain, &matches)?;
     let leading = leading_options(outer, command)?;
     // A node must start whatever its user's home contains.
     let profile = match option(command, "node") {

@@ -13,6 +13,11 @@ use toml::{Spanned, Value};
 use super::lookup::option;
 use crate::error::{Error, Result};
 
+/// The variable that names the profile.
+pub(super) const VARIABLE: &str = "DYNAMOKV_PROFILE";
+/// The profile of all users that have none, and so also that of commands under `sudo`.
+const OF_MACHINE: &str = "/etc/dynamokv/profile.toml";
+
 /// Default values of options, by their long names.
 pub(super) type Defaults = Vec<(String, Vec<OsString>)>;
 
@@ -100,10 +105,10 @@ fn check(arg: &Arg, text: &str) -> Result<(), String> {
     })
 }
 
-/// Returns the path in `DYNAMOKV_PROFILE`, or else `dynamokv/profile.toml` in the folder for
-/// configuration if the user can see it. After `su` or `sudo`, that may be another user's folder.
+/// Returns the path in `DYNAMOKV_PROFILE`, or else the user's profile, or else the machine's. After
+/// `su` or `sudo`, the folder for configuration may be another user's, and out of sight.
 fn find() -> Option<PathBuf> {
-    let named = std::env::var("DYNAMOKV_PROFILE").ok();
+    let named = std::env::var(VARIABLE).ok();
     if let Some(path) = named.as_deref().map(bare).filter(|path| !path.is_empty()) {
         return Some(path.into());
     }
@@ -112,8 +117,10 @@ fn find() -> Option<PathBuf> {
             .filter(|path| !path.is_empty())
             .map(PathBuf::from)
     };
-    let folder = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")))?;
-    Some(folder.join("dynamokv/profile.toml")).filter(|path| path.exists())
+    let folder = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
+    let of_user = folder.map(|folder| folder.join("dynamokv/profile.toml"));
+    let mut paths = of_user.into_iter().chain([OF_MACHINE.into()]);
+    paths.find(|path| path.exists())
 }
 
 #[cfg(unix)]

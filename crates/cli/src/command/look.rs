@@ -7,19 +7,7 @@ use crate::args::{LocateArgs, MembersArgs, NodeOrAll};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect, query_each};
 use crate::output::Screen;
-use crate::view::{Copies, Exchanges, Hints, Located, Members, Ring, Statuses, Workers};
-
-pub(super) async fn status(args: &NodeOrAll, screen: &Screen) -> Result<()> {
-    let query = async |admin: Admin| admin.status().await;
-    let admin = args.connect.admin_named(args.target.as_deref()).await?;
-    let statuses = if args.all {
-        let members = admin.members().await?;
-        Statuses::all(query_each(&args.connect, &members, query).await)
-    } else {
-        Statuses::one(query(admin).await?)
-    };
-    printed(screen.show(&statuses))
-}
+use crate::view::{Copies, Exchanges, Hints, Located, Members, Ring, Workers};
 
 pub(super) async fn members(args: &MembersArgs, screen: &Screen) -> Result<()> {
     let admin = args.connect.admin().await?;

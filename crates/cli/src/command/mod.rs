@@ -29,6 +29,7 @@ mod room;
 mod serve;
 mod shell;
 mod snapshot;
+mod status;
 mod token;
 mod transfers;
 mod watch;
@@ -59,7 +60,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Gateway(flags) => serve::gateway(&flags, screen).await,
         Command::Join(args) => serve::join(&args, screen).await,
         Command::Replace(args) => serve::replace(&args, screen).await,
-        Command::Status(args) => look::status(&args, screen).await,
+        Command::Status(args) => status::status(&args, screen).await,
         Command::Members(args) => look::members(&args, screen).await,
         Command::Ring(connect) => look::ring(&connect, screen).await,
         Command::Locate(args) => look::locate(&args, screen).await,

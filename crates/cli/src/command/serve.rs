@@ -1,10 +1,13 @@
 //! Commands that run a node or a gateway in this process.
 
 use std::io::ErrorKind;
+use std::num::NonZeroU32;
+use std::sync::Once;
 
-use dynamokv::{NodeConfig, StopSignal};
+use dynamokv::{NodeConfig, StopSignal, ring};
 use dynamokv_gateway::{Gateway, GatewayConfig};
 use dynamokv_rpc::pb::{Member, PlannedNode, PreviewChangeRequest};
+use dynamokv_settings::Loaded;
 
 use super::change::Plan;
 use super::room::RoomCheck;
@@ -13,9 +16,10 @@ use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::node::{Connect, find_dead};
 use crate::output::{Screen, note, print_line};
+use crate::systemd;
 
 pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<()> {
-    match flags.settings(screen, NodeConfig::grow_caches)? {
+    match flags.settings(screen, adapt)? {
         Some(config) => run(config).await,
         None => Ok(()),
     }
@@ -23,7 +27,7 @@ pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<
 
 /// Runs a gateway.
 pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Result<()> {
-    let Some(config) = flags.settings(screen, |_| ())? else {
+    let Some(config) = flags.settings(screen, |_| Vec::new())? else {
         return Ok(());
     };
     let filter = with_audit(&config.log, config.tls_cert.is_some());
@@ -52,6 +56,8 @@ pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Re
         "gateway listens on {}{grpc}{redis}",
         gateway.http_address()
     ));
+    systemd::notify_ready();
+
     let received = stop.received().await;
     gateway.stop().await;
     received.map_err(|error| with_hint(&error))
@@ -59,7 +65,7 @@ pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Re
 
 /// Shows how much data would move to the new node, then runs it.
 pub(super) async fn join(args: &JoinArgs, screen: &Screen) -> Result<()> {
-    match args.settings.settings(screen, NodeConfig::grow_caches)? {
+    match args.settings.settings(screen, adapt)? {
         Some(config) => confirm_and_run("join", config, None, &args.confirm(), screen).await,
         None => Ok(()),
     }
@@ -67,11 +73,7 @@ pub(super) async fn join(args: &JoinArgs, screen: &Screen) -> Result<()> {
 
 /// Shows how much data would move to the replacement of a dead node, then runs it.
 pub(super) async fn replace(args: &ReplaceArgs, screen: &Screen) -> Result<()> {
-    match args
-        .join
-        .settings
-        .settings(screen, NodeConfig::grow_caches)?
-    {
+    match args.join.settings.settings(screen, adapt)? {
         Some(config) => {
             let dead = Some(args.target.as_str());
             confirm_and_run("replacement", config, dead, &args.join.confirm(), screen).await
@@ -109,18 +111,12 @@ async fn confirm_and_run(
         .as_ref()
         .map(|dead| dead.node.clone())
         .or(config.replace);
-    if let Some(dead) = &subject {
-        describe_replacement(dead, &config);
-    }
+    let replaced = members
+        .iter()
+        .find(|member| config.replace.as_ref() == Some(&member.node));
 
-    let joining = PlannedNode {
-        node: String::new(),
-        weight: Some(config.weight.get()),
-        zone: Some(config.zone.clone()),
-        replaces: config.replace.clone().unwrap_or_default(),
-    };
     let request = PreviewChangeRequest {
-        joining: vec![joining],
+        joining: vec![planned(&config, replaced)],
         ..PreviewChangeRequest::default()
     };
     let new_node = Member {
@@ -149,34 +145,44 @@ async fn confirm_and_run(
     }
 }
 
-/// Names the member to replace, and warns if the new node would not take its zone and weight.
-fn describe_replacement(dead: &Member, new: &NodeConfig) {
-    let name = &dead.name;
-    note(&format!(
-        "member to replace: {name} ({}) at {}",
-        dead.node, dead.address
-    ));
+/// Plans the new node, with the zone and weight that it would have.
+fn planned(config: &NodeConfig, dead: Option<&Member>) -> PlannedNode {
+    let mut place = ring::Member::new(ring::NodeId(0))
+        .with_zone(config.zone.as_str())
+        .with_weight(config.weight);
+    if let Some(dead) = dead {
+        let weight = NonZeroU32::new(dead.weight).unwrap_or(config.weight);
+        place = config.in_place_of(place.with_zone(dead.zone.as_str()).with_weight(weight));
+        note(&format!(
+            "member to replace: {} ({}) at {}; the new node has zone {} and weight {}",
+            dead.name, dead.node, dead.address, place.zone, place.weight
+        ));
+    }
 
-    let warn = |setting: &str, old: &str, new: &str| {
-        if old != new {
-            note(&format!(
-                "warning: {name} has {setting} {old}, but this node has {setting} {new}; pass \
-                 `--{setting} {old}` to keep it, or change it later with `dynamokv set-place`"
-            ));
-        }
-    };
-    warn("zone", &dead.zone, &new.zone);
-    warn(
-        "weight",
-        &dead.weight.to_string(),
-        &new.weight.get().to_string(),
-    );
+    PlannedNode {
+        node: String::new(),
+        weight: Some(place.weight.get()),
+        zone: Some(place.zone.to_string()),
+        replaces: config.replace.clone().unwrap_or_default(),
+    }
+}
+
+fn adapt(loaded: &mut Loaded<NodeConfig>) -> Vec<String> {
+    NodeConfig::derive_defaults(loaded);
+    NodeConfig::ineffective(loaded)
 }
 
 async fn run(config: NodeConfig) -> Result<()> {
     let filter = with_audit(&config.log, config.tls_cert.is_some());
     let log = Log::start(&filter, config.log_json)?;
-    let ended = dynamokv::serve_with_names(config, print_line, |names| log.set_names(names)).await;
+
+    // The first message comes when the store is open and all ports listen.
+    let started = Once::new();
+    let say = |line: &str| {
+        print_line(line);
+        started.call_once(systemd::notify_ready);
+    };
+    let ended = dynamokv::serve_with_names(config, say, |names| log.set_names(names)).await;
     ended.map_err(|error| with_hint(&error))
 }
 
@@ -200,6 +206,10 @@ fn with_hint(error: &dynamokv::Error) -> Error {
             reason: Storage::InUse { .. },
             ..
         } => "stop the process that uses the folder, or use another one with --data-dir",
+        dynamokv::Error::Storage(_) | dynamokv::Error::DataDir { .. } if systemd::is_manager() => {
+            "check the disk, and that the data directory exists, belongs to the user of the \
+             service, and lies outside /home, /usr and /etc"
+        }
         _ => "fix the cause and start again; `--log info` logs more details",
     };
     Error::Failed(error.to_string()).with_hint(advice)

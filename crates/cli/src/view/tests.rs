@@ -524,7 +524,10 @@ fn examples() -> Vec<(String, String)> {
     }
     examples.extend(both("bench", &load()));
     examples.extend(both("status", &Statuses::one(status(0))));
-    examples.extend(both("status --all", &Statuses::all(answers(status))));
+    examples.extend(both(
+        "status --all",
+        &Statuses::all(answers(status), &ring(), None),
+    ));
     examples.extend(both(
         "members",
         &Members::new("127.0.0.1:7071", members(), false),
@@ -611,17 +614,43 @@ fn check_page(name: &str, examples: &[(String, String)]) {
 #[test]
 fn a_node_that_answers_is_not_to_be_removed() {
     let all = members().into_iter().zip((0..3).map(status).map(Ok));
-    let text = Statuses::all(all.collect()).human(Ink::NONE);
+    let text = Statuses::all(all.collect(), &ring(), None).human(Ink::NONE);
     assert!(
-        text.contains("partitioned") && !text.contains("dynamokv remove"),
+        text.contains("n3 is running, but cut off") && !text.contains("dynamokv remove"),
         "{text}"
     );
 }
 
 #[test]
+fn an_outage_hides_only_the_problems_that_it_explains() {
+    let with_symptoms = |at| {
+        let mut status = status(at);
+        for (kind, subject) in [("worker", "catalog"), ("hints", C), ("hints", A)] {
+            status.problems.push(Problem {
+                kind: kind.to_owned(),
+                subject: subject.to_owned(),
+                what: format!("{kind} of {subject}"),
+                ..Problem::default()
+            });
+        }
+        status
+    };
+
+    let text = Statuses::all(answers(with_symptoms), &ring(), None).human(Ink::NONE);
+    assert_eq!(text.matches("warning:").count(), 2, "{text}");
+    for part in [
+        "n2: disk full",
+        &format!("n1, n2: hints of {A}"),
+        "shows: hints, worker",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
 fn colours_do_not_change_the_text() {
     let views: [&dyn Fn(Ink) -> String; 3] = [
-        &|ink| Statuses::all(answers(status)).human(ink),
+        &|ink| Statuses::all(answers(status), &ring(), None).human(ink),
         &|ink| located().human(ink),
         &|ink| Ring::new(ring(), super::survival::example(), members()).human(ink),
     ];

@@ -15,6 +15,7 @@ mod first_steps;
 #[cfg(target_os = "linux")]
 mod floods;
 mod frozen;
+mod inputs;
 mod items;
 mod keyspaces;
 mod linearizable;
@@ -35,6 +36,8 @@ mod restores;
 mod rows;
 mod scripts;
 mod security;
+#[cfg(target_os = "linux")]
+mod service;
 mod users;
 mod waits;
 mod watches;

@@ -22,6 +22,7 @@ pub(crate) mod change_executor;
 mod choice;
 mod gains;
 pub(crate) mod gossip_events;
+pub(crate) mod inheritance;
 pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
 pub(crate) mod rebalance;

@@ -15,6 +15,7 @@ use crate::base::saved_state::{self, SavedMembership, WeightAndZone};
 use crate::local::config::MIB;
 use crate::local::engine;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
+use crate::membership::inheritance;
 use crate::recovery::unknown_loss;
 use crate::repair::agenda::Agenda;
 use crate::repair::anti_entropy::hash_trees;
@@ -112,7 +113,9 @@ pub(crate) fn start_gossip(
     let place = saved_state::load_weight_and_zone(store, &WeightAndZone::configured(config))?;
     let replaced = config.replaced_id()?;
     let status = status_at_start(saved, id, replaced.is_some());
-    let replaces = replaced.filter(|_| status == Status::Replacing);
+    let replaces = replaced
+        .filter(|_| status == Status::Replacing)
+        .map(|dead| inheritance::first_request(config, saved, id, dead));
     let local = LocalNode {
         heartbeats_before: Some(heartbeats),
         profile: Profile {

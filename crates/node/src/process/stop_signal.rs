@@ -6,7 +6,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::Error;
 
 /// Receives the signals that ask this process to stop: SIGINT, SIGTERM and SIGHUP. SIGHUP does not
-/// count if the process was started with it ignored, as by `nohup`.
+/// count if the process was started with it ignored, as by `nohup`, or as a service that notifies
+/// systemd, where operators send it to reload.
 ///
 /// Signals are received from the creation of this value on. Create it first: the first process of a
 /// container never receives earlier ones.
@@ -24,7 +25,10 @@ impl StopSignal {
     #[cfg(unix)]
     pub fn new() -> Result<Self, Error> {
         let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate()];
-        if !ignores_hangup() {
+        if std::env::var_os("NOTIFY_SOCKET").is_some() {
+            let hangups = signal(SignalKind::hangup()).map_err(|reason| Error::Signals { reason });
+            tokio::spawn(log_hangups(hangups?));
+        } else if !ignores_hangup() {
             kinds.push(SignalKind::hangup());
         }
         let signals: Result<_, _> = kinds.into_iter().map(signal).collect();
@@ -61,6 +65,14 @@ impl StopSignal {
     pub async fn received(&mut self) -> Result<(), Error> {
         let interrupted = tokio::signal::ctrl_c().await;
         interrupted.map_err(|reason| Error::Signals { reason })
+    }
+}
+
+#[cfg(unix)]
+async fn log_hangups(mut hangups: Signal) {
+    while hangups.recv().await.is_some() {
+        let help = "certificates reload by themselves; restart the service to change its settings";
+        tracing::warn!(help, "SIGHUP ignored");
     }
 }
 

@@ -604,7 +604,9 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(load_weight_and_zone(&store, &configured).unwrap(), ordered);
-        let moved = place(100, "c");
-        assert_eq!(load_weight_and_zone(&store, &moved).unwrap(), moved);
+
+        let with = |weight, zone| load_weight_and_zone(&store, &place(weight, zone)).unwrap();
+        assert_eq!(with(100, "c"), place(300, "c"));
+        assert_eq!(with(50, "a b"), place(50, ""));
     }
 }

@@ -40,8 +40,8 @@ impl WeightAndZone {
     }
 }
 
-/// Returns the weight and zone set by an operator, or the configured ones if these have changed
-/// since.
+/// Returns the weight and zone that were set by an operator or inherited. Each gives way to its
+/// setting if that has changed since.
 pub(crate) fn load_weight_and_zone(
     store: &ObjectStore,
     configured: &WeightAndZone,
@@ -61,9 +61,16 @@ pub(crate) fn load_weight_and_zone(
         let zone = Zone::from(zone);
         Some(WeightAndZone { weight, zone })
     };
-    let ordered = place(ordered).ok_or_else(unreadable)?;
-    let news = place(then_configured).as_ref() != Some(configured);
-    Ok(if news { configured.clone() } else { ordered })
+    let mut ordered = place(ordered).ok_or_else(unreadable)?;
+    let then_configured = place(then_configured).ok_or_else(unreadable)?;
+
+    if configured.weight != then_configured.weight {
+        ordered.weight = configured.weight;
+    }
+    if configured.zone != then_configured.zone {
+        ordered.zone = configured.zone.clone();
+    }
+    Ok(ordered)
 }
 
 /// Saves the weight and zone set by an operator, with those configured at that time.

@@ -4,6 +4,8 @@
 //! `docs/reference/configuration.md` are made from the comments here.
 
 mod check;
+mod defaults;
+mod ineffective;
 mod quorums;
 
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
@@ -20,6 +22,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::check::parse_id;
+use self::defaults::Derived;
 use crate::ConfigError;
 
 pub(crate) use self::quorums::Quorums;
@@ -144,12 +147,13 @@ pub struct NodeConfig {
     /// Silence the warning about ports that other machines can reach without authentication. Set it
     /// only on a network that you trust.
     pub insecure: bool,
-    /// Directory where the node stores its data. Each node needs its own.
+    /// Directory where the node stores its data. Each node needs its own. For the systemd service,
+    /// the default is `/var/lib/dynamokv`.
     #[schemars(extend("x-section" = "Storage"))]
     pub data_dir: PathBuf,
     /// Directory where `dynamokv snapshot` writes snapshots, each in its own subdirectory.
-    /// Snapshots take little space if they are on the same file system as `data-dir`. Snapshots are
-    /// disabled if unset.
+    /// Snapshots take little space if they are on the same file system as `data-dir`. If unset,
+    /// `dynamokv serve` uses `snapshots` in `data-dir`, and an embedded node takes no snapshots.
     pub snapshot_dir: Option<PathBuf>,
     /// Storage engine.
     pub engine: EngineKind,
@@ -180,14 +184,14 @@ pub struct NodeConfig {
     /// the first seed creates the cluster, after all other seeds have confirmed that they belong to
     /// none. You can therefore use the same settings on all nodes.
     pub bootstrap: bool,
-    /// Create a single-node cluster. This is short for `bootstrap` with `replicas = 1`. Unlike
-    /// `standalone`, it gives you all features, and you can add nodes later.
+    /// Create a single-node cluster. This is short for `bootstrap` with `replicas = 1`. It has all
+    /// features, and you can add nodes later.
     pub single: bool,
     /// Addresses of nodes to contact in order to join the cluster, each as `host:port`.
     pub seeds: Vec<String>,
     /// Id of a permanently lost member that this node replaces, as 16 hexadecimal digits. The
-    /// cluster removes that member and adds this node in one step. Ignored once this node has
-    /// joined.
+    /// cluster removes that member and adds this node in one step. `zone` and `weight` then default
+    /// to those of that member. Ignored once this node has joined.
     pub replace: Option<String>,
     /// Number of partitions (Q) that the keys are divided into. It must be a power of two, and
     /// cannot be changed after the cluster is created.
@@ -307,6 +311,8 @@ pub struct NodeConfig {
     pub standalone: bool,
     /// Column families of the raw service, in addition to `default`, `lock` and `write`.
     pub families: Vec<String>,
+    #[serde(skip)]
+    pub(crate) derived: Derived,
 }
 
 impl Default for NodeConfig {
@@ -379,6 +385,7 @@ impl Default for NodeConfig {
             peer_message_mib_max: 256,
             standalone: false,
             families: Vec::new(),
+            derived: Derived::default(),
         }
     }
 }

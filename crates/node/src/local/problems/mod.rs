@@ -152,6 +152,10 @@ kinds! {
         "damaged records were found"
         => "the other replicas repair these records automatically; if it happens again, stop the \
          node, and run `dynamokv verify` to find damaged data"
+    DataDir "data-dir" Observed after 0:
+        "there is data outside the folder that `data-dir` names"
+        => "stop the node, make sure that only `data-dir` has the files that the node uses now, \
+         and start it again"
     Seeds "seeds" Observed after 1:
         "a seed cannot be reached"
         => "correct `seeds`, or start the missing node; if it is far away, raise \

@@ -44,7 +44,7 @@ use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::rebalance::stream_in::StreamInStatus;
 use crate::membership::verdict::judge::Judge;
 use crate::membership::verdict::ledger::Ledger;
-use crate::membership::{choice, gains, verdict};
+use crate::membership::{choice, gains, inheritance, verdict};
 use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
 
@@ -158,6 +158,7 @@ impl ChangeExecutor {
     /// Takes one step if one is due. Returns whether it did.
     async fn advance(&mut self) -> Result<bool, Error> {
         self.bootstrap_cluster()?;
+        inheritance::inherit(&self.base).await?;
         self.review();
 
         // Save what gossip has brought. That may end the change that removes this node, so the

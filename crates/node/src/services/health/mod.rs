@@ -336,6 +336,7 @@ fn store(health: &HealthChecks) {
     problems.replace(Kind::DiskFailed, own(store.poison()));
     problems.replace(Kind::Writes, own(failure));
     problems.replace(Kind::Reads, own(probe.read_failure()));
+    problems.replace(Kind::DataDir, own(health.config.derived.misplaced.as_ref()));
 }
 
 /// Checks counters of the store that have grown recently.

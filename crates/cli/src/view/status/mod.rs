@@ -1,13 +1,14 @@
 //! `dynamokv status`
 
-use std::fmt::Write as _;
+mod check;
+mod overview;
 
+use dynamokv::ring::PartitionRing;
+use dynamokv_console::diagnosis::{Answer, Diagnosis, Report};
 use dynamokv_rpc::pb::{self, Member, NodeStatus, StatusResponse};
 use serde::Serialize;
 
-use super::{
-    Unreachable, by_name, span, split_answers, status_name, status_tone, unreachable_lines, yes_no,
-};
+use super::{Unreachable, by_name, span, split_answers, status_name, status_tone};
 use crate::output::{Ink, Tone, View, lines};
 
 const PARTITIONED: &str = "both nodes are running, so the network is partitioned: repair the link, and do not remove \
@@ -18,9 +19,9 @@ const PARTITIONED: &str = "both nodes are running, so the network is partitioned
 pub(crate) struct Statuses {
     nodes: Vec<Status>,
     unreachable: Vec<Unreachable>,
-    /// Whether a single node was queried, which is then shown in detail.
+    /// `None` if a single node was queried, which is then shown in detail.
     #[serde(skip)]
-    one: bool,
+    diagnosis: Option<Diagnosis>,
 }
 
 #[derive(Debug, Serialize)]
@@ -67,12 +68,26 @@ impl Statuses {
         Self {
             nodes: vec![show(status)],
             unreachable: Vec::new(),
-            one: true,
+            diagnosis: None,
         }
     }
 
     /// The states of all nodes.
-    pub(crate) fn all(answers: Vec<(Member, Result<StatusResponse, String>)>) -> Self {
+    pub(crate) fn all(
+        answers: Vec<(Member, Result<StatusResponse, String>)>,
+        shares: &pb::RingResponse,
+        ring: Option<&PartitionRing>,
+    ) -> Self {
+        let sorted = by_name(&answers, |(member, _)| &member.name);
+        let reports = sorted.into_iter().map(|(member, answer)| Report {
+            member,
+            answer: answer.as_ref().ok().map(|status| Answer {
+                uptime_ms: status.uptime_ms,
+                problems: &status.problems,
+            }),
+            is_silent: answer.is_err(),
+        });
+        let diagnosis = Diagnosis::new(&Vec::from_iter(reports), shares, ring);
         let (mut nodes, unreachable) = split_answers(answers, |_, status| show(status));
 
         // A node cannot tell a partition from a crash, but this command can.
@@ -86,7 +101,7 @@ impl Statuses {
         Self {
             nodes,
             unreachable,
-            one: false,
+            diagnosis: Some(diagnosis),
         }
     }
 }
@@ -140,12 +155,10 @@ fn tone(status: NodeStatus, ready: bool) -> Tone {
 
 impl View for Statuses {
     fn human(&self, ink: Ink) -> String {
-        let mut text = match self.nodes.as_slice() {
-            [status] if self.one => status.in_detail(ink),
-            nodes => overview(nodes, ink),
-        };
-        text.push_str(&unreachable_lines(&self.unreachable, ink));
-        text
+        match &self.diagnosis {
+            Some(diagnosis) => self.overview(diagnosis, ink),
+            None => self.nodes.iter().map(|node| node.in_detail(ink)).collect(),
+        }
     }
 }
 
@@ -209,62 +222,33 @@ impl Status {
         for (name, value, tone) in rows {
             table.add_row([ink.cell(Tone::Dim, name), ink.cell(tone, value)]);
         }
-        lines(table) + &self.problem_lines(ink, false)
-    }
 
-    /// Returns the problems, each with a remedy.
-    fn problem_lines(&self, ink: Ink, named: bool) -> String {
-        let mut text = String::new();
-        let of = if named {
-            format!("{}: ", self.name)
-        } else {
-            String::new()
-        };
-        let mut warn = |tone, line: &str| {
-            let _ = writeln!(text, "{}", ink.paint(tone, line));
-        };
-        for problem in &self.problems {
-            let (word, tone) = match problem.not_ready {
-                true => ("not ready", Tone::Bad),
-                false => ("warning", Tone::Warn),
-            };
-            let what = &problem.what;
-            let duration = span(problem.lasts_ms);
-            warn(tone, &format!("{word}: {of}{what}, for {duration}"));
-            warn(Tone::Plain, &format!("  {}", problem.help));
+        let mut text = lines(table);
+        for it in &self.problems {
+            text += &problem_lines(it.not_ready, &it.what, it.lasts_ms, &it.help, ink);
         }
-        // Nodes of earlier releases only report warnings.
-        if self.problems.is_empty() {
-            for warning in &self.warnings {
-                warn(Tone::Warn, &format!("warning: {of}{warning}"));
-            }
+        for warning in self.bare_warnings() {
+            text += &line(Tone::Warn, &format!("warning: {warning}"), ink);
         }
         text
     }
+
+    /// Returns the warnings of a node of an earlier release, which reports no problems.
+    fn bare_warnings(&self) -> impl Iterator<Item = &String> {
+        self.warnings.iter().filter(|_| self.problems.is_empty())
+    }
 }
 
-fn overview(nodes: &[Status], ink: Ink) -> String {
-    let columns = [
-        "NAME", "NODE", "ADDRESS", "STATUS", "READY", "LIVE", "UP FOR", "HINTS", "RELEASE",
-    ];
-    let mut table = ink.table(&columns);
-    let nodes = by_name(nodes, |status| &status.name);
-    for status in &nodes {
-        table.add_row([
-            ink.cell(Tone::Plain, &status.name),
-            ink.cell(Tone::Dim, &status.node),
-            ink.cell(Tone::Plain, &status.address),
-            ink.cell(status.tone, status.status),
-            ink.cell(Tone::Plain, yes_no(status.ready)),
-            ink.cell(
-                Tone::Plain,
-                format!("{}/{}", status.nodes_live, status.nodes_known),
-            ),
-            ink.cell(Tone::Plain, span(status.uptime_ms)),
-            ink.cell(Tone::Plain, status.hints),
-            ink.cell(Tone::Plain, &status.version),
-        ]);
-    }
-    let warnings = nodes.iter().map(|status| status.problem_lines(ink, true));
-    lines(table) + &warnings.collect::<String>()
+/// Returns a problem with its remedy.
+fn problem_lines(not_ready: bool, what: &str, lasts_ms: u64, help: &str, ink: Ink) -> String {
+    let (word, tone) = match not_ready {
+        true => ("not ready", Tone::Bad),
+        false => ("warning", Tone::Warn),
+    };
+    let problem = format!("{word}: {what}, for {}", span(lasts_ms));
+    line(tone, &problem, ink) + &line(Tone::Plain, &format!("  {help}"), ink)
+}
+
+fn line(tone: Tone, text: &str, ink: Ink) -> String {
+    format!("{}\n", ink.paint(tone, text))
 }

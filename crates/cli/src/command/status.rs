@@ -1,0 +1,45 @@
+//! Shows the health of nodes, and checks it for scripts.
+
+use dynamokv_console::diagnosis::ring_of;
+use dynamokv_rpc::pb::TopologyRequest;
+use dynamokv_rpc::pb::kv_client::KvClient;
+
+use super::printed;
+use crate::args::StatusArgs;
+use crate::error::{Error, Result};
+use crate::node::{Admin, Connect, query_each};
+use crate::output::Screen;
+use crate::view::Statuses;
+
+pub(super) async fn status(args: &StatusArgs, screen: &Screen) -> Result<()> {
+    let nodes = &args.nodes;
+    let admin = nodes.connect.admin_named(nodes.target.as_deref()).await?;
+    let statuses = if nodes.all || (args.check.is_some() && nodes.target.is_none()) {
+        of_cluster(&nodes.connect, &admin).await?
+    } else {
+        Statuses::one(admin.status().await?)
+    };
+
+    // The verdict also counts if the output is closed.
+    let shown = printed(screen.show(&statuses));
+    match args.check.and_then(|check| statuses.failure(check)) {
+        Some(reason) => Err(Error::Failed(format!("the check has failed: {reason}"))
+            .with_hint("after a restart or during a membership change, check again shortly")),
+        None => shown,
+    }
+}
+
+async fn of_cluster(connect: &Connect, admin: &Admin) -> Result<Statuses> {
+    let members = admin.members().await?;
+    let topology = async |_, request| KvClient::new(admin.link.channel()).topology(request).await;
+    let (answers, shares, topology) = tokio::join!(
+        query_each(connect, &members, async |admin: Admin| admin.status().await),
+        admin.ring(None),
+        admin.query(TopologyRequest::default(), topology),
+    );
+
+    // A node outside of a cluster has no ring, and reports that as its problem.
+    let shares = shares.unwrap_or_default();
+    let ring = topology.ok().and_then(|answer| ring_of(answer.topology?));
+    Ok(Statuses::all(answers, &shares, ring.as_ref()))
+}

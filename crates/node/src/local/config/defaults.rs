@@ -1,0 +1,153 @@
+//! Defaults that come from the surroundings of a process: its machine, its systemd unit, and the
+//! member that it replaces.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use std::{env, fs};
+
+use dynamokv_ring::Member;
+use dynamokv_settings::{Loaded, Origin};
+use dynamokv_storage::FolderKind;
+
+use crate::{EngineKind, NodeConfig};
+
+/// What the origins of the settings tell, beyond their values.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Derived {
+    is_zone_unset: bool,
+    is_weight_unset: bool,
+    /// The details of the problem that the unit's folder has a store, and `data-dir` names another.
+    pub(crate) misplaced: Option<String>,
+}
+
+impl NodeConfig {
+    /// Derives the defaults of a node that is a process of its own.
+    #[doc(hidden)]
+    pub fn derive_defaults(loaded: &mut Loaded<Self>) {
+        Self::grow_caches(loaded);
+        loaded.settings.derived.is_zone_unset = *loaded.origin("zone") == Origin::Default;
+        loaded.settings.derived.is_weight_unset = *loaded.origin("weight") == Origin::Default;
+
+        if let Some(unit) = Unit::find() {
+            unit.choose_data_dir(loaded);
+            if let Some(original) = original_certificate(&loaded.settings) {
+                loaded.settings.tls_cert = Some(original);
+            }
+        }
+
+        // Hard links need the same mount, which only a folder within the data directory is sure of.
+        let config = &mut loaded.settings;
+        if config.snapshot_dir.is_none() && config.engine != EngineKind::Memory {
+            config.snapshot_dir = Some(config.data_dir.join("snapshots"));
+        }
+    }
+
+    /// Returns whether a replacement takes anything from the member that it replaces.
+    pub(crate) fn inherits(&self) -> bool {
+        self.derived.is_zone_unset || self.derived.is_weight_unset
+    }
+
+    /// Returns `dead` with the zone and weight that this node has as its replacement.
+    #[doc(hidden)]
+    pub fn in_place_of(&self, mut dead: Member) -> Member {
+        if !self.derived.is_zone_unset {
+            dead = dead.with_zone(self.zone.as_str());
+        }
+        if !self.derived.is_weight_unset {
+            dead = dead.with_weight(self.weight);
+        }
+        dead
+    }
+}
+
+/// The state directories of `deploy/systemd/dynamokv.service`.
+struct Unit {
+    member: PathBuf,
+    single: PathBuf,
+}
+
+impl Unit {
+    /// Returns `None` under any other unit, whose folders may have other purposes.
+    fn find() -> Option<Self> {
+        let folders = env::var_os("STATE_DIRECTORY")?;
+        let named = |name| env::split_paths(&folders).find(|folder| folder.ends_with(name));
+        Some(Self {
+            member: named("dynamokv")?,
+            single: named("dynamokv-single")?,
+        })
+    }
+
+    /// Makes the unit's folder a default below the settings file. The node stays there while that
+    /// folder has the newer data, since it would otherwise start empty or outdated.
+    fn choose_data_dir(self, loaded: &mut Loaded<NodeConfig>) {
+        let given = loaded.settings.data_dir.clone();
+        let (found, configured) = match loaded.origin("data-dir") {
+            Origin::Default => (self.member, None),
+            Origin::File { .. } => (self.member, Some(given)),
+            // The variable comes from `single.env`.
+            Origin::Environment { .. } if given == self.single => {
+                let in_file = loaded.overridden.remove("data-dir");
+                (self.single, in_file.and_then(|path| path.try_into().ok()))
+            }
+            _ => return,
+        };
+        let configured = configured.unwrap_or_else(|| found.clone());
+
+        let config = &mut loaded.settings;
+        config.data_dir.clone_from(&configured);
+        if FolderKind::of(&found).is_none() || is_same_folder(&found, &configured) {
+            return;
+        }
+
+        let old = found.display();
+        let new = configured.display();
+        config.derived.misplaced = Some(if last_write(&found) > last_write(&configured) {
+            config.data_dir.clone_from(&found);
+            format!("the node uses {old}, because {new} has older data or none")
+        } else {
+            format!("the node uses {new}, and {old} has an unused copy")
+        });
+    }
+}
+
+/// Returns when a file of the store in `folder` last changed; `None` if there is no store.
+fn last_write(folder: &Path) -> Option<SystemTime> {
+    FolderKind::of(folder)?;
+    let entries = fs::read_dir(folder).ok()?;
+    let files = entries
+        .filter_map(|entry| entry.ok()?.metadata().ok())
+        .filter(fs::Metadata::is_file);
+    let latest = files.filter_map(|file| file.modified().ok()).max();
+    Some(latest.unwrap_or(SystemTime::UNIX_EPOCH))
+}
+
+/// Sees through symbolic links and bind mounts.
+#[cfg(unix)]
+fn is_same_folder(one: &Path, other: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let inode = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    inode(one) == inode(other)
+}
+
+#[cfg(not(unix))]
+fn is_same_folder(one: &Path, other: &Path) -> bool {
+    one == other
+}
+
+/// Returns the certificate of which `LoadCredential=` has passed a copy, if the node can read the
+/// originals of all credentials. A copy never changes, so a renewal would need a restart.
+fn original_certificate(config: &NodeConfig) -> Option<PathBuf> {
+    let copies = PathBuf::from(env::var_os("CREDENTIALS_DIRECTORY")?);
+    let originals = PathBuf::from(env::var_os("CONFIGURATION_DIRECTORY")?);
+    let name = config.tls_cert.as_ref()?.strip_prefix(&copies).ok()?;
+
+    for copy in fs::read_dir(&copies).ok()? {
+        let copy = copy.ok()?;
+        if fs::read(copy.path()).ok()? != fs::read(originals.join(copy.file_name())).ok()? {
+            return None;
+        }
+    }
+
+    // A key that is named by itself would stay a copy, and not match a renewed certificate.
+    config.tls_key.is_none().then(|| originals.join(name))
+}

@@ -1,0 +1,59 @@
+//! Gives a replacement the zone and weight of the member that it replaces, unless they are set.
+//!
+//! A new node learns them only from the cluster, and must not be admitted before. Until then it
+//! asks to replace itself, which no proposer of any release grants to a live node.
+
+use dynamokv_gossip::{KEY_REPLACES, NodeState};
+use dynamokv_ring::NodeId;
+
+use crate::base::Base;
+use crate::base::saved_state::{self, SavedMembership, WeightAndZone};
+use crate::{Error, NodeConfig};
+
+/// Returns the member that a replacement of `dead` names at its start.
+pub(crate) fn first_request(
+    config: &NodeConfig,
+    saved: &SavedMembership,
+    me: NodeId,
+    dead: NodeId,
+) -> NodeId {
+    let is_admitted = saved.facts.iter().any(|facts| facts.in_a_ring(me));
+    if config.inherits() && !is_admitted {
+        me
+    } else {
+        dead
+    }
+}
+
+/// Takes the place of the dead member and asks to replace it, once the cluster is known.
+pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
+    let gossip = base.cluster.gossip();
+    let Some(dead) = base.config.replaced_id()?.filter(|dead| *dead != base.me) else {
+        return Ok(());
+    };
+    let is_due = gossip
+        .with(|gossip| gossip.facts().is_some() && gossip.local().replaces() == Some(base.me));
+    if !is_due {
+        return Ok(());
+    }
+
+    // A member that is removed already is known only to gossip.
+    let known = gossip.with(|gossip| {
+        let in_ring = gossip.facts()?.current.member(dead).cloned();
+        in_ring.or_else(|| gossip.member(dead).map(NodeState::member))
+    });
+    if let Some(member) = known {
+        let heir = base.config.in_place_of(member);
+        let place = WeightAndZone {
+            weight: heir.weight,
+            zone: heir.zone,
+        };
+        let configured = WeightAndZone::configured(&base.config);
+        saved_state::save_weight_and_zone(&base.store, &place, &configured).await?;
+        gossip.with(|gossip| gossip.set_place(place.weight, place.zone))?;
+    }
+
+    gossip.with(|gossip| gossip.set_kv(KEY_REPLACES, dead.to_string()))?;
+    gossip.gossip_now();
+    Ok(())
+}
