@@ -21,8 +21,9 @@ cd "$package"
 
 sed -i 's,/usr/local/bin/,/usr/bin/,' usr/lib/systemd/system/*
 mv usr/share/zsh/{site-functions,vendor-completions}
+# postinst copies these to /etc. As conffiles, dpkg would offer to replace a member's settings.
 mkdir -p etc/dynamokv
-cp "$doc"/examples/* etc/dynamokv
+cp -r "$doc/examples" usr/share/dynamokv
 
 rm "$doc/LICENSE-APACHE"
 cat - "$doc/LICENSE-MIT" >"$doc/copyright" <<EOF
@@ -40,7 +41,6 @@ dynamokv ($version) unstable; urgency=medium
 EOF
 gzip --best --no-name "$doc/changelog" usr/share/man/man1/*
 
-find etc -type f -printf '/%p\n' | LC_ALL=C sort >DEBIAN/conffiles
 find usr -type f | LC_ALL=C sort | xargs md5sum >DEBIAN/md5sums
 # dpkg-shlibdeps runs only in a source package.
 touch ../control
@@ -51,6 +51,6 @@ Version: $version
 Architecture: $(dpkg --print-architecture)
 Maintainer: $maintainer
 Installed-Size: $(du --summarize --apparent-size --block-size 1K --exclude DEBIAN | cut -f 1)
-Depends: ${libraries#shlibs:Depends=}
+Depends: ${libraries#shlibs:Depends=}, systemd | systemd-sysusers
 EOF
 dpkg-deb --root-owner-group -Z"${DPKG_DEB_COMPRESSOR_TYPE:-xz}" -z2 --build . "$folder" >/dev/null

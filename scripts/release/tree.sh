@@ -19,5 +19,6 @@ completions fish fish/vendor_completions.d/dynamokv.fish
 completions zsh zsh/site-functions/_dynamokv
 
 put -t "$tree/lib/systemd/system" "$root"/deploy/systemd/*.{service,timer}
+put "$root/deploy/systemd/dynamokv.sysusers" "$tree/lib/sysusers.d/dynamokv.conf"
 put -t "$doc/examples" "$root"/deploy/systemd/{dynamokv.toml,single.env}
 put -t "$doc" "$root"/LICENSE-*

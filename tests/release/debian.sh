@@ -52,13 +52,6 @@ say "a new node listens on loopback only, has a console, and is backed up"
 
 for machine in "${machines[@]}"; do
     on "$machine" sed -Ei 's/^#(bootstrap|seeds|listen|redis-listen) /\1 /' /etc/dynamokv/dynamokv.toml
-done
-on n1 systemctl restart dynamokv
-has_refused() { [ "$(property n1 ActiveState)" = failed ]; }
-until_so 30 "with seeds and single.env, the node does not start" has_refused
-
-for machine in "${machines[@]}"; do
-    on "$machine" rm /etc/dynamokv/single.env
     on "$machine" systemctl restart dynamokv
 done
 until_so 90 "the three are one cluster" is_formed
@@ -66,6 +59,23 @@ on n1 dynamokv backup restore --from /var/lib/dynamokv-backup --yes >/dev/null 2
 expect tea on n2 dynamokv get of-n1 --quorum 3
 expect :1 beside n2 redis 127.0.0.1:6379 INCR visits
 say "it has the keys of the single node in three copies, and serves Redis clients"
+
+on n3 sed -i '1i zoen = "east"' /etc/dynamokv/dynamokv.toml
+! install_on n3 2>/dev/null || fail "an upgrade succeeds although the node does not start"
+! on n3 systemctl restart dynamokv 2>/dev/null || fail "a restart succeeds although the node does not start"
+on n3 sed -i 1d /etc/dynamokv/dynamokv.toml
+on n3 dpkg --configure dynamokv >/dev/null
+say "with a misspelt setting, an upgrade and a restart fail"
+
+on n1 sh -e <<'EOF'
+systemctl stop dynamokv
+mkdir -p -m 700 /var/lib/private /var/lib/private/dynamokv
+mv /var/lib/dynamokv /srv/disk
+mount --bind /srv/disk /var/lib/private/dynamokv
+ln -s private/dynamokv /var/lib/dynamokv
+EOF
+install_on n1
+until_so 60 "a disk at the folder of a dynamic user stays in use" on n1 dynamokv status --check=ready
 
 before=$(property n3 MainPID)
 install_on n3
