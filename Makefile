@@ -1,5 +1,5 @@
 .PHONY: demo check test test-first-tier test-processes test-commands test-features test-simulator test-console
-.PHONY: test-clients test-manual test-embedding python-client setup verify verify-all release accept fix
+.PHONY: test-clients test-manual test-life test-embedding python-client setup verify verify-all release accept fix
 
 # No build may run beside tests that have deadlines.
 .NOTPARALLEL:
@@ -75,6 +75,18 @@ test-manual: python-client
 	scripts/cargo.sh lean build --bin dynamokv --example playground --message-format json-render-diagnostics >target/lean.json
 	target/python/bin/python tests/manual/test_runner.py
 	target/python/bin/python tests/manual/run.py --build target/lean.json target/debug/dynamokv $(PAGES)
+
+# The production cluster under load, from its upgrade until it shrinks.
+old_commit = 1502b5c
+old_release = target/release-$(old_commit)
+test-life:
+	@scripts/setup.sh ip mmdebstrap
+	scripts/cargo.sh lean build --bin dynamokv
+	mkdir -p $(old_release)
+	git archive $(old_commit) | tar -x -C $(old_release)
+	[ -n "$(OLD_PROGRAM)" ] || (cd $(old_release) && cargo build --locked --target-dir target -p dynamokv-cli --no-default-features)
+	cp $(or $(OLD_PROGRAM),$(old_release)/target/debug/dynamokv) $(old_release)/dynamokv
+	python3 tests/manual/run.py --old-release $(old_release) target/debug/dynamokv docs/guides/production.md
 
 # The guide that test-manual leaves out. It builds its own program, so dynamokv need not be built.
 test-embedding: export CARGO_TARGET_DIR ?= $(CURDIR)/target/embed

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Boots the machines of docs/guides/production.md, runs a command beside them, and removes them. The
-# command gets NAME=PID of each machine's systemd in $MACHINES. Exits with 77 where no machine can
-# be made.
+# Boots the machines of docs/guides/production.md and two spare ones, runs a command beside them, and
+# removes them. The command gets NAME=PID of each machine's systemd in $MACHINES. Exits with 77 where
+# no machine can be made. OLD_RELEASE is empty, or a checkout with its program `dynamokv`.
 #
-#   tests/manual/machines.sh PROGRAM COMMAND...
+#   tests/manual/machines.sh PROGRAM OLD_RELEASE COMMAND...
 set -euo pipefail
 umask 022
 root=$(dirname "$0")/../..
@@ -19,10 +19,11 @@ fi
 [ $$ -eq 1 ] || exec unshare --pid --mount-proc --kill-child "$0" "$@"
 
 program=$1
+old_release=$2
 work=$(mktemp -d)
 system=$work/system
 . "$root/tests/harness/machines.sh"
-addresses=([db1]=10.0.0.1 [db2]=10.0.0.2 [db3]=10.0.0.3 [admin]=10.0.0.9)
+addresses=([db1]=10.0.0.1 [db2]=10.0.0.2 [db3]=10.0.0.3 [db4]=10.0.0.4 [db5]=10.0.0.5 [admin]=10.0.0.9)
 
 clean_up() {
     if [ $? -ne 0 ]; then
@@ -51,21 +52,29 @@ chown -R ada: .ssh
 EOF
 }
 
+# add_package CHECKOUT PROGRAM FOLDER
 add_package() {
     local version
-    version=$("$program" --version)
-    "$root/scripts/release/tree.sh" "$program" "$work/tree"
+    version=$("$2" --version)
+    mkdir -p "$3"
+    "$1/scripts/release/tree.sh" "$2" "$work/tree"
     SOURCE_DATE_EPOCH=$(date +%s) DPKG_DEB_COMPRESSOR_TYPE=none \
-        "$root/scripts/release/debian.sh" "$work/tree" "${version#* }" "$system/home/ada"
+        "$1/scripts/release/debian.sh" "$work/tree" "${version#* }" "$3"
+    rm -r "$work/tree"
 }
 
 # In memory, no request times out because other programs keep the disk busy.
 mount -t tmpfs tmpfs "$work"
 trap clean_up EXIT
 
-prepare_machines sudo openssh-server curl jq openssl
+prepare_machines sudo openssh-server curl jq openssl libnss-systemd
 add_account
-add_package
+add_package "$root" "$program" "$system/home/ada"
+if [ -n "$old_release" ]; then
+    add_package "$old_release" "$old_release/dynamokv" "$system/home/ada/old"
+    # The old program may have RocksDB, and the new one not.
+    echo DefaultEnvironment=DYNAMOKV_ENGINE=log >>"$system/etc/systemd/system.conf"
+fi
 
 export MACHINES=
 for machine in "${!addresses[@]}"; do
@@ -73,4 +82,5 @@ for machine in "${!addresses[@]}"; do
     MACHINES+="$machine=${init[$machine]} "
 done
 
-"${@:2}"
+"${@:3}"
+[ -z "$old_release" ] || say "the load: $(on admin cat /tmp/summary)"

@@ -81,10 +81,6 @@ def parse(page: str) -> list[Step]:
     return steps
 
 
-def needs_machines(steps: list[Step]) -> bool:
-    return any(isinstance(step, Command) and step.machine for step in steps)
-
-
 def _block(line: int, info: str, body: str) -> Iterator[Step]:
     lines = deque(enumerate(body.splitlines(), line + 1))
     if title := re.search(r'title="(.+?)"', info):

@@ -12,9 +12,10 @@ import tempfile
 import time
 from pathlib import Path
 
+import life
 import places
 import rust
-from page import Command, Failure, NotRun, RustProgram, needs_machines, parse
+from page import Command, Failure, NotRun, RustProgram, parse
 from places import ROOT
 from reader import Reader
 
@@ -36,6 +37,11 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--patience", type=float, default=90, help="seconds to wait for one command"
     )
+    parser.add_argument(
+        "--old-release",
+        type=Path,
+        help="a checkout with its program `dynamokv`, on which the production cluster begins",
+    )
     parser.add_argument("--child", type=Path, nargs=2, help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -44,10 +50,10 @@ def report(page: Path, line: int, message: str) -> None:
     print(f"{os.path.relpath(page)}:{line}: {message}", flush=True)
 
 
-def check(page: Path, program: Path) -> int:
+def check(page: Path, options: argparse.Namespace) -> int:
     """Runs a page in a child process, and returns its exit status."""
     try:
-        steps = parse(page.read_text())
+        parse(page.read_text())
     except Failure as failure:
         report(page, failure.line, failure.message)
         return 1
@@ -57,8 +63,9 @@ def check(page: Path, program: Path) -> int:
 
     with tempfile.TemporaryDirectory() as work:
         child = [sys.executable, *sys.argv, "--child", str(page), work]
-        if needs_machines(steps):
-            child = [f"{ROOT}/tests/manual/machines.sh", str(program), *child]
+        if page.resolve() == life.PRODUCTION:
+            packages = [str(options.program), str(options.old_release or "")]
+            child = [f"{ROOT}/tests/manual/machines.sh", *packages, *child]
 
         process = subprocess.Popen(child)
         try:
@@ -70,15 +77,16 @@ def check(page: Path, program: Path) -> int:
 
 def run_child(options: argparse.Namespace) -> int:
     page, work = options.child
-    steps = parse(page.read_text())
-    if needs_machines(steps):
+    if page.resolve() == life.PRODUCTION:
+        steps = list(life.steps(options.old_release))
         shells = places.on_machines()
     else:
+        steps = [(page, step) for step in life.other_steps(page)]
         shells = places.in_folder(options.program.resolve(), work)
     reader = Reader(shells, options.patience)
 
     try:
-        for step in steps:
+        for page, step in steps:
             match step:
                 case Command():
                     reader.follow(step)
@@ -109,7 +117,7 @@ def main() -> int:
     has_failed = False
     for page in pages:
         began = time.monotonic()
-        status = check(page, options.program)
+        status = check(page, options)
         seconds = time.monotonic() - began
 
         verdict = VERDICTS.get(status, "FAILED")
