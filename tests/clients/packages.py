@@ -6,6 +6,7 @@ ends with a comment that says what it prints.
 """
 
 import argparse
+import json
 import re
 import shutil
 import signal
@@ -160,8 +161,9 @@ def upgrade(nodes: Cluster, program: str, examples: list[Callable[[], None]]) ->
 
 
 def is_on(nodes: Cluster, switch: str) -> bool:
-    views = [nodes.run(f"settings --node {node}").decode() for node in nodes.addresses]
-    return all(re.search(rf"^{switch} +on", view, re.MULTILINE) for view in views)
+    views = [nodes.run(f"settings -o json --node {node}") for node in nodes.addresses]
+    rows = [row for view in views for row in json.loads(view)["settings"]]
+    return {row["value"] for row in rows if row["name"] == switch} == {"on"}
 
 
 def main() -> None:

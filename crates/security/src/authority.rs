@@ -182,4 +182,4 @@ const KEY: &str = "ca.key";
 const OWNER_ONLY: u32 = 0o600;
 const READABLE: u32 = 0o644;
 /// A new certificate is valid on machines whose clocks are late by this time.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
+pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);

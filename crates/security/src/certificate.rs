@@ -32,10 +32,13 @@ impl CertificateInfo {
     /// # Errors
     /// The file cannot be read, or has no certificate.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let first = CertificateDer::from_pem_slice(read_pem(path)?.as_bytes());
-        let first = first.map_err(|_| Error::certificate(path, NO_CERTIFICATE))?;
-        certificate_info(&first, &[]).map_err(|error| Error::certificate(path, error))
+        certificate_info(&read_first(path)?, &[]).map_err(|error| Error::certificate(path, error))
     }
+}
+
+pub(crate) fn read_first(path: &Path) -> Result<CertificateDer<'static>, Error> {
+    let first = CertificateDer::from_pem_slice(read_pem(path)?.as_bytes());
+    first.map_err(|_| Error::certificate(path, NO_CERTIFICATE))
 }
 
 /// Reads a certificate without verifying it. `roles` give roles to its DNS names.
@@ -74,11 +77,16 @@ pub(crate) fn identity_of(
     })
 }
 
-/// The verifier checks these dates, but does not return them.
-fn serial_and_validity(certificate: &[u8]) -> der::Result<(String, SystemTime, SystemTime)> {
+/// Returns the content of the part that the issuer has signed.
+pub(crate) fn signed_fields(certificate: &[u8]) -> der::Result<&[u8]> {
     let whole: AnyRef<'_> = SliceReader::new(certificate)?.decode()?;
     let signed: AnyRef<'_> = SliceReader::new(whole.value())?.decode()?;
-    let mut fields = SliceReader::new(signed.value())?;
+    Ok(signed.value())
+}
+
+/// The verifier checks these dates, but does not return them.
+fn serial_and_validity(certificate: &[u8]) -> der::Result<(String, SystemTime, SystemTime)> {
+    let mut fields = SliceReader::new(signed_fields(certificate)?)?;
     // An explicit version comes first, in all certificates that have extensions.
     if Tag::peek(&fields)?.is_context_specific() {
         fields.decode::<AnyRef<'_>>()?;

@@ -23,6 +23,9 @@ mod presented;
 mod replay;
 mod server;
 mod settings;
+#[cfg(feature = "authority")]
+#[doc(hidden)]
+pub mod terms;
 mod token;
 mod tokens;
 mod verify;

@@ -10,7 +10,11 @@ use super::data::Quorum;
 use crate::error::{Error, Result};
 use crate::node::Connect;
 
+/// The default keyspace of the load, which overwrites and deletes keys.
+pub(crate) const BENCH_KEYSPACE: &str = "bench";
+
 #[derive(Debug, Args)]
+#[command(mut_arg("name", |keyspace| keyspace.default_value(BENCH_KEYSPACE)))]
 pub(crate) struct BenchArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
@@ -31,9 +35,9 @@ pub(crate) struct BenchArgs {
     /// Distribution of the keys [default: depends on the workload]
     #[arg(long, value_enum)]
     pattern: Option<KeyDistribution>,
-    /// Exponent of the zipfian and latest distributions
-    #[arg(long, value_name = "NUMBER", default_value_t = Pattern::YCSB_EXPONENT)]
-    exponent: f64,
+    /// Exponent of the zipfian and latest distributions [default: 0.99]
+    #[arg(long, value_name = "NUMBER")]
+    exponent: Option<f64>,
     /// Closed loop: number of requests in flight; several values make one run each
     #[arg(
         long,
@@ -47,13 +51,13 @@ pub(crate) struct BenchArgs {
     /// each
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
     rate: Vec<f64>,
-    /// Open loop: distribution of the times between requests
-    #[arg(long, value_enum, default_value_t = ArrivalTimes::Poisson)]
-    arrivals: ArrivalTimes,
+    /// Open loop: distribution of the times between requests [default: poisson]
+    #[arg(long, value_enum)]
+    arrivals: Option<ArrivalTimes>,
     /// Open loop: maximum number of requests in flight; further requests wait, and their latency
-    /// includes the wait
-    #[arg(long, value_name = "NUMBER", default_value_t = 4_096)]
-    in_flight_max: usize,
+    /// includes the wait [default: 4096]
+    #[arg(long, value_name = "NUMBER")]
+    in_flight_max: Option<usize>,
     /// Duration of each measurement in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     duration: f64,
@@ -63,9 +67,9 @@ pub(crate) struct BenchArgs {
     /// How requests are sent
     #[arg(long, value_enum, default_value_t)]
     pub(crate) mode: Mode,
-    /// The causal context of a write
-    #[arg(long, value_enum, default_value_t = WriteContext::Remembered)]
-    contexts: WriteContext,
+    /// The causal context of a write [default: remembered]
+    #[arg(long, value_enum)]
+    contexts: Option<WriteContext>,
     /// Random seed; the same seed produces the same keys and values
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub(crate) seed: u64,
@@ -138,13 +142,37 @@ impl BenchArgs {
         Ok(of_each.collect::<Result<Vec<_>>>()?.concat())
     }
 
+    /// Returns a sentence for each option that none of the runs uses.
+    pub(crate) fn unused(&self, plans: &[(String, Plan)]) -> Vec<&'static str> {
+        let is_skewed = |plan: &Plan| {
+            matches!(
+                plan.pattern,
+                Pattern::Zipfian { .. } | Pattern::Latest { .. }
+            )
+        };
+        let only_reads = |workload: &String| workload == "c" || workload == "get";
+
+        let mut unused = Vec::new();
+        if self.arrivals.is_some() && self.rate.is_empty() {
+            unused.push("--arrivals has no effect without --rate");
+        }
+        if self.in_flight_max.is_some() && self.rate.is_empty() {
+            unused.push("--in-flight-max has no effect without --rate; use --in-flight");
+        }
+        if self.exponent.is_some() && !plans.iter().any(|(_, plan)| is_skewed(plan)) {
+            unused.push("--exponent has no effect without --pattern zipfian or latest");
+        }
+        if self.contexts.is_some() && self.workloads.iter().all(only_reads) {
+            unused.push("--contexts has no effect on reads");
+        }
+        unused
+    }
+
     /// Returns the runs of one workload.
     fn of(&self, workload: &str) -> Result<Vec<(String, Plan)>> {
         let invalid = |error: dynamokv_loadgen::Error| Error::Usage(error.to_string());
         let (mix, usual) = Plan::workload(workload).map_err(invalid)?;
-        let pattern = self
-            .pattern
-            .map_or(usual, |pattern| self.key_pattern(pattern));
+        let pattern = self.key_pattern(usual);
 
         let plan = |pace| -> Result<Plan> {
             Ok(Plan {
@@ -155,7 +183,7 @@ impl BenchArgs {
                 pace,
                 warm_up: seconds("warm-up", self.warm_up)?,
                 duration: seconds("duration", self.duration)?,
-                contexts: match self.contexts {
+                contexts: match self.contexts.unwrap_or(WriteContext::Remembered) {
                     WriteContext::Remembered => Contexts::Remembered,
                     WriteContext::Read => Contexts::Read,
                     WriteContext::Blind => Contexts::Blind,
@@ -179,7 +207,7 @@ impl BenchArgs {
     /// Greatest number of requests in flight in any run.
     pub(crate) fn in_flight_limit(&self) -> usize {
         let closed = self.in_flight.iter().copied().max();
-        let open = (!self.rate.is_empty()).then_some(self.in_flight_max);
+        let open = (!self.rate.is_empty()).then_some(self.in_flight_max());
         closed.max(open).unwrap_or(1).max(FILL_IN_FLIGHT)
     }
 
@@ -188,15 +216,19 @@ impl BenchArgs {
         (FILL_BYTES / self.value.max.max(1)).clamp(1, FILL_IN_FLIGHT)
     }
 
+    fn in_flight_max(&self) -> usize {
+        self.in_flight_max.unwrap_or(IN_FLIGHT_MAX)
+    }
+
     fn paces(&self) -> impl Iterator<Item = (String, Pace)> {
         let open = self.rate.iter().map(|rate| {
             let pace = Pace::Open {
                 rate: *rate,
-                arrivals: match self.arrivals {
+                arrivals: match self.arrivals.unwrap_or(ArrivalTimes::Poisson) {
                     ArrivalTimes::Even => Arrivals::Even,
                     ArrivalTimes::Poisson => Arrivals::Poisson,
                 },
-                in_flight_max: self.in_flight_max,
+                in_flight_max: self.in_flight_max(),
             };
             (format!("{rate} a second"), pace)
         });
@@ -210,13 +242,17 @@ impl BenchArgs {
         open.chain(closed.filter(move |_| !is_open))
     }
 
-    fn key_pattern(&self, pattern: KeyDistribution) -> Pattern {
-        let exponent = self.exponent;
-        match pattern {
-            KeyDistribution::Uniform => Pattern::Uniform,
-            KeyDistribution::Zipfian => Pattern::Zipfian { exponent },
-            KeyDistribution::Latest => Pattern::Latest { exponent },
-            KeyDistribution::Sequential => Pattern::Sequential,
+    /// Applies the options to the usual pattern of a workload.
+    fn key_pattern(&self, usual: Pattern) -> Pattern {
+        use KeyDistribution::{Latest, Sequential, Uniform, Zipfian};
+
+        let exponent = self.exponent.unwrap_or(Pattern::YCSB_EXPONENT);
+        match (self.pattern, usual) {
+            (Some(Zipfian), _) | (None, Pattern::Zipfian { .. }) => Pattern::Zipfian { exponent },
+            (Some(Latest), _) | (None, Pattern::Latest { .. }) => Pattern::Latest { exponent },
+            (Some(Uniform), _) => Pattern::Uniform,
+            (Some(Sequential), _) => Pattern::Sequential,
+            (None, _) => usual,
         }
     }
 }
@@ -250,6 +286,7 @@ fn value_size(text: &str) -> Result<ValueSize, String> {
 const FILL_IN_FLIGHT: usize = 64;
 /// Their greatest size together, in bytes. More would wait for the disks until they time out.
 const FILL_BYTES: usize = 16 << 20;
+const IN_FLIGHT_MAX: usize = 4_096;
 const SECONDS_MAX: f64 = 86_400.0;
 const VALUE_BYTES_MAX: usize = 64 << 20;
 

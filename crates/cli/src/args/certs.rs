@@ -9,15 +9,21 @@ use dynamokv_security::{Grant, Role};
 use super::time::time;
 use crate::error::{Error, Result};
 use crate::node::Connect;
+use crate::output::note;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsCommand {
     /// Creates a certificate authority (CA), and the certificate `admin` for the operator
     Create(CreateArgs),
-    /// Issues or renews certificates for nodes
+    /// Issues certificates for nodes
     Node(NodeCertsArgs),
-    /// Issues or renews a certificate for a client or gateway
+    /// Issues a certificate for a client or gateway
     Client(ClientCertArgs),
+    /// Renews certificates with the hosts, roles and keyspaces that they have
+    ///
+    /// Each gets a new private key. The old certificate stays valid until it expires or is denied,
+    /// and `dynamokv certs list` still shows it.
+    Renew(RenewArgs),
     /// Lists the certificates in the CA's folder, with their serial numbers
     List(Folder),
     /// Shows the certificate that each node uses, and when it expires
@@ -51,7 +57,8 @@ pub(crate) struct NodeCertsArgs {
     #[arg(required = true)]
     pub(crate) names: Vec<String>,
     /// Host name or IP address at which programs such as curl reach the nodes; can be given more
-    /// than once. DynamoKV's own clients accept any node of the cluster
+    /// than once. DynamoKV's own clients accept any node of the cluster [default: the hosts of the
+    /// certificate that is replaced]
     #[arg(long = "host", value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
     #[command(flatten)]
@@ -75,6 +82,18 @@ pub(crate) struct ClientCertArgs {
     /// How long the certificate is valid
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = time)]
     pub(crate) expires: Duration,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RenewArgs {
+    /// Name of each node, gateway or client, such as `admin`
+    #[arg(required = true)]
+    pub(crate) names: Vec<String>,
+    #[command(flatten)]
+    pub(crate) folder: Folder,
+    /// How long the certificates are valid [default: as long as each was issued for]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(crate) expires: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
@@ -105,12 +124,26 @@ pub(crate) struct Roles {
 }
 
 impl Roles {
+    /// Returns the grants, and warns of a keyspace that does not limit them.
     pub(crate) fn grants(&self) -> Result<Vec<Grant>> {
         let is_for_keys = |role: &Role| matches!(role, Role::Read | Role::Write);
         if !self.keyspaces.is_empty() && !self.roles.iter().any(is_for_keys) {
             let reason = "--keyspace: only the roles `read` and `write` can be limited";
             return Err(Error::Usage(reason.to_owned()));
         }
+
+        if self.keyspaces.is_empty() {
+            let variable = std::env::var_os("DYNAMOKV_KEYSPACE").unwrap_or_default();
+            if !variable.is_empty() && self.roles.iter().any(is_for_keys) {
+                note("warning: DYNAMOKV_KEYSPACE does not limit the roles; --keyspace does");
+            }
+        } else if let Some(role) = self.roles.iter().find(|role| !is_for_keys(role)) {
+            note(&format!(
+                "warning: --keyspace does not limit the role `{}`",
+                role.name()
+            ));
+        }
+
         let mut grants = Vec::new();
         for role in &self.roles {
             if is_for_keys(role) && !self.keyspaces.is_empty() {

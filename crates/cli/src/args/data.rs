@@ -109,7 +109,7 @@ pub(crate) struct PutArgs {
     /// Read the value from this file; `-` is standard input
     #[arg(short, long)]
     pub(crate) file: Option<PathBuf>,
-    /// Do not read the key first: existing values stay as siblings
+    /// Do not read the key first: in a keyspace with siblings, existing values stay
     #[arg(long, conflicts_with = "context")]
     pub(crate) blind: bool,
     /// Replace only the values seen in the response that returned this context; a linearizable key
@@ -176,10 +176,10 @@ pub(crate) struct DeleteArgs {
     pub(crate) items: bool,
     /// Lower bound of the sort keys (inclusive)
     #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
-    pub(crate) from: Option<String>,
+    pub(crate) from: Option<KeyBytes>,
     /// Upper bound of the sort keys (exclusive)
     #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
-    pub(crate) to: Option<String>,
+    pub(crate) to: Option<KeyBytes>,
     #[command(flatten)]
     pub(crate) repeat: Repeat,
     #[command(flatten)]

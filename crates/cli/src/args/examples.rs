@@ -12,7 +12,7 @@ struct Example {
     line: &'static str,
 }
 
-/// Adds examples to all commands. A command with subcommands shows the examples of all of them.
+/// Adds examples to all commands. A command with subcommands shows the examples of the visible ones.
 pub(super) fn with_examples(program: Command) -> Command {
     let examples = examples();
     program.mut_subcommands(|command| add_examples(command, "dynamokv", &examples))
@@ -30,13 +30,20 @@ fn add_examples(command: Command, parent: &str, examples: &[Example]) -> Command
     let path = format!("{parent} {}", command.get_name());
     let header = command.get_styles().get_header();
 
+    let is_of_hidden = |line| {
+        let mut hidden = command
+            .get_subcommands()
+            .filter(|inner| inner.is_hide_set());
+        hidden.any(|inner| starts_with_words(line, &format!("{path} {}", inner.get_name())))
+    };
+
     let mut text = match command.get_after_help() {
         Some(remark) => format!("{remark}\n\n"),
         None => String::new(),
     };
     let _ = write!(text, "{header}Examples:{header:#}");
     for Example { comment, line } in examples {
-        if starts_with_words(line, &path) {
+        if starts_with_words(line, &path) && !is_of_hidden(line) {
             let _ = writeln!(text, "\n  {comment}\n  {line}");
         }
     }

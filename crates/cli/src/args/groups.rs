@@ -10,53 +10,20 @@ struct Group {
     commands: &'static [&'static str],
 }
 
-const GROUPS: &[Group] = &[
+/// The commands that most users need. Each is listed with its description.
+const COMMON: &[Group] = &[
     Group {
         heading: "Getting started",
         commands: &["playground", "serve", "put", "get", "delete", "status"],
     },
     Group {
         heading: "Keys and keyspaces",
-        commands: &[
-            "keys",
-            "range",
-            "watch",
-            "touch",
-            "increment",
-            "settle",
-            "keyspace",
-        ],
+        commands: &["keys", "watch", "counter", "set", "map", "keyspace"],
     },
     Group {
-        heading: "Counters, sets and maps (CRDTs)",
-        commands: &["counter", "set", "map"],
-    },
-    Group {
-        heading: "Inspecting a cluster",
+        heading: "Running a cluster",
         commands: &[
-            "console",
-            "members",
-            "top",
-            "events",
-            "ring",
-            "locate",
-            "hints",
-            "exchanges",
-            "workers",
-        ],
-    },
-    Group {
-        heading: "Changing a cluster",
-        commands: &[
-            "join",
-            "replace",
-            "leave",
-            "remove",
-            "set-place",
-            "set-replicas",
-            "cancel",
-            "transfers",
-            "settings",
+            "console", "members", "top", "join", "replace", "leave", "remove", "settings",
         ],
     },
     Group {
@@ -64,15 +31,31 @@ const GROUPS: &[Group] = &[
         commands: &["backup", "export", "import"],
     },
     Group {
-        heading: "Snapshots and data directories",
-        commands: &["snapshot", "restore", "verify", "rejoin"],
-    },
-    Group {
         heading: "Security",
         commands: &["certs", "token"],
     },
+];
+
+/// The commands that are listed only by name.
+const OTHERS: &[Group] = &[
     Group {
-        heading: "Other tools",
+        heading: "Keys",
+        commands: &["range", "touch", "increment", "settle"],
+    },
+    Group {
+        heading: "Inspection",
+        commands: &["events", "ring", "locate", "hints", "exchanges", "workers"],
+    },
+    Group {
+        heading: "Membership",
+        commands: &["set-place", "set-replicas", "cancel", "transfers"],
+    },
+    Group {
+        heading: "Node disks",
+        commands: &["snapshot", "restore", "verify", "rejoin"],
+    },
+    Group {
+        heading: "Tools",
         commands: &["gateway", "bench", "completions", "man"],
     },
 ];
@@ -89,7 +72,7 @@ pub(super) fn with_grouped_help(program: Command) -> Command {
     program.help_template(template.concat())
 }
 
-/// Returns a paragraph for each group, with a line for each command.
+/// Returns a paragraph for each group of common commands, and one for all others.
 pub(crate) fn command_list(program: &Command) -> StyledStr {
     let header = program.get_styles().get_header();
     let literal = program.get_styles().get_literal();
@@ -97,7 +80,7 @@ pub(crate) fn command_list(program: &Command) -> StyledStr {
     let width = names.map(str::len).max().unwrap_or_default();
 
     let mut paragraphs = Vec::new();
-    for Group { heading, commands } in GROUPS {
+    for Group { heading, commands } in COMMON {
         let mut text = format!("{header}{heading}:{header:#}\n");
         for name in *commands {
             if let Some(about) = program.find_subcommand(name).and_then(Command::get_about) {
@@ -106,6 +89,14 @@ pub(crate) fn command_list(program: &Command) -> StyledStr {
         }
         paragraphs.push(text);
     }
+
+    let mut others = format!("{header}More commands:{header:#}\n");
+    for Group { heading, commands } in OTHERS {
+        let names = commands.join(", ");
+        let _ = writeln!(others, "  {heading:width$}  {literal}{names}{literal:#}");
+    }
+    paragraphs.push(others);
+
     paragraphs.join("\n").into()
 }
 
@@ -118,8 +109,9 @@ mod tests {
     fn each_command_is_in_exactly_one_group() {
         let program = command_line();
         let mut all: Vec<&str> = program.get_subcommands().map(Command::get_name).collect();
-        let mut grouped: Vec<&str> = GROUPS
+        let mut grouped: Vec<&str> = COMMON
             .iter()
+            .chain(OTHERS)
             .flat_map(|group| group.commands)
             .copied()
             .collect();

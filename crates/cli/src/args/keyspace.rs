@@ -18,7 +18,8 @@ pub(crate) enum KeyspaceCommand {
     Create(KeyspaceArgs),
     /// Changes the given settings, and keeps the others
     Update(UpdateKeyspaceArgs),
-    /// Replaces all settings of a keyspace; omitted settings return to their defaults
+    /// Deprecated: removes every setting that you do not pass; `update` keeps them
+    #[command(hide = true)]
     Set(KeyspaceArgs),
     /// Deletes all keys of a keyspace, and keeps its settings
     Clear(DropKeyspaceArgs),
@@ -87,6 +88,10 @@ impl UpdateKeyspaceArgs {
             }
             changes.push(format!("-{name}"));
         }
+
+        if self.keyspace.kind == Some(KeyspaceKind::Siblings) {
+            changes.push("-last-writer".to_owned());
+        }
         Ok(changes)
     }
 }
@@ -97,8 +102,7 @@ pub(crate) struct KeyspaceArgs {
     pub(crate) connect: Connect,
     /// Name of the keyspace: a-z, 0-9, `_` and `-`
     pub(crate) name: String,
-    /// Consistency of the keyspace; can be chosen only for a new, empty keyspace [default:
-    /// ordinary]
+    /// What happens to concurrent writes [default for a new keyspace: siblings]
     #[arg(long)]
     pub(crate) kind: Option<KeyspaceKind>,
     /// Default TTL of values, such as `30m`; a write can override it. Counters need --crdt-ttl
@@ -123,7 +127,7 @@ pub(crate) struct KeyspaceArgs {
     /// Use strict quorums: count only the replicas of a key, never stand-ins
     #[arg(long)]
     strict: bool,
-    /// Resolve concurrent writes by last-writer-wins instead of keeping siblings
+    /// The same as --kind last-writer
     #[arg(long)]
     last_writer: bool,
     /// Let Redis clients use MULTI and RENAME on several keys, which is not atomic
@@ -191,9 +195,15 @@ fn quota(text: &str) -> Result<NonZeroU64, &'static str> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum KeyspaceKind {
     /// Eventually consistent: any W nodes can accept a write, and concurrent values are kept
-    Ordinary,
-    /// Supports compare-and-set and locks; needs a majority of each key's replicas
+    Siblings,
+    /// Eventually consistent, and only the latest of concurrent values is kept
+    LastWriter,
+    /// Supports compare-and-set and locks; needs a majority of each key's replicas. Only a new,
+    /// empty keyspace can get this kind, and keeps it
     Linearizable,
+    /// Either of the eventually consistent kinds
+    #[value(hide = true)]
+    Ordinary,
 }
 
 impl KeyspaceArgs {
@@ -219,7 +229,7 @@ impl KeyspaceArgs {
         settings.read_quorum = self.read_quorum.and_then(Quorum::number);
         settings.write_quorum = self.write_quorum.and_then(Quorum::number);
         settings.strict = self.strict;
-        settings.last_writer = self.last_writer;
+        settings.last_writer = self.last_writer || self.kind == Some(KeyspaceKind::LastWriter);
         settings.non_atomic = self.non_atomic;
         settings.value_bytes_max = self.value_bytes_max;
         settings.ttl_max_s = self.ttl_max.and_then(|ttl| NonZeroU64::new(ttl.as_secs()));

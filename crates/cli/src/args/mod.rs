@@ -25,8 +25,10 @@ mod watch;
 pub(crate) use backup::{
     BackupCommand, BackupPlace, ChosenBackup, CreateBackupArgs, PruneArgs, RestoreBackupArgs,
 };
-pub(crate) use bench::{BenchArgs, Mode};
-pub(crate) use certs::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, SerialArgs};
+pub(crate) use bench::{BENCH_KEYSPACE, BenchArgs, Mode};
+pub(crate) use certs::{
+    CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, RenewArgs, SerialArgs,
+};
 pub(crate) use change::{
     CancelArgs, ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, RoomArgs,
     SetPlaceArgs, SetReplicasArgs, SettingsArgs,
@@ -38,8 +40,8 @@ pub(crate) use data::{
 pub(crate) use folder::{RejoinArgs, RestoreArgs, VerifyArgs};
 pub(crate) use key::KeyBytes;
 pub(crate) use keyspace::{
-    DropKeyspaceArgs, KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs,
-    UpdateKeyspaceArgs,
+    DropKeyspaceArgs, KeyspaceArgs, KeyspaceCommand, KeyspaceKind, ListKeyspacesArgs,
+    ShowKeyspaceArgs, UpdateKeyspaceArgs,
 };
 pub(crate) use parse::{NoCommand, command_line, parse};
 pub(crate) use rows::{ExportArgs, ImportArgs, ImportSource};
@@ -224,7 +226,7 @@ pub(crate) enum Command {
     ///
     /// A gateway stores no data. It forwards each request to a replica of the key.
     Gateway(Flags<GatewayConfig>),
-    /// Issues, lists and denies TLS certificates
+    /// Issues, renews and denies TLS certificates
     #[command(subcommand)]
     Certs(CertsCommand),
     /// Creates, lists and revokes access tokens

@@ -7,20 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_client::{Client, Context, Done, Operation, Pipeline};
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv_client::{Client, Context, Done, Operation, Pipeline, Reason};
 use dynamokv_loadgen::{
-    Failure, FailureKind, Meter, Processes, Progress, Results, Seen, Session, Target, compare, html,
+    Failure, FailureKind, Meter, Processes, Progress, Results, Seen, Session, Target, compare,
+    html, key,
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{client, printed};
-use crate::args::{BenchArgs, Mode};
+use super::keyspace_state::CHECK;
+use super::{client, order, printed};
+use crate::args::{BENCH_KEYSPACE, BenchArgs, Mode};
 use crate::error::{Error, Result};
-use crate::output::Screen;
+use crate::output::{Screen, note};
 use crate::view::Load;
 
 pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
     let plans = args.plans()?;
+    for sentence in args.unused(&plans) {
+        note(&format!("warning: {sentence}"));
+    }
+
     let baseline = args.compare.as_deref().map(read_results).transpose()?;
     let meter = cpu_meter(&args.watch_pids)?;
 
@@ -30,6 +37,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
         Mode::Unary => Store::Unary(client),
         Mode::Pipelined => Store::Pipelined(client.pipeline(args.in_flight_limit())),
     };
+    prepare_keyspace(args, &store).await?;
     let session = Session::new(store, args.records);
 
     if !args.no_fill {
@@ -67,7 +75,25 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
     }
 
     let compared = baseline.map(|baseline| compare(&baseline, &results));
+    if compared.as_ref().is_some_and(Vec::is_empty) {
+        note("warning: --compare: the file has no run with the same workload and pace");
+    }
     printed(screen.show(&Load { results, compared }))
+}
+
+/// Creates the default keyspace if the cluster requires that. Another name may be misspelt.
+async fn prepare_keyspace(args: &BenchArgs, store: &Store) -> Result<()> {
+    if args.quorum.keyspace.name != BENCH_KEYSPACE || !store.lacks_keyspace().await {
+        return Ok(());
+    }
+
+    note(&format!(
+        "creating the keyspace {BENCH_KEYSPACE:?}, since `require-keyspaces` is on"
+    ));
+    let admin = args.connect.admin().await?;
+    let name = KeyspaceSettings::name_of(BENCH_KEYSPACE);
+    order::change_setting(&admin, name, Some("create".to_owned()), CHECK).await?;
+    Ok(())
 }
 
 /// Returns the CPU meter for these processes, if there are any.
@@ -175,6 +201,18 @@ fn bar(screen: &Screen, name: &str, length: u64) -> ProgressBar {
 enum Store {
     Unary(Client),
     Pipelined(Pipeline),
+}
+
+impl Store {
+    /// Returns whether requests are refused because their keyspace was not created.
+    async fn lacks_keyspace(&self) -> bool {
+        let error = match self {
+            Self::Unary(client) => client.get(key(0)).await.err(),
+            Self::Pipelined(pipeline) => pipeline.submit(Operation::get(key(0))).await.await.err(),
+        };
+        let details = error.as_ref().and_then(dynamokv_client::Error::details);
+        details.is_some_and(|details| details.reason == Reason::KeyspaceUnknown)
+    }
 }
 
 impl Target for Store {

@@ -8,6 +8,7 @@ use dynamokv_client::{Client, CrdtKind, Element, ElementPage};
 use futures_util::future::{BoxFuture, FutureExt};
 
 use super::client::{client, with_ttl};
+use super::data::write_raw;
 use super::failure::{failed, hint_for_refusal};
 use super::printed;
 use crate::args::KeyBytes;
@@ -256,10 +257,7 @@ impl Run<'_> {
             note(DEGRADED);
         }
         let digits = field.number.map(|number| number.to_string().into());
-        printed(
-            self.screen
-                .write(&field.bytes.or(digits).unwrap_or_default()),
-        )
+        write_raw(self.screen, &field.bytes.or(digits).unwrap_or_default())
     }
 
     fn show(&self, answer: Answer, degraded: bool) -> Result<()> {

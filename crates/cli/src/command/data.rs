@@ -31,6 +31,10 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
             "{key}: no value was found, but the read is degraded: too few replicas have answered"
         )));
     }
+    if versions.is_empty() && args.after.is_some() {
+        let message = format!("key {key:?} has no value beyond those that --after skips");
+        return Err(Error::NotFound(message).with_hint("leave out --after to read all values"));
+    }
     if versions.is_empty() {
         return Err(not_found(&client, &args.key).await);
     }
@@ -40,7 +44,7 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
         note(DEGRADED_READ);
     }
     if is_raw {
-        return printed(screen.write(&selected(args, &versions)?));
+        return write_raw(screen, &selected(args, &versions)?);
     }
     let read = Read::new(
         &args.quorum.keyspace.name,
@@ -62,6 +66,14 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Prints the exact bytes of a value.
+pub(super) fn write_raw(screen: &Screen, bytes: &[u8]) -> Result<()> {
+    if screen.format == Format::Json {
+        note("warning: --output json has no effect on the exact bytes of a value");
+    }
+    printed(screen.write(bytes))
 }
 
 pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
@@ -111,6 +123,12 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         if now.values > 0 && now.expiring == 0 {
             note(TTL_LOST);
         }
+    }
+
+    // Only the first value can give the key a second type.
+    let is_first = replaced == Some(0) && !written.degraded;
+    if is_first && written.version.is_none() && args.key.sort.is_none() {
+        crdt::mention(&client, key).await;
     }
     show_write(screen, &client, ("written", &args.key), replaced, &written)
 }

@@ -15,7 +15,8 @@ use super::order;
 use super::transfers::POLL;
 use super::{drop_keyspace, late_keys, printed};
 use crate::args::{
-    KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs, UpdateKeyspaceArgs,
+    KeyspaceArgs, KeyspaceCommand, KeyspaceKind, ListKeyspacesArgs, ShowKeyspaceArgs,
+    UpdateKeyspaceArgs,
 };
 use crate::error::{Error, Result};
 use crate::node::{Admin, Connect};
@@ -104,6 +105,11 @@ async fn update(args: &UpdateKeyspaceArgs, screen: &Screen) -> Result<Keyspaces>
 
 async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<Keyspaces> {
     Keyspace::new(&args.name).map_err(|error| Error::Usage(error.to_string()))?;
+    if args.kind == Some(KeyspaceKind::Siblings) && args.settings().last_writer {
+        return Err(Error::Usage(
+            "give --kind siblings or --last-writer, not both".to_owned(),
+        ));
+    }
     let admin = args.connect.admin().await?;
 
     // Fetch the members first: their failure must not look like a failure of the change.
@@ -145,6 +151,10 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
                  settings that you pass"
             ));
         }
+    }
+
+    if args.kind == Some(KeyspaceKind::Ordinary) && after.last_writer {
+        note("warning: with --kind ordinary, the last writer still wins; use --kind siblings");
     }
 
     if after.ttl_s.is_some() && added.crdt_ttl_s.is_some() {

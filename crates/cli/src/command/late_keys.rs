@@ -64,6 +64,9 @@ pub(super) async fn discard(args: &DropKeyspaceArgs, screen: &Screen) -> Result<
     };
     let mut discarded = DroppedKeyspace::new(&args.name, &size);
     discarded.deletion = Deletion::Discard;
+    if args.confirm.wait {
+        note("warning: --wait has no effect; the nodes delete late keys in the background");
+    }
     if args.confirm.dry_run {
         return printed(screen.show(&discarded));
     }

@@ -9,7 +9,7 @@ use super::{order, printed};
 use crate::args::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect};
-use crate::output::{Ink, Screen, Tone, View, lines};
+use crate::output::{Ink, Screen, Tone, View, lines, note};
 
 pub(super) async fn token(command: &TokenCommand, screen: &Screen) -> Result<()> {
     match command {
@@ -32,10 +32,27 @@ async fn create(args: &CreateTokenArgs, screen: &Screen) -> Result<()> {
     let call = async |mut client: Client, request| client.create_token(request).await;
     let created = order::watched(&admin, patient.change(request, call, CHECK)).await?;
     order::tell_lacking(&admin, &created.lacking).await;
+    warn_without_tls(&admin, "the access token").await;
+
     printed(screen.show(&Created {
         id: created.id,
         token: created.token,
     }))
+}
+
+/// Warns if the node cannot enforce `what`. A failed check must not hide the command's result.
+pub(super) async fn warn_without_tls(admin: &Admin, what: &str) {
+    if admin
+        .status()
+        .await
+        .is_ok_and(|status| status.certificate.is_none())
+    {
+        note(&format!(
+            "warning: {} has no TLS, so {what} limits nothing, and every caller has full access; \
+             set `tls-cert` on the nodes",
+            admin.address
+        ));
+    }
 }
 
 async fn list(connect: &Connect, screen: &Screen) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
 
@@ -33,6 +33,20 @@ struct Setting {
     unaware_names: String,
 }
 
+impl Setting {
+    /// Returns whether it turns on a feature after an upgrade. Nodes mark the switches beyond the
+    /// frozen [`Feature::KNOWN`] only by their meaning.
+    fn is_switch(&self) -> bool {
+        let is_known = Feature::KNOWN.iter().any(|feature| self.is(*feature));
+        (is_known && !self.is(Feature::Replicas))
+            || self.meaning.ends_with("cannot be switched off")
+    }
+
+    fn is(&self, feature: Feature) -> bool {
+        self.name == feature.name()
+    }
+}
+
 impl ClusterSettings {
     pub(crate) fn new(answer: SettingsResponse, members: &[Member]) -> Self {
         let settings = answer.settings.into_iter().map(|setting| Setting {
@@ -50,12 +64,25 @@ impl ClusterSettings {
             settings: settings.collect(),
         }
     }
+
+    /// Returns whether an upgrade switch is off. The default of `named-messages` does not count: a
+    /// new cluster starts with it, and the catalog already excludes the releases that it would.
+    fn has_switch_off(&self) -> bool {
+        let has_catalog = self.settings.iter().any(|of| of.is(Feature::Catalog));
+        let is_implied = |of: &Setting| has_catalog && of.is(Feature::NamedMessages) && !of.set;
+
+        let mut switches = self.settings.iter().filter(|of| of.is_switch());
+        switches.any(|switch| switch.value == "off" && !is_implied(switch))
+    }
 }
 
 impl View for ClusterSettings {
     fn human(&self, ink: Ink) -> String {
+        let shows_switches = self.has_switch_off();
+        let is_shown = |setting: &&Setting| shows_switches || !setting.is_switch();
+
         let mut table = ink.table(&["SETTING", "VALUE", "", "MEANING"]);
-        for setting in &self.settings {
+        for setting in self.settings.iter().filter(is_shown) {
             let (origin, tone) = match setting.set {
                 true => ("set", Tone::Plain),
                 false => ("default", Tone::Dim),
@@ -82,6 +109,9 @@ impl View for ClusterSettings {
             }
         }
 
+        if !shows_switches {
+            text += "no upgrade switch is waiting; --output json lists them\n";
+        }
         if self.writer.is_some() {
             let _ = writeln!(
                 text,

@@ -1,7 +1,9 @@
 //! Certificates as an operator makes them.
 
+use dynamokv_security::terms::Terms;
 use dynamokv_security::{CertificateInfo, Credentials, Files};
 
+use crate::keyspaces::stderr;
 use crate::program::{Dynamokv, exit};
 
 #[tokio::test]
@@ -70,7 +72,6 @@ async fn certificates_are_made_by_two_commands_and_can_be_used() {
     let renewed = shell.run(&["certs", "node", "n1", "--dir", dir]).await;
     let notes = String::from_utf8(renewed.stderr).unwrap();
     assert!(notes.contains(&format!("certs deny {before}")), "{notes}");
-    assert!(notes.contains("--host names are not carried"), "{notes}");
     assert_ne!(serial("n1.crt"), before, "a node's certificate is renewed");
 
     let again = shell.run(&["certs", "create", "--dir", dir]).await;
@@ -106,5 +107,52 @@ async fn certificates_are_made_by_two_commands_and_can_be_used() {
     ] {
         let refused = shell.run(wrong).await;
         assert_eq!(exit(&refused), 2, "{wrong:?}: {refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_renewal_keeps_hosts_and_roles_and_a_change_of_them_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().to_str().unwrap();
+    let shell = Dynamokv::through([]);
+    let certs =
+        async |line: &str, code| stderr(&shell, &format!("certs {line} --dir {dir}"), code).await;
+    let path = |name: &str| folder.path().join(format!("{name}.crt"));
+    let terms = |name| Terms::read(&path(name)).unwrap();
+    let serial = |name| CertificateInfo::read(&path(name)).unwrap().serial;
+
+    certs("create", 0).await;
+    certs("node n1 --host 10.0.0.1 --host kv.test --expires 9d", 0).await;
+    certs("client app --role read --keyspace carts --prefix eu/", 0).await;
+    let hosts = ["n1", "localhost", "127.0.0.1", "::1", "10.0.0.1", "kv.test"];
+    let first = serial("n1");
+
+    std::fs::copy(path("app"), path("copy")).unwrap();
+    for wrong in ["missing", "ca", "copy"] {
+        certs(&format!("renew n1 {wrong}"), 1).await;
+        assert_eq!(serial("n1"), first);
+    }
+
+    let said = certs("renew n1 app admin", 0).await;
+    assert!(!said.contains("warning"), "{said}");
+    assert_eq!(terms("n1").hosts, hosts);
+    assert_eq!(terms("n1").valid_for.as_secs(), 9 * 86_400);
+    assert_eq!(terms("app").identity.to_string(), "app read/carts/eu%2F");
+    assert_eq!(terms("admin").identity.to_string(), "admin write operate");
+
+    let listed = shell.json(&["certs", "list", "--dir", dir]).await;
+    assert!(listed["previous"].to_string().contains(&first), "{listed}");
+    assert!(!listed["certificates"].to_string().contains(&first));
+
+    certs("node n1", 0).await;
+    assert_eq!(terms("n1").hosts, hosts);
+
+    for (line, warning) in [
+        ("node n1 --host kv.test", "lost the host 10.0.0.1"),
+        ("client app --role read", "eu%2F` to `app read`"),
+        ("renew n1 --expires 3650d", "the CA expires"),
+    ] {
+        let said = certs(line, 0).await;
+        assert!(said.contains(warning), "{line}: {said}");
     }
 }

@@ -2,9 +2,9 @@
 
 use dynamokv_testkit::{cluster, eventually};
 
-use crate::program::{Dynamokv, exit, without_waits};
+use crate::program::{Dynamokv, exit, single, without_waits};
 
-async fn stderr(shell: &Dynamokv, command: &str, code: i32) -> String {
+pub(crate) async fn stderr(shell: &Dynamokv, command: &str, code: i32) -> String {
     let output = shell.run(&command.split(' ').collect::<Vec<_>>()).await;
     assert_eq!(exit(&output), code, "{command}: {output:?}");
     String::from_utf8(output.stderr).unwrap()
@@ -200,4 +200,35 @@ async fn a_setting_that_strands_data_needs_consent_whichever_nodes_have_it() {
     ] {
         stderr(&shell, command, code).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kind_takes_all_three_kinds() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+
+    for (command, code, last_writer) in [
+        ("create s --kind last-writer", 0, true),
+        ("update s --kind ordinary --strict", 0, true),
+        ("update s --kind siblings", 0, false),
+        ("update s --kind siblings --last-writer", 2, false),
+        ("update s --kind linearizable", 6, false),
+        ("update s --kind last-writer", 0, true),
+        ("update s --kind siblings --unset last-writer", 0, false),
+    ] {
+        let said = stderr(&shell, &format!("keyspace {command}"), code).await;
+        assert_eq!(said.contains("still wins"), command.contains("ordinary"));
+
+        let shown = shell.json(&["keyspace", "show", "s"]).await;
+        assert_eq!(
+            shown["keyspaces"][0]["last_writer"], last_writer,
+            "{command}"
+        );
+    }
+
+    let help = shell.text(&["keyspace", "--help"]).await;
+    assert!(
+        !help.contains("keyspace set") && !help.contains("Deprecated"),
+        "{help}"
+    );
 }

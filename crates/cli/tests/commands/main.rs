@@ -24,6 +24,7 @@ mod memory;
 mod named_quorums;
 mod names;
 mod operators;
+mod options;
 mod orders;
 mod pairs;
 #[path = "../program/mod.rs"]

@@ -1,0 +1,114 @@
+//! The certificates in the folder of an authority, and those that they have replaced.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use dynamokv_security::CertificateInfo;
+use serde::Serialize;
+
+use super::{WARN_BEFORE_S, failed};
+use crate::command::token::days;
+use crate::error::{Error, Result};
+use crate::output::{Ink, Tone, View, lines};
+
+/// The subfolder for replaced certificates.
+const PREVIOUS: &str = "previous";
+
+pub(super) fn path_of(folder: &Path, name: &str) -> PathBuf {
+    folder.join(format!("{name}.crt"))
+}
+
+/// Copies a certificate that is about to be replaced, since it stays valid and only its serial
+/// number can deny it. Returns that number, or `None` if there is no such certificate.
+pub(super) fn keep_previous(folder: &Path, name: &str) -> Result<Option<String>> {
+    let path = path_of(folder, name);
+    let Ok(CertificateInfo {
+        serial,
+        identity: Some(_),
+        ..
+    }) = CertificateInfo::read(&path)
+    else {
+        return Ok(None);
+    };
+
+    let previous = folder.join(PREVIOUS);
+    let copy = path_of(&previous, &format!("{name}.{serial}"));
+    fs::create_dir_all(&previous).map_err(Error::io(previous.display()))?;
+    fs::copy(path, &copy).map_err(Error::io(copy.display()))?;
+    Ok(Some(serial))
+}
+
+pub(super) fn list(folder: &Path) -> Result<Listed> {
+    let certificates = read_all(folder)?;
+
+    let subfolder = folder.join(PREVIOUS);
+    let mut previous = if subfolder.is_dir() {
+        read_all(&subfolder)?
+    } else {
+        Vec::new()
+    };
+    // A renewal that has failed leaves a copy of the current certificate.
+    previous.retain(|old| {
+        old.expires_in_s > 0 && certificates.iter().all(|new| new.serial != old.serial)
+    });
+
+    Ok(Listed {
+        certificates,
+        previous,
+    })
+}
+
+fn read_all(folder: &Path) -> Result<Vec<InFolder>> {
+    let unreadable = || Error::io(folder.display());
+    let mut certificates = Vec::new();
+    for file in fs::read_dir(folder).map_err(unreadable())? {
+        let path = file.map_err(unreadable())?.path();
+        if path.extension().is_some_and(|ending| ending == "crt") {
+            let info = CertificateInfo::read(&path).map_err(failed)?;
+            let left = info.not_after.duration_since(SystemTime::now());
+            certificates.push(InFolder {
+                certificate: path,
+                identity: info.identity.map(|identity| identity.to_string()),
+                serial: info.serial,
+                expires_in_s: left.unwrap_or_default().as_secs(),
+            });
+        }
+    }
+
+    certificates.sort_by(|one, other| one.certificate.cmp(&other.certificate));
+    Ok(certificates)
+}
+
+/// The certificates in a folder.
+#[derive(Debug, Serialize)]
+pub(super) struct Listed {
+    certificates: Vec<InFolder>,
+    /// Replaced certificates that have not expired.
+    previous: Vec<InFolder>,
+}
+
+#[derive(Debug, Serialize)]
+struct InFolder {
+    certificate: PathBuf,
+    /// The name and roles that it states.
+    identity: Option<String>,
+    serial: String,
+    expires_in_s: u64,
+}
+
+impl View for Listed {
+    fn human(&self, ink: Ink) -> String {
+        let mut table = ink.table(&["FILE", "CERTIFICATE", "SERIAL", "EXPIRES IN"]);
+        for listed in self.certificates.iter().chain(&self.previous) {
+            let soon = Tone::warn_if(listed.expires_in_s < WARN_BEFORE_S);
+            table.add_row([
+                ink.cell(Tone::Plain, listed.certificate.display()),
+                ink.cell(Tone::Plain, listed.identity.as_deref().unwrap_or("-")),
+                ink.cell(Tone::Plain, &listed.serial),
+                ink.cell(soon, days(listed.expires_in_s)),
+            ]);
+        }
+        lines(table)
+    }
+}

@@ -1,0 +1,259 @@
+//! Creates a certificate authority, and issues and renews certificates.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use dynamokv_security::terms::Terms;
+use dynamokv_security::{Authority, CertificateInfo, Grant, Identity, Issued, Lifetime, Role};
+use serde::Serialize;
+
+use super::failed;
+use super::folder::{keep_previous, path_of};
+use crate::args::{ClientCertArgs, CreateArgs, NodeCertsArgs, RenewArgs};
+use crate::command::token::days;
+use crate::error::{Error, Result};
+use crate::output::{Ink, View, note};
+
+const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const ADMIN_VALID_FOR: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+pub(super) fn create(args: &CreateArgs) -> Result<Certificates> {
+    let folder = &args.folder.path;
+    let authority = Authority::create(folder, valid_for(args.expires)).map_err(failed)?;
+    let grants = [Role::Write, Role::Operate].map(|role| Grant::new(role, None, b""));
+    let grants: Result<Vec<_>, _> = grants.into_iter().collect();
+    let admin = Identity::new("admin", grants.map_err(failed)?).map_err(failed)?;
+    let expires = args.expires.min(ADMIN_VALID_FOR);
+    let issued = authority.issue(&admin, &[], valid_for(expires));
+    Ok(Certificates {
+        authority: Some(folder.join("ca.crt")),
+        issued: vec![entry(&admin, issued.map_err(failed)?)?],
+    })
+}
+
+pub(super) fn node(args: &NodeCertsArgs) -> Result<Certificates> {
+    let folder = &args.folder.path;
+    let terms_of = |name: &String| {
+        let grant = Grant::new(Role::Node, None, b"").map_err(failed)?;
+        let identity = Identity::new(name, vec![grant]).map_err(wrong)?;
+        let mut hosts = server_hosts(folder, name, &args.hosts);
+        if !hosts.contains(name) {
+            hosts.insert(0, name.clone());
+        }
+        Ok(Terms {
+            identity,
+            hosts,
+            valid_for: args.expires,
+        })
+    };
+    issue(folder, args.names.iter().map(terms_of))
+}
+
+pub(super) fn client(args: &ClientCertArgs) -> Result<Certificates> {
+    let folder = &args.folder.path;
+    let identity = Identity::new(&args.name, args.roles.grants()?).map_err(wrong)?;
+
+    let hosts = if identity.has(Role::Gateway) {
+        Ok(server_hosts(folder, &args.name, &args.hosts))
+    } else if args.hosts.is_empty() {
+        Ok(Vec::new())
+    } else {
+        let reason = "--host: only a certificate with the role `gateway` has hosts";
+        Err(Error::Usage(reason.to_owned()))
+    };
+    let terms = hosts.map(|hosts| Terms {
+        identity,
+        hosts,
+        valid_for: args.expires,
+    });
+    issue(folder, [terms])
+}
+
+pub(super) fn renew(args: &RenewArgs) -> Result<Certificates> {
+    let folder = &args.folder.path;
+    let refused = |message| {
+        Error::Failed(message).with_hint("name a node or client that `dynamokv certs list` shows")
+    };
+
+    let terms_of = |name: &String| {
+        let path = path_of(folder, name);
+        let old = Terms::read(&path).map_err(|error| refused(error.to_string()))?;
+
+        // The new files get the holder's name, so they would replace another certificate.
+        let holder = old.identity.name();
+        if holder != name {
+            return Err(refused(format!(
+                "{} is a certificate of {holder}",
+                path.display()
+            )));
+        }
+        Ok(Terms {
+            valid_for: args.expires.unwrap_or(old.valid_for),
+            ..old
+        })
+    };
+    issue(folder, args.names.iter().map(terms_of))
+}
+
+/// Returns the hosts of a node or gateway: those that are given, or else those that it has.
+fn server_hosts(folder: &Path, name: &str, given: &[String]) -> Vec<String> {
+    match Terms::read(&path_of(folder, name)) {
+        Ok(old) if given.is_empty() => old.hosts,
+        _ => [&LOCAL.map(str::to_owned), given].concat(),
+    }
+}
+
+/// Issues certificates, unless one of them is refused.
+fn issue(folder: &Path, wanted: impl IntoIterator<Item = Result<Terms>>) -> Result<Certificates> {
+    let authority = Authority::open(folder).map_err(no_authority)?;
+    let mut checked = Vec::new();
+    for new in wanted {
+        let new = new?;
+        checked.push((replaced(folder, &new.identity)?, new));
+    }
+
+    let mut issued = Vec::new();
+    for (old, new) in checked {
+        let name = new.identity.name();
+        let previous = keep_previous(folder, name)?;
+        let files = authority.issue(&new.identity, &new.hosts, valid_for(new.valid_for));
+        issued.push(entry(&new.identity, files.map_err(failed)?)?);
+
+        if let Some(serial) = previous {
+            note(&format!(
+                "{name} is renewed for {}; to revoke its previous certificate, run `dynamokv \
+                 certs deny {serial}`",
+                days(new.valid_for.as_secs())
+            ));
+        }
+        if let Some(old) = old {
+            warn_of_changes(&old, &new);
+        }
+        warn_if_authority_expires_first(folder, &new);
+    }
+    Ok(Certificates {
+        authority: None,
+        issued,
+    })
+}
+
+/// Returns the certificate that a new one renews. Refuses to replace that of another kind of party.
+fn replaced(folder: &Path, new: &Identity) -> Result<Option<Terms>> {
+    let kind = |identity: &Identity| match identity {
+        _ if identity.has(Role::Node) => "node",
+        _ if identity.has(Role::Gateway) => "gateway",
+        _ => "client",
+    };
+
+    let path = path_of(folder, new.name());
+    let old = Terms::read(&path).ok();
+    match old.as_ref().map(|old| kind(&old.identity)) {
+        Some(old) if old != kind(new) => {
+            let message = format!("{} is the certificate of a {old}", path.display());
+            Err(Error::Failed(message).with_hint("choose another name, or delete that file"))
+        }
+        _ => Ok(old),
+    }
+}
+
+fn warn_of_changes(old: &Terms, new: &Terms) {
+    let name = new.identity.name();
+    for host in old.hosts.iter().filter(|host| !new.hosts.contains(host)) {
+        note(&format!(
+            "warning: {name} has lost the host {host}; to keep it, add `--host {host}` and retry"
+        ));
+    }
+
+    if BTreeSet::from_iter(old.identity.grants()) != BTreeSet::from_iter(new.identity.grants()) {
+        note(&format!(
+            "warning: the roles have changed from `{}` to `{}`; if that is not intended, issue \
+             it again with the earlier roles, and use `dynamokv certs renew` from then on",
+            old.identity, new.identity
+        ));
+    }
+}
+
+fn warn_if_authority_expires_first(folder: &Path, new: &Terms) {
+    let Ok(authority) = CertificateInfo::read(&path_of(folder, "ca")) else {
+        return;
+    };
+
+    let left = authority
+        .not_after
+        .duration_since(SystemTime::now())
+        .unwrap_or_default();
+    if left < new.valid_for {
+        note(&format!(
+            "warning: the CA expires in {}, before the certificate of {}; replace the CA by then",
+            days(left.as_secs()),
+            new.identity.name()
+        ));
+    }
+}
+
+fn valid_for(time: Duration) -> Lifetime {
+    Lifetime {
+        now: SystemTime::now(),
+        valid_for: time,
+    }
+}
+
+fn entry(identity: &Identity, files: Issued) -> Result<Certificate> {
+    let info = CertificateInfo::read(&files.certificate).map_err(failed)?;
+    Ok(Certificate {
+        name: identity.name().to_owned(),
+        roles: identity.grants().iter().map(ToString::to_string).collect(),
+        certificate: files.certificate,
+        key: files.key,
+        serial: info.serial,
+    })
+}
+
+fn wrong(error: dynamokv_security::Error) -> Error {
+    Error::Usage(error.to_string())
+}
+
+fn no_authority(error: dynamokv_security::Error) -> Error {
+    Error::Failed(error.to_string()).with_hint(
+        "create a certificate authority (CA) with `dynamokv certs create`, or name its folder \
+         with --dir",
+    )
+}
+
+/// New certificates.
+#[derive(Debug, Serialize)]
+pub(super) struct Certificates {
+    /// The certificate of a new authority.
+    authority: Option<PathBuf>,
+    issued: Vec<Certificate>,
+}
+
+#[derive(Debug, Serialize)]
+struct Certificate {
+    name: String,
+    roles: Vec<String>,
+    certificate: PathBuf,
+    key: PathBuf,
+    serial: String,
+}
+
+impl View for Certificates {
+    fn human(&self, _: Ink) -> String {
+        let mut text = String::new();
+        if let Some(authority) = &self.authority {
+            text += &format!(
+                "created the certificate authority {}\n",
+                authority.display()
+            );
+        }
+        for issued in &self.issued {
+            let path = issued.certificate.display();
+            let roles = issued.roles.join(", ");
+            let name = &issued.name;
+            let serial = &issued.serial;
+            text += &format!("created {path} for {name}: {roles}\n  serial={serial}\n");
+        }
+        text
+    }
+}
