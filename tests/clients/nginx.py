@@ -1,6 +1,7 @@
 """A real nginx that balances requests over nodes."""
 
 import os
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -8,11 +9,21 @@ from pathlib import Path
 
 from harness.processes import await_that, free_address, running
 
-SETTINGS = {
-    "nginx": "",
-    # The limit is below the size of the parts that clients make of a batch.
-    "nginx-gzip": "gzip on; gzip_types *; gzip_min_length 1; client_max_body_size 256k;",
-}
+SHIPPED = Path(__file__).resolve().parents[2] / "deploy/nginx/nginx.conf"
+# nginx's defaults, with gzip and a limit below the size of the parts that clients make of a batch.
+GZIP = """
+    pid nginx.pid; error_log stderr;
+    events {}
+    http {
+        access_log off;
+        gzip on; gzip_types *; gzip_min_length 1; client_max_body_size 256k;
+        upstream nodes { server 127.0.0.1:8081; server 127.0.0.1:8082; server 127.0.0.1:8083; }
+        server { listen 127.0.0.1:8000; location / { proxy_pass http://nodes; } }
+    }
+"""
+SETTINGS = {"nginx": SHIPPED.read_text(), "nginx-gzip": GZIP}
+# The ports in these settings: that of the proxy, then those of the nodes.
+PORTS = ("8000", "8081", "8082", "8083")
 TEMPORARY = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
@@ -24,20 +35,14 @@ def started(folder: Path, upstreams: list[str], settings: str) -> Iterator[str]:
         raise SystemExit("FAILED: nginx is missing: run `scripts/setup.sh nginx`")
 
     address = free_address()
-    servers = " ".join(f"server {upstream};" for upstream in upstreams)
+    actual = dict(zip(PORTS, [address, *upstreams], strict=True))
+    settings = re.sub(r"127\.0\.0\.1:(\d+)", lambda port: actual[port[1]], settings)
     paths = " ".join(f"{name}_temp_path {name};" for name in TEMPORARY)
+    settings = settings.replace("http {", f"http {{ {paths}")
+
     folder.mkdir()
     # Without a master, no worker outlives a kill.
-    (folder / "nginx.conf").write_text(f"""
-        daemon off; master_process off; pid nginx.pid; error_log stderr;
-        events {{}}
-        http {{
-            access_log off; {paths}
-            {settings}
-            upstream nodes {{ {servers} }}
-            server {{ listen {address}; location / {{ proxy_pass http://nodes; }} }}
-        }}
-    """)
+    (folder / "nginx.conf").write_text(f"daemon off; master_process off;\n{settings}")
 
     with running([program, "-p", str(folder), "-c", "nginx.conf"], folder / "log"):
         await_that("nginx listens", (folder / "nginx.pid").exists)
