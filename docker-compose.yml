@@ -80,7 +80,9 @@ services:
     command: [create, --to, /data, --verify]
     environment:
       DYNAMOKV_NODES: first:7070,second:7070,third:7070
-    volumes: ["backups:/data"]
+    # A folder of the host outlives `down --volumes`. Docker creates it for root.
+    volumes: ["${BACKUP_FOLDER:-./backups}:/data"]
+    user: "0:0"
     healthcheck: {disable: true}
     networks: [cluster]
 
@@ -93,4 +95,3 @@ volumes:
   third: {}
   fourth: {}
   fifth: {}
-  backups: {}

@@ -18,6 +18,7 @@ work=$(mktemp -d)
 project=dynamokv-test-$$
 daemon=
 export DYNAMOKV_IMAGE=$project DYNAMOKV_HTTP_PORT=0 DYNAMOKV_REDIS_PORT=0 DYNAMOKV_CONSOLE_PORT=0 DOCKER_BUILDKIT=1
+export BACKUP_FOLDER=$work/backups
 
 as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
 
@@ -234,8 +235,7 @@ done
 say "the gateway has them too"
 
 compose run --rm -T backup >/dev/null 2>&1
-compose down --timeout 2 2>/dev/null
-docker volume rm "${project}"_{first,second,third,fourth,sixth} >/dev/null
+compose down --volumes --timeout 2 2>/dev/null
 start 6
 compose run --rm -T backup restore --from /data --yes >/dev/null 2>&1
 say "a new cluster is restored from a backup"
