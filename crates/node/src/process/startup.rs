@@ -12,6 +12,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions, SyncMode};
 
 use crate::base::saved_state::{self, SavedMembership, WeightAndZone};
+use crate::cluster::probes::reach;
 use crate::local::config::MIB;
 use crate::local::engine;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
@@ -150,6 +151,9 @@ pub(crate) fn start_gossip(
     gossip.remember(saved.nodes.values().cloned());
     if let Some(facts) = saved.facts.clone() {
         gossip.set_facts(facts)?;
+    }
+    if saved.shrunk {
+        reach::announce_shrunk(&mut gossip)?;
     }
     Ok(GossipHandle::new(gossip))
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use dynamokv::{Error, NodeConfig};
 
+use crate::changes::joiner;
 use crate::support::{
-    TestNode, cluster, config, eventually, grow, memory, reserved_address, settle,
+    TestNode, cluster, cluster_with, config, eventually, grow, memory, reserved_address, settle,
 };
 
 /// Returns addresses by which nodes can name each other before they run.
@@ -184,4 +185,45 @@ async fn quorums_follow_the_cluster_and_settings_without_effect_are_reported() {
         .map(|problem| problem.subject)
         .collect();
     assert_eq!(said, ["partitions", "replicas", "write-quorum"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_few_members_are_ready_only_while_the_cluster_is_new() {
+    let mut nodes = cluster_with(2, |_, config| {
+        config.replicas = 5;
+        memory()
+    })
+    .await;
+    nodes[0].stop().await;
+    nodes[0].restart().await.unwrap();
+    await_readiness(&nodes).await;
+
+    grow(&mut nodes, 3).await;
+    for members in [2, 1] {
+        let mut leaver = nodes.pop().unwrap();
+        leaver.client().leave().await;
+        leaver.ended().await;
+        leaver.stop().await;
+        let said = problem(&nodes[0], "quorum").await;
+        assert!(said.contains(&format!("of {members} members")), "{said}");
+    }
+
+    nodes[0].stop().await;
+    nodes[0].restart().await.unwrap();
+    assert!(!nodes[0].client().status().await.ready);
+    problem(&nodes[0], "quorum").await;
+
+    // A new member has not seen the cluster shrink.
+    nodes.push(TestNode::start(joiner("n4", &nodes)).await);
+    eventually("it joins", async || nodes[1].sees_members(2)).await;
+    problem(&nodes[1], "quorum").await;
+
+    grow(&mut nodes, 3).await;
+    await_readiness(&nodes).await;
+}
+
+async fn await_readiness(nodes: &[TestNode]) {
+    for node in nodes {
+        eventually("it is ready", async || node.client().status().await.ready).await;
+    }
 }

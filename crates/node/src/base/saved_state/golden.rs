@@ -13,6 +13,7 @@ const GOLDEN: &[(&str, &[u8])] = &[
     ("cluster/remove", b"0000000000000006"),
     ("cluster/member", b"yes"),
     ("cluster/leaving", b"yes"),
+    ("cluster/shrunk", b"yes"),
     ("cluster/peers", b"0000000000000002 host:7070"),
     ("cluster/nodes", b"0000000000000002 3 4 n2"),
     ("cluster/processes", b"0000000000000002 3 5"),
@@ -55,6 +56,7 @@ async fn the_entries_are_stable() {
         nodes: [(node.id, node)].into(),
         member: true,
         leaving: true,
+        shrunk: true,
     };
     save(&store, &SavedMembership::default(), &membership)
         .await

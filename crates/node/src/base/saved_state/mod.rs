@@ -36,6 +36,8 @@ const REMOVALS: &str = "cluster/remove";
 const MEMBER: &str = "cluster/member";
 /// Not empty once this node was asked to leave.
 const LEAVING: &str = "cluster/leaving";
+/// Not empty once the cluster has shrunk below the quorums of this node.
+const SHRUNK: &str = "cluster/shrunk";
 /// The partitions that need a refill, separated by commas, or [`ALL`].
 const REFILL: &str = "cluster/forgotten";
 /// Not empty if only the latest writes before a stop may be missing there.
@@ -72,6 +74,8 @@ pub(crate) struct SavedMembership {
     pub(crate) member: bool,
     /// Whether the node was asked to leave. It continues to leave after a restart.
     pub(crate) leaving: bool,
+    /// Whether a change has ever taken members away, and left too few for this node's R or W.
+    pub(crate) shrunk: bool,
 }
 
 impl SavedMembership {
@@ -221,6 +225,7 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
         })?,
         member: !text(MEMBER)?.is_empty(),
         leaving: !text(LEAVING)?.is_empty(),
+        shrunk: !text(SHRUNK)?.is_empty(),
     })
 }
 
@@ -499,6 +504,9 @@ pub(crate) async fn save(
     }
     if new.leaving && !old.leaving {
         ObjectStore::stage_meta(&mut batch, LEAVING, "yes");
+    }
+    if new.shrunk && !old.shrunk {
+        ObjectStore::stage_meta(&mut batch, SHRUNK, "yes");
     }
 
     if batch.is_empty() {

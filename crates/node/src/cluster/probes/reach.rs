@@ -13,14 +13,32 @@ use tokio::time::Instant;
 
 use crate::base::Base;
 
+/// Gossip key of a node that has seen the cluster shrink below its quorums.
+const KEY_SHRUNK: &str = "shrunk";
+
+/// Tells all nodes, also those that join later, that the cluster is not small for being new.
+pub(crate) fn announce_shrunk(gossip: &mut Gossip) -> Result<bool, dynamokv_gossip::Error> {
+    gossip.set_kv(KEY_SHRUNK, "yes")
+}
+
+fn has_shrunk(base: &Base) -> bool {
+    base.cluster.gossip().with(|gossip| {
+        gossip
+            .members()
+            .any(|state| state.value(KEY_SHRUNK).is_some())
+    })
+}
+
 /// Checks that this node reaches enough members for its default R and W, or else for the
 /// quorum `local` of some keyspace. O(members) while the former holds.
 pub(crate) fn check_quorums(base: &Base, view: &View) -> Result<(), String> {
     let needed = base.read_quorum(view).max(base.write_quorum()).get();
     let missing = missing(base, view, PeerHealth::Unreachable);
 
-    // The founder of a cluster is ready, since tools wait for that before they start the others.
-    let checked = check_count(view, &missing, needed.min(view.current.members().len()));
+    // The first members are ready, since tools wait for that before they start the others.
+    let members = view.current.members().len();
+    let is_forming = members < needed && !has_shrunk(base);
+    let checked = check_count(view, &missing, if is_forming { members } else { needed });
     if checked.is_err() && base.keyspaces.has_local() {
         return check_count(view, &missing, fewest_copies(view, ZoneQuorum::Local));
     }

@@ -98,7 +98,8 @@ kinds! {
     Quorum "quorum" NotReady after 3:
         "this node reaches too few members for its default quorums, and serves only requests with \
          a smaller R or W"
-        => "check the network between the nodes; start the members that are down"
+        => "check the network between the nodes; start the members that are down, or add nodes if \
+         too few members are left"
     DiskFailed "disk-failed" NotReady after 0:
         "an fsync failed: this node refuses writes until it is restarted, which `dynamokv serve` does automatically"
         => "check the disk (`dmesg`); if the problem lasts, restart the node"

@@ -38,6 +38,7 @@ use crate::Error;
 use crate::base::saved_state::{self, SavedMembership};
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, joiner_copies};
+use crate::cluster::probes::reach;
 use crate::cluster::settings::{self, Metadata};
 use crate::membership::absence::{self, Absences};
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
@@ -263,6 +264,7 @@ impl ChangeExecutor {
                 || gossip
                     .facts()
                     .is_some_and(|facts| facts.current.contains(me)),
+            shrunk: self.saved.shrunk || self.shrinks_below_quorums(gossip),
         });
 
         if let Some(facts) = &now.facts {
@@ -275,6 +277,18 @@ impl ChangeExecutor {
         self.save(now).await
     }
 
+    /// Returns whether the ring of gossip is smaller than the saved one, and than R or W.
+    fn shrinks_below_quorums(&self, gossip: &Gossip) -> bool {
+        let (Some(before), Some(now)) = (&self.saved.facts, gossip.facts()) else {
+            return false;
+        };
+
+        let quorums = self.base.config.quorums();
+        let copies = now.current.replicas;
+        let needed = quorums.read_of(copies).max(quorums.write_of(copies));
+        now.current.members.len() < before.current.members.len().min(needed.get())
+    }
+
     /// Makes the membership state durable, and retries while the disk is full or cannot sync. The
     /// node continues to serve meanwhile, but enters no stage.
     async fn save(&mut self, now: SavedMembership) -> Result<(), Error> {
@@ -282,6 +296,9 @@ impl ChangeExecutor {
             self.wait_for_disk(error).await?;
         }
 
+        if now.shrunk {
+            self.with_gossip(reach::announce_shrunk)?;
+        }
         if let Some(facts) = &now.facts {
             self.base.cluster.allow_ring(facts.current.number);
         }
