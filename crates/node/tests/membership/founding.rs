@@ -227,3 +227,43 @@ async fn await_readiness(nodes: &[TestNode]) {
         eventually("it is ready", async || node.client().status().await.ready).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn settings_that_differ_in_effect_are_reported_with_nodes_and_values() {
+    let mut nodes = cluster_with(3, |number, config| {
+        config.redis_listen = (number > 1).then(|| "127.0.0.1:0".to_owned());
+        if number == 3 {
+            config.read_quorum = 2;
+            config.write_quorum = 3;
+            config.require_catch_up = true;
+            config.redis_databases = vec!["0=redis".to_owned(), "1=carts".to_owned()];
+        }
+        memory()
+    })
+    .await;
+
+    let expect = async |node: &TestNode, expected: &[&str]| {
+        eventually("exactly these are reported", async || {
+            let mut problems = node.client().status().await.problems;
+            problems.retain(|problem| problem.kind == "settings-differ");
+            let mut pairs = problems.iter().zip(expected);
+            problems.len() == expected.len() && pairs.all(|(it, end)| it.what.ends_with(end))
+        })
+        .await;
+    };
+    let differences = [
+        "(redis-databases: 1=carts on n3; unset on n2)",
+        "(require-catch-up: false on n1, n2; true on n3)",
+        "(write-quorum: 3 on n3; majority on n1, n2)",
+    ];
+    for node in &nodes {
+        expect(node, &differences).await;
+    }
+    await_readiness(&nodes).await;
+
+    nodes[2].stop().await;
+    expect(&nodes[0], &[]).await;
+    nodes[2].config.write_quorum = 0;
+    nodes[2].restart().await.unwrap();
+    expect(&nodes[0], &differences[..2]).await;
+}

@@ -160,6 +160,9 @@ kinds! {
     Settings "settings" Observed after 0:
         "a setting has no effect"
         => "remove the setting from this node; the value stored in the cluster takes precedence"
+    SettingsDiffer "settings-differ" Observed after 3:
+        "a setting that must be equal on all nodes differs"
+        => "give all nodes the same value, and restart those that you change, one at a time"
     Certificate "certificate" Observed after 3:
         "the certificate of this node needs attention"
         => "replace the certificate files; the node reloads them without a restart"

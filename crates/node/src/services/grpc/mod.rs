@@ -115,6 +115,7 @@ async fn follow_health(service: Arc<Services>, health: Health) {
     let value_bytes_max = checks.config.value_bytes_max;
     tokio::join!(
         follow_readiness(checks, &health),
+        health::watch_setup(checks),
         OptionFuture::from(memory.map(|memory| memory.watch(&checks.problems, value_bytes_max))),
         file_descriptors::watch(&checks.problems)
     );

@@ -12,6 +12,7 @@ pub(crate) mod file_descriptors;
 mod keyspaces;
 pub(crate) mod losses;
 mod redis;
+mod shared_settings;
 pub(crate) mod store_probe;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,6 +90,16 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
             .gossip()
             .with(|gossip| gossip.set_kv(KEY_PROBLEMS, own));
         worker.rest(CHECK_EVERY).await;
+    }
+}
+
+/// Checks how operators have set the cluster up, for as long as the ports of this node are open.
+/// Readiness depends on none of that, so no request for the status repeats these checks.
+pub(crate) async fn watch_setup(health: &HealthChecks) {
+    loop {
+        let view = health.cluster.view();
+        shared_settings::check(health, &view);
+        tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
