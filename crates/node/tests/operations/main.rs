@@ -10,5 +10,6 @@ mod monitoring;
 mod pauses;
 #[cfg(unix)]
 mod signals;
+mod token_expiry;
 
 use dynamokv_testkit as support;

@@ -23,9 +23,27 @@ pub(super) const KEPT_S: u64 = 24 * 3_600;
 pub(crate) struct ClusterTokens {
     /// What requests are checked against.
     pub(crate) valid: Arc<Tokens>,
-    /// For each token of the catalog, the end of its validity; 0 if it is revoked.
-    ends_s: Mutex<BTreeMap<u64, u64>>,
+    /// The tokens of the catalog, by id.
+    terms: Mutex<BTreeMap<u64, Term>>,
+    /// Counts the changes of `terms`.
+    version: AtomicU64,
     ids_drawn: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Term {
+    name_hash: u64,
+    /// The end of the validity; 0 if the token is revoked.
+    end_s: u64,
+}
+
+impl Term {
+    fn of(token: &TokenRecord) -> Self {
+        Self {
+            name_hash: xxh3_64(token.identity.name().as_bytes()),
+            end_s: token.hash.map_or(0, |_| token.expires_s),
+        }
+    }
 }
 
 impl ClusterTokens {
@@ -40,12 +58,15 @@ impl ClusterTokens {
 
     /// Applies the values of entries.
     pub(super) fn apply(&self, cluster: u64, values: Vec<(u64, Option<String>)>) {
-        let mut ends_s = self.ends_s.lock();
+        let mut terms = self.terms.lock();
+        self.version
+            .fetch_add(values.len() as u64, Ordering::Relaxed);
+
         let records = values.into_iter().map(|(id, value)| {
             let record = value.and_then(|text| text.parse::<TokenRecord>().ok());
             match &record {
-                Some(record) => ends_s.insert(id, record.hash.map_or(0, |_| record.expires_s)),
-                None => ends_s.remove(&id),
+                Some(record) => terms.insert(id, Term::of(record)),
+                None => terms.remove(&id),
             };
             (id, record)
         });
@@ -54,14 +75,33 @@ impl ClusterTokens {
 
     /// Returns whether at least so many tokens are valid. O(1) while fewer are known.
     pub(crate) fn are_at_least(&self, count: usize, now_s: u64) -> bool {
-        let ends_s = self.ends_s.lock();
-        ends_s.len() >= count && ends_s.values().filter(|end_s| **end_s > now_s).count() >= count
+        let terms = self.terms.lock();
+        terms.len() >= count && terms.values().filter(|term| term.end_s > now_s).count() >= count
+    }
+
+    /// A number that changes with the tokens.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Relaxed)
+    }
+
+    /// Returns by id the end of each token that is not revoked, and that no other token of its name
+    /// outlasts. O(tokens log tokens).
+    pub(crate) fn without_successor(&self) -> BTreeMap<u64, u64> {
+        let mut latest = BTreeMap::new();
+        for (id, term) in self.terms.lock().iter().filter(|(_, term)| term.end_s > 0) {
+            let known = latest.entry(term.name_hash).or_default();
+            *known = (term.end_s, *id).max(*known);
+        }
+        latest
+            .into_values()
+            .map(|(end_s, id)| (id, end_s))
+            .collect()
     }
 
     /// Returns ascending ids, from `first` on.
     pub(super) fn ids(&self, first: u64, limit: usize) -> Vec<u64> {
-        let ends_s = self.ends_s.lock();
-        ends_s
+        let terms = self.terms.lock();
+        terms
             .range(first..)
             .map(|(id, _)| *id)
             .take(limit)

@@ -166,6 +166,10 @@ kinds! {
     Certificate "certificate" Observed after 3:
         "the certificate of this node needs attention"
         => "replace the certificate files; the node reloads them without a restart"
+    Token "token" Observed after 0:
+        "access tokens expire soon, and have no successor"
+        => "`dynamokv token list` shows them; create a token of the same name and deploy it, or \
+         revoke a token that is no longer needed"
     OpenPort "open-port" Observed after 0:
         "a port that other machines can reach is open to everyone"
         => "set `tls-cert`, or `insecure = true` if this is intended"

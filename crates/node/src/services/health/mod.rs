@@ -14,6 +14,7 @@ pub(crate) mod losses;
 mod redis;
 mod shared_settings;
 pub(crate) mod store_probe;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +30,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::store_probe::StoreProbe;
+use self::tokens::TokenExpiries;
 use crate::NodeConfig;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
@@ -96,9 +98,11 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
 /// Checks how operators have set the cluster up, for as long as the ports of this node are open.
 /// Readiness depends on none of that, so no request for the status repeats these checks.
 pub(crate) async fn watch_setup(health: &HealthChecks) {
+    let mut tokens = TokenExpiries::default();
     loop {
         let view = health.cluster.view();
         shared_settings::check(health, &view);
+        tokens.check(health);
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
