@@ -93,7 +93,7 @@ impl Bootstrap {
                 format!("it creates one when {} have answered", silent.join(", "))
             }
             Plan::ByOther(first) => format!(
-                "{first}, the first of `seeds`, creates it; this node is {}",
+                "{first}, the first of `seeds`, creates it; if that means this node, write it as {}",
                 gossip.local().profile.address
             ),
             Plan::Join | Plan::AtStart(_) => String::new(),

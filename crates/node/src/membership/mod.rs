@@ -20,6 +20,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod cancel;
 pub(crate) mod change_executor;
 mod choice;
+pub(crate) mod first_seed; // whether this node is the one that creates the cluster
 mod gains;
 pub(crate) mod gossip_events;
 pub(crate) mod keyspace_creation;

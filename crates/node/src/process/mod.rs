@@ -37,6 +37,7 @@ use crate::local::engine;
 use crate::local::memory::MemoryLimit;
 use crate::local::open_files::OpenFiles;
 use crate::local::seed::random_seed;
+use crate::membership::first_seed;
 use crate::process::parts::{Addresses, Parts};
 use crate::process::startup::Surroundings;
 use crate::services::scrape::Scrape;
@@ -138,6 +139,9 @@ impl NodeBuilder {
 
         let (guard, security) = self.config.load_security()?;
         let port = open(&Tcp, &self.config.listen).await?;
+        let address = advertised(&self.config, &port.address);
+        first_seed::respell(&mut self.config, &address, &port.address).await;
+
         let peers = self.config.peers();
         let connect = |book| Peers::secured(Arc::new(book), peers, security.clone());
         let config = self.config.clone();
@@ -216,8 +220,7 @@ impl NodeBuilder {
     ) -> Result<Node, Error> {
         let config = self.config;
         let brought = self.engine.is_some();
-        let given = config.advertise.clone();
-        let address = given.unwrap_or_else(|| reachable(port.address, gethostname::gethostname()));
+        let address = advertised(&config, &port.address);
         let around = Surroundings {
             engine,
             sync_mode: self.sync_mode,
@@ -257,6 +260,12 @@ impl NodeBuilder {
             redis: None,
         })
     }
+}
+
+/// Returns the address at which other nodes reach the listener that is `bound` to this one.
+fn advertised(config: &NodeConfig, bound: &str) -> String {
+    let given = config.advertise.clone();
+    given.unwrap_or_else(|| reachable(bound.to_owned(), gethostname::gethostname()))
 }
 
 /// Returns the address to advertise if none is configured. Other nodes cannot reach `0.0.0.0`, but

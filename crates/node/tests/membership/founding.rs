@@ -2,12 +2,14 @@
 //! from those of the cluster.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dynamokv::{Error, NodeConfig};
 
 use crate::changes::joiner;
 use crate::support::{
-    TestNode, cluster, cluster_with, config, eventually, grow, memory, reserved_address, settle,
+    TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
+    reserved_address, settle,
 };
 
 /// Returns addresses by which nodes can name each other before they run.
@@ -266,4 +268,44 @@ async fn settings_that_differ_in_effect_are_reported_with_nodes_and_values() {
     nodes[2].config.write_quorum = 0;
     nodes[2].restart().await.unwrap();
     expect(&nodes[0], &differences[..2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_seed_recognises_itself_under_another_name() {
+    let addresses = addresses::<2>();
+    let nodes = cluster_with(2, |number, config| {
+        config.listen.clone_from(&addresses[number - 1]);
+        config.bootstrap = true;
+        config.seeds = Vec::from_iter(
+            addresses
+                .iter()
+                .map(|it| it.replace("127.0.0.1", "localhost")),
+        );
+        assert_ne!(config.seeds, addresses);
+        memory()
+    })
+    .await;
+    await_readiness(&nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_founder_without_seeds_is_reported_once_it_has_other_members() {
+    let mut nodes = cluster_with(1, |_, config| {
+        config.listen = "n1:7070".to_owned();
+        memory()
+    })
+    .await;
+    let is_reported = async |node: &TestNode| {
+        let has_problem = async || node.client().has_problem("bootstrap").await;
+        holds_within(Duration::from_secs(3), has_problem).await
+    };
+    assert!(!is_reported(&nodes[0]).await);
+
+    grow(&mut nodes, 2).await;
+    assert!(is_reported(&nodes[0]).await);
+
+    nodes[0].stop().await;
+    nodes[0].config.seeds = vec![nodes[1].address().to_owned()];
+    nodes[0].restart().await.unwrap();
+    assert!(!is_reported(&nodes[0]).await);
 }

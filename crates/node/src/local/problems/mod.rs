@@ -157,6 +157,9 @@ kinds! {
         "a seed cannot be reached"
         => "correct `seeds`, or start the missing node; if it is far away, raise \
          `connect-timeout-ms`"
+    Bootstrap "bootstrap" Observed after 0:
+        "this node would create a second cluster if it lost its disk"
+        => "add other members to its `seeds`, remove `single` if it is set, and restart the node"
     Settings "settings" Observed after 0:
         "a setting has no effect"
         => "remove the setting from this node; the value stored in the cluster takes precedence"

@@ -17,6 +17,7 @@ pub(crate) mod store_probe;
 mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -103,6 +104,7 @@ pub(crate) async fn watch_setup(health: &HealthChecks) {
         let view = health.cluster.view();
         shared_settings::check(health, &view);
         tokens.check(health);
+        bootstrap(health, &view);
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
@@ -221,6 +223,19 @@ fn membership(health: &HealthChecks, view: &View) {
         Vec::new()
     };
     problems.replace(Kind::Settings, unheeded);
+}
+
+/// Checks whether this node would create a second cluster after the loss of its disk. A cluster on
+/// loopback addresses is an experiment.
+fn bootstrap(health: &HealthChecks, view: &View) {
+    let gossip = health.cluster.gossip();
+    let address = gossip.with(|gossip| gossip.local().profile.address.parse::<SocketAddr>());
+    let is_at_risk = health.bootstrap.at_start().is_some()
+        && view.current.members().len() > 1
+        && !address.is_ok_and(|address| address.ip().is_loopback());
+    health
+        .problems
+        .replace(Kind::Bootstrap, own(is_at_risk.then_some("")));
 }
 
 /// Checks why this node is in no ring of its cluster: it has not joined yet, or is leaving.
