@@ -195,6 +195,9 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     let replicas = Some(args.replicas.to_string());
     order::change_setting(&admin, "replicas".to_owned(), replicas, CHECK_RING).await?;
     let look = async |admin: &Admin| outcome::of_replicas(admin, args.replicas).await;
+    if args.confirm.wait && ordered.postponed {
+        note("warning: --wait has no effect, because the change needs more members");
+    }
     let waits = args.confirm.wait && !ordered.postponed;
     let observer = waits.then_some(&admin);
     finish(ordered, &args.connect, observer, screen, look).await

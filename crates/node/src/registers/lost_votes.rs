@@ -226,6 +226,26 @@ fn earlier_removals(registers: &Registers) -> BTreeSet<NodeId> {
     }
 }
 
+/// Reports the requested removals that together take most owners of a partition. O(partitions).
+pub(crate) async fn report_removals(registers: &Registers) -> Result<(), Error> {
+    let removed = registers.cluster.gossip().with(|gossip| gossip.removals());
+    let view = registers.cluster.view();
+    let ring = view.read_ring();
+
+    let mut lost_nodes = BTreeSet::new();
+    for owners in ring.partition_ids().map(|id| ring.owners_of(id)) {
+        let lost = owners.iter().filter(|owner| removed.contains(owner));
+        if lost.clone().count() > owners.len() / 2 {
+            lost_nodes.extend(lost);
+        }
+    }
+
+    if lost_nodes.is_empty() || !registers.keyspaces.serves_linearizable() {
+        return Ok(());
+    }
+    report(registers, lost_nodes).await
+}
+
 /// Reports that writes may have been lost with these nodes.
 pub(super) async fn report(registers: &Registers, nodes: BTreeSet<NodeId>) -> Result<(), Error> {
     if registers.metadata.catalog.is_on() {

@@ -11,11 +11,14 @@ use dynamokv::rpc::pb::{
 use tonic::Code;
 
 use crate::support::{
-    Client, TestNode, bodies, cluster, config, eventually, on_all_replicas, read_as,
-    setting_changes, settle,
+    Client, TestNode, bodies, cluster, cluster_with, config, eventually, memory, on_all_replicas,
+    read_as, set_keyspace, setting_changes, settle,
 };
 
-async fn preview(client: &Client, request: PreviewChangeRequest) -> PreviewChangeResponse {
+pub(crate) async fn preview(
+    client: &Client,
+    request: PreviewChangeRequest,
+) -> PreviewChangeResponse {
     let answer = client.admin().preview_change(request).await;
     answer.unwrap().into_inner()
 }
@@ -511,4 +514,37 @@ async fn a_join_a_leave_and_a_removal_are_one_change() {
     on_all_replicas(&client, 200).await;
     let ring = client.ring(None).await;
     assert!(!held(&ring).contains_key(&dead), "{ring:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn fewer_copies_than_a_keyspace_needs_are_refused_as_the_preview_says() {
+    let nodes = cluster(3).await;
+    set_keyspace(&nodes, "careful", "write-quorum=3").await;
+    set_keyspace(&nodes, "usual", "read-quorum=2").await;
+    let client = nodes[0].client();
+
+    let request = PreviewChangeRequest {
+        replicas: Some(2),
+        ..PreviewChangeRequest::default()
+    };
+    let warnings = preview(&client, request).await.warnings.concat();
+    assert!(warnings.ends_with("update` for careful"), "{warnings}");
+    let refused = order_replicas(&client, 2).await.unwrap_err();
+    assert!(refused.message().contains("careful"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_preview_of_a_join_warns_of_a_single_copy() {
+    let nodes = cluster_with(1, |_, config| {
+        config.replicas = 1;
+        memory()
+    })
+    .await;
+
+    let request = PreviewChangeRequest {
+        joining: vec![PlannedNode::default()],
+        ..PreviewChangeRequest::default()
+    };
+    let warnings = preview(&nodes[0].client(), request).await.warnings.concat();
+    assert!(warnings.contains("set-replicas 3"), "{warnings}");
 }

@@ -4,14 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::rpc::pb::SetPlaceRequest;
+use dynamokv::rpc::pb::{PreviewChangeRequest, SetPlaceRequest};
 use dynamokv::storage::{Family, FaultEngine};
 use dynamokv::{Error, Rejoin, Restore};
 use tonic::Code;
 
+use crate::changes::preview;
 use crate::support::{
     TestNode, bodies, cluster, config, eventually, is_recovering, memory, now_ms, on_all_replicas,
-    settle,
+    set_keyspace, settle,
 };
 
 /// All members stop, and all but the last restart.
@@ -94,6 +95,34 @@ async fn a_removal_without_a_majority_needs_an_explicit_order() {
     client.try_remove(&dead[1], true).await.unwrap();
     nodes.truncate(1);
     settle(&nodes, 1).await;
+    assert!(!client.has_problem("linearizable-loss").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forced_removal_names_earlier_ones_and_reports_the_lost_majority() {
+    let mut nodes = cluster(3).await;
+    set_keyspace(&nodes, "exact", "linearizable").await;
+    let dead = [nodes[1].id(), nodes[2].id()];
+    let client = nodes[0].client();
+    nodes[1].kill().await;
+    nodes[2].kill().await;
+    client.try_remove(&dead[0], true).await.unwrap();
+    assert!(!client.has_problem("linearizable-loss").await);
+
+    let request = PreviewChangeRequest {
+        removing: vec![dead[1].clone()],
+        ..PreviewChangeRequest::default()
+    };
+    let warnings = preview(&client, request).await.warnings.concat();
+    assert!(
+        warnings.contains("removal of n2 is not finished"),
+        "{warnings}"
+    );
+
+    client.try_remove(&dead[1], true).await.unwrap();
+    nodes.truncate(1);
+    settle(&nodes, 1).await;
+    assert!(client.has_problem("linearizable-loss").await);
 }
 
 #[tokio::test(start_paused = true)]

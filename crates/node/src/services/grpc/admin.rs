@@ -373,6 +373,12 @@ impl AdminService for Services {
             AdminError::Precondition(self.core.cluster.with_names(&advice::on_refusal(&error)))
         })?;
 
+        // The report needs the present ring, which the removal may replace during any wait.
+        if request.without_majority {
+            let reported = registers::lost_votes::report_removals(&self.core.registers).await;
+            reported.map_err(|error| AdminError::Failed(error.to_string()))?;
+        }
+
         // The request is saved before the answer, so that a restart continues with it.
         let saved = saved_state::save_removals(&self.core.store, &asked).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;

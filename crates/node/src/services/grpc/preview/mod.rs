@@ -1,5 +1,7 @@
 //! Predicts the effect of a membership change before it is made.
 
+mod warn;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::ops::ControlFlow;
@@ -13,7 +15,6 @@ use dynamokv_storage::ObjectStore;
 use super::admin_fields::{node_id, weight, zone};
 use super::admin_format::{count, names};
 use super::survival;
-use crate::local::config::Quorums;
 use crate::membership::cancel::{self, Scope};
 use crate::requests::data_path::DataPath;
 
@@ -42,26 +43,34 @@ pub(super) fn preview(
 
     let quorums = core.config.quorums();
     let write_quorum = quorums.write_of(target.replicas).get();
-    let mut warnings = Vec::from_iter(too_few(&target, write_quorum));
+    let mut warnings = Vec::from_iter(warn::too_few(&target, write_quorum));
     warnings.extend(survival::report(core, &next).warnings);
     let allows_absence =
         core.metadata.allows_absent_members() && target.replicas == before.replicas;
     if !gives_up_join {
-        warnings.extend(down(&before, &target, &live, allows_absence));
+        warnings.extend(warn::down(&before, &target, &live, allows_absence));
     }
-    warnings.extend(postponed(&target, request));
+    warnings.extend(warn::postponed(&target, request));
     if target.replicas != before.replicas {
-        warnings.extend(other_copies(&target, quorums));
+        warnings.extend(warn::other_copies(&target, quorums));
+        warnings.extend(warn::larger_quorums(
+            &core.keyspaces.table(),
+            target.replicas,
+        ));
     }
+    warnings.extend(warn::single_copy(&before, &target));
 
     let going = removed_by(request)?;
     if !going.is_empty() && !gives_up_join {
         let removed = &removals | &going;
-        warnings.extend(minority(&facts.current, &removed));
+        warnings.extend(warn::minority(&facts.current, &removed));
 
         let ring = view.read_ring();
         let acknowledged = core.smallest_write_quorum(ring).get();
-        warnings.extend(data_loss(ring, &removed, acknowledged, &density));
+        warnings.extend(warn::data_loss(ring, &removed, acknowledged, &density));
+        if !request.removing.is_empty() {
+            warnings.extend(warn::earlier_removals(&(&removals - &going)));
+        }
     }
 
     for warning in &mut warnings {
@@ -288,76 +297,6 @@ fn placed(member: Member, node: &pb::PlannedNode) -> Result<Member, AdminError> 
     Ok(member.with_weight(asked).with_zone(stands))
 }
 
-/// Warns if there would be fewer members than W or N.
-fn too_few(target: &RingMembers, write_quorum: usize) -> Option<String> {
-    let members = target.members.len();
-    let wanted = target.replicas;
-    if members < write_quorum {
-        return Some(format!(
-            "{members} members cannot accept a write: W is {write_quorum}"
-        ));
-    }
-    (members < wanted).then(|| format!("{members} members cannot keep {wanted} copies of each key"))
-}
-
-/// Warns of the members that stay, and are down.
-fn down(
-    before: &RingMembers,
-    target: &RingMembers,
-    live: &BTreeSet<NodeId>,
-    allows_absence: bool,
-) -> Vec<String> {
-    let warning = |id| match allows_absence {
-        true => format!("{id} is down: the change waits for it only where a majority needs it"),
-        false => format!("{id} is down and would block the change"),
-    };
-
-    let staying = before.ids().filter(|id| target.contains(*id));
-    staying
-        .filter(|id| !live.contains(id))
-        .map(warning)
-        .collect()
-}
-
-/// Warns of what R and W mean for another number of copies.
-fn other_copies(target: &RingMembers, quorums: Quorums) -> Vec<String> {
-    let copies = target.replicas;
-    let members = target.members.len();
-    let read = quorums.read_of(copies).get();
-    let write = quorums.write_of(copies).get();
-
-    // Quorums that fit into each zone, and overlap there, are chosen for local speed.
-    let zones: BTreeSet<&Zone> = target.members.iter().map(|member| &member.zone).collect();
-    let are_local =
-        read.max(write) * zones.len() <= copies && (read + write - 1) * zones.len() >= copies;
-
-    let mut warnings = Vec::new();
-    if read + write <= copies && !are_local {
-        warnings.push(format!(
-            "R is {read} and W is {write}: with {copies} copies, reads may miss acknowledged writes; \
-             remove `read-quorum` and `write-quorum` from the settings of all nodes"
-        ));
-    }
-    if members == write {
-        warnings.push(format!(
-            "W is {write}, and there are {members} members: nothing can be written while one is down"
-        ));
-    }
-    warnings
-}
-
-/// Warns if more copies are requested than there will be members.
-fn postponed(target: &RingMembers, request: &pb::PreviewChangeRequest) -> Option<String> {
-    let asked = request
-        .replicas
-        .filter(|asked| *asked as usize > target.replicas)?;
-    let members = target.members.len();
-    Some(format!(
-        "{asked} copies need {asked} members (now: {members}); until then, N stays {}",
-        target.replicas
-    ))
-}
-
 /// Returns the nodes that a request removes or replaces.
 fn removed_by(request: &pb::PreviewChangeRequest) -> Result<BTreeSet<NodeId>, AdminError> {
     let replaced = request.joining.iter().map(|node| &node.replaces);
@@ -366,66 +305,6 @@ fn removed_by(request: &pb::PreviewChangeRequest) -> Result<BTreeSet<NodeId>, Ad
         .filter(|id| !id.is_empty())
         .map(|id| node_id("removing", id))
         .collect()
-}
-
-/// Warns if the removals leave no majority of the members.
-fn minority(current: &RingMembers, removed: &BTreeSet<NodeId>) -> Option<String> {
-    if current.keeps_majority_without(removed) {
-        return None;
-    }
-
-    let remaining = current.ids().filter(|id| !removed.contains(id)).count();
-    Some(format!(
-        "only {remaining} of {} members would remain, and more than half must: `dynamokv \
-         remove --without-majority` removes them all the same, and data that only they had \
-         is lost",
-        current.members.len()
-    ))
-}
-
-/// Warns of the data that has all of its copies on the removed nodes, or as many as a write may
-/// have had when it was `acknowledged`.
-fn data_loss(
-    ring: &dyn Placement,
-    removed: &BTreeSet<NodeId>,
-    acknowledged: usize,
-    density: &Density,
-) -> Vec<String> {
-    let mut without_copy = 0;
-    let mut without_quorum = 0;
-    for id in ring.partition_ids() {
-        let owners = ring.owners_of(id);
-        let gone = owners
-            .iter()
-            .filter(|owner| removed.contains(owner))
-            .count();
-        if gone == owners.len() {
-            without_copy += 1;
-        } else if gone >= acknowledged.min(owners.len() / 2 + 1) {
-            without_quorum += 1;
-        }
-    }
-
-    let partitions = ring.partitions();
-    let amount = |count| {
-        let keys = density.keys(count, partitions);
-        let mib = density.bytes(count, partitions) as f64 / f64::from(1 << 20);
-        format!("{count} of {partitions} partitions (about {keys} keys, {mib:.1} MiB)")
-    };
-
-    let mut warnings = Vec::new();
-    if without_copy > 0 {
-        let amount = amount(without_copy);
-        warnings.push(format!("{amount} have no other copy: their data is lost"));
-    }
-    if without_quorum > 0 {
-        let amount = amount(without_quorum);
-        warnings.push(format!(
-            "{amount} keep a copy, but lose a write quorum of replicas: their latest writes may \
-             be lost"
-        ));
-    }
-    warnings
 }
 
 fn answer(
