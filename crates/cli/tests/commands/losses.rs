@@ -9,7 +9,7 @@ use dynamokv::{EngineKind, Error, NodeConfig, Standalone};
 use tempfile::TempDir;
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, cluster_with, config, eventually, http, memory};
+use crate::support::{TestNode, cluster_with, config, eventually, http, memory, settle};
 
 /// Begins each value that is going to be damaged.
 const DOOMED: &str = "DOOMED";
@@ -271,6 +271,35 @@ async fn a_lost_register_is_not_taken_for_an_absent_one() {
     single.has_no_problem().await;
     single.expect("get -k exact a", 0, &["new"]).await;
     single.expect("get -k exact b", 3, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_waits_until_no_lost_key_would_move() {
+    let mut single = Patient::single().await;
+    single.create_exact().await;
+    single.expect("put a DOOMED", 0, &[]).await;
+    single.expect("put -k exact b DOOMED", 0, &[]).await;
+    single.stop_and(damage).await;
+    single.start().await.unwrap();
+    single.until("get -k exact probe", 0).await;
+
+    // With this weight, the new node gains all partitions.
+    let mut joiner = config("n2");
+    joiner.seeds = vec![single.node.address().to_owned()];
+    joiner.weight = 1_000_000.try_into().unwrap();
+    let joiner = TestNode::start(joiner).await;
+    eventually("the join tells why it waits", async || {
+        let warnings = joiner.client().status().await.warnings;
+        warnings.concat().contains("has lost keys")
+    })
+    .await;
+    single.is_lost("get a").await;
+
+    single.expect("delete a", 0, &[]).await;
+    single.expect("put -k exact b new", 0, &[]).await;
+    settle(std::slice::from_ref(&joiner), 2).await;
+    single.expect("get a", 3, &[]).await;
+    single.expect("get -k exact b", 0, &["new"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,8 +14,8 @@ use dynamokv_handoff::{Entry, Page};
 use dynamokv_ring::{NodeId, PartitionId, Placement, Token};
 use dynamokv_storage::ObjectKey;
 
-use crate::base::Base;
 use crate::base::hints::Hints;
+use crate::base::{Base, lost};
 use crate::repair::recipients::offer;
 
 /// What a page should contain.
@@ -84,7 +84,7 @@ pub(crate) fn read(
 /// Reads a page for a node that gains the partitions, without the objects that it has already.
 ///
 /// # Errors
-/// As for [`read_small_objects`].
+/// As for [`read_small_objects`] and [`refuse_lost_keys`].
 pub(crate) async fn read_for(
     base: &Base,
     hints: &Hints,
@@ -92,16 +92,44 @@ pub(crate) async fn read_for(
     view: &View,
     wanted: Wanted<'_>,
 ) -> Result<Page, ReplicaError> {
-    let mut partitions = wanted.partitions.iter();
-    let may_have_some = partitions.any(|id| has_other_source(view, new_owner, *id));
+    let partitions = wanted.partitions;
+    let may_have_some = partitions
+        .iter()
+        .any(|id| has_other_source(view, new_owner, *id));
     let mut page =
         read_small_objects(base, hints, new_owner, view.current.as_ref(), wanted).await?;
+    // The read itself may have found the damage.
+    refuse_lost_keys(base, view, partitions)?;
 
     if may_have_some && !page.entries.is_empty() && !base.cluster.is_avoided(new_owner) {
         let held = offer::held_by(base, new_owner, &page.entries).await;
         page.entries = offer::lacking(&page.entries, &held);
     }
     Ok(page)
+}
+
+/// Fails while these partitions have a [lost] key. No page can carry one, so the new owner would
+/// answer that the key does not exist. O(losses).
+fn refuse_lost_keys(
+    base: &Base,
+    view: &View,
+    partitions: &[PartitionId],
+) -> Result<(), ReplicaError> {
+    let would_move = |key: &ObjectKey| {
+        partitions.contains(&view.current.partition_of(key.token()))
+            && !base.keyspaces.has_ended(key.keyspace())
+    };
+
+    if lost::has_only_copies(view)
+        && base
+            .store
+            .lost_records()
+            .iter()
+            .any(|it| would_move(&it.key))
+    {
+        return Err(ReplicaError::Failed(HAS_LOST_KEYS.to_owned()));
+    }
+    Ok(())
 }
 
 /// Returns whether a new owner is likely to have a partition from elsewhere. In a plain join it is
@@ -179,3 +207,5 @@ pub(crate) fn further(ring: &dyn Placement, partitions: &[PartitionId], end: Tok
 
 const ON_ITS_WAY: &str =
     "an object that is too large for a page is sent separately, and has not arrived yet";
+const HAS_LOST_KEYS: &str = "the only replica has lost keys, which cannot move; restore, write or \
+    delete them, or run `dynamokv cancel`";
