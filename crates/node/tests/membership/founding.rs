@@ -206,6 +206,7 @@ async fn too_few_members_are_ready_only_while_the_cluster_is_new() {
         leaver.client().leave().await;
         leaver.ended().await;
         leaver.stop().await;
+        settle(&nodes, members).await;
         let said = problem(&nodes[0], "quorum").await;
         assert!(said.contains(&format!("of {members} members")), "{said}");
     }

@@ -264,7 +264,7 @@ impl ChangeExecutor {
                 || gossip
                     .facts()
                     .is_some_and(|facts| facts.current.contains(me)),
-            shrunk: self.saved.shrunk || self.shrinks_below_quorums(gossip),
+            shrunk: self.saved.shrunk,
         });
 
         if let Some(facts) = &now.facts {
@@ -277,9 +277,9 @@ impl ChangeExecutor {
         self.save(now).await
     }
 
-    /// Returns whether the ring of gossip is smaller than the saved one, and than R or W.
-    fn shrinks_below_quorums(&self, gossip: &Gossip) -> bool {
-        let (Some(before), Some(now)) = (&self.saved.facts, gossip.facts()) else {
+    /// Returns whether the ring of `now` is smaller than the saved one, and than R or W.
+    fn shrinks_below_quorums(&self, now: &SavedMembership) -> bool {
+        let (Some(before), Some(now)) = (&self.saved.facts, &now.facts) else {
             return false;
         };
 
@@ -291,7 +291,8 @@ impl ChangeExecutor {
 
     /// Makes the membership state durable, and retries while the disk is full or cannot sync. The
     /// node continues to serve meanwhile, but enters no stage.
-    async fn save(&mut self, now: SavedMembership) -> Result<(), Error> {
+    async fn save(&mut self, mut now: SavedMembership) -> Result<(), Error> {
+        now.shrunk |= self.shrinks_below_quorums(&now);
         while let Err(error) = saved_state::save(&self.base.store, &self.saved, &now).await {
             self.wait_for_disk(error).await?;
         }
