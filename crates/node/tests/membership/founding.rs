@@ -2,11 +2,14 @@
 //! from those of the cluster.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dynamokv::{Error, NodeConfig};
 
+use crate::changes::joiner;
 use crate::support::{
-    TestNode, cluster, config, eventually, grow, memory, reserved_address, settle,
+    TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
+    reserved_address, settle,
 };
 
 /// Returns addresses by which nodes can name each other before they run.
@@ -184,4 +187,126 @@ async fn quorums_follow_the_cluster_and_settings_without_effect_are_reported() {
         .map(|problem| problem.subject)
         .collect();
     assert_eq!(said, ["partitions", "replicas", "write-quorum"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_few_members_are_ready_only_while_the_cluster_is_new() {
+    let mut nodes = cluster_with(2, |_, config| {
+        config.replicas = 5;
+        memory()
+    })
+    .await;
+    nodes[0].stop().await;
+    nodes[0].restart().await.unwrap();
+    await_readiness(&nodes).await;
+
+    grow(&mut nodes, 3).await;
+    for members in [2, 1] {
+        let mut leaver = nodes.pop().unwrap();
+        leaver.client().leave().await;
+        leaver.ended().await;
+        leaver.stop().await;
+        settle(&nodes, members).await;
+        let said = problem(&nodes[0], "quorum").await;
+        assert!(said.contains(&format!("of {members} members")), "{said}");
+    }
+
+    nodes[0].stop().await;
+    nodes[0].restart().await.unwrap();
+    assert!(!nodes[0].client().status().await.ready);
+    problem(&nodes[0], "quorum").await;
+
+    // A new member has not seen the cluster shrink.
+    nodes.push(TestNode::start(joiner("n4", &nodes)).await);
+    eventually("it joins", async || nodes[1].sees_members(2)).await;
+    problem(&nodes[1], "quorum").await;
+
+    grow(&mut nodes, 3).await;
+    await_readiness(&nodes).await;
+}
+
+async fn await_readiness(nodes: &[TestNode]) {
+    for node in nodes {
+        eventually("it is ready", async || node.client().status().await.ready).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn settings_that_differ_in_effect_are_reported_with_nodes_and_values() {
+    let mut nodes = cluster_with(3, |number, config| {
+        config.redis_listen = (number > 1).then(|| "127.0.0.1:0".to_owned());
+        if number == 3 {
+            config.read_quorum = 2;
+            config.write_quorum = 3;
+            config.require_catch_up = true;
+            config.redis_databases = vec!["0=redis".to_owned(), "1=carts".to_owned()];
+        }
+        memory()
+    })
+    .await;
+
+    let expect = async |node: &TestNode, expected: &[&str]| {
+        eventually("exactly these are reported", async || {
+            let mut problems = node.client().status().await.problems;
+            problems.retain(|problem| problem.kind == "settings-differ");
+            let mut pairs = problems.iter().zip(expected);
+            problems.len() == expected.len() && pairs.all(|(it, end)| it.what.ends_with(end))
+        })
+        .await;
+    };
+    let differences = [
+        "(redis-databases: 1=carts on n3; unset on n2)",
+        "(require-catch-up: false on n1, n2; true on n3)",
+        "(write-quorum: 3 on n3; majority on n1, n2)",
+    ];
+    for node in &nodes {
+        expect(node, &differences).await;
+    }
+    await_readiness(&nodes).await;
+
+    nodes[2].stop().await;
+    expect(&nodes[0], &[]).await;
+    nodes[2].config.write_quorum = 0;
+    nodes[2].restart().await.unwrap();
+    expect(&nodes[0], &differences[..2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_seed_recognises_itself_under_another_name() {
+    let addresses = addresses::<2>();
+    let nodes = cluster_with(2, |number, config| {
+        config.listen.clone_from(&addresses[number - 1]);
+        config.bootstrap = true;
+        config.seeds = Vec::from_iter(
+            addresses
+                .iter()
+                .map(|it| it.replace("127.0.0.1", "localhost")),
+        );
+        assert_ne!(config.seeds, addresses);
+        memory()
+    })
+    .await;
+    await_readiness(&nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_founder_without_seeds_is_reported_once_it_has_other_members() {
+    let mut nodes = cluster_with(1, |_, config| {
+        config.listen = "n1:7070".to_owned();
+        memory()
+    })
+    .await;
+    let is_reported = async |node: &TestNode| {
+        let has_problem = async || node.client().has_problem("bootstrap").await;
+        holds_within(Duration::from_secs(3), has_problem).await
+    };
+    assert!(!is_reported(&nodes[0]).await);
+
+    grow(&mut nodes, 2).await;
+    assert!(is_reported(&nodes[0]).await);
+
+    nodes[0].stop().await;
+    nodes[0].config.seeds = vec![nodes[1].address().to_owned()];
+    nodes[0].restart().await.unwrap();
+    assert!(!is_reported(&nodes[0]).await);
 }

@@ -98,7 +98,8 @@ kinds! {
     Quorum "quorum" NotReady after 3:
         "this node reaches too few members for its default quorums, and serves only requests with \
          a smaller R or W"
-        => "check the network between the nodes; start the members that are down"
+        => "check the network between the nodes; start the members that are down, or add nodes if \
+         too few members are left"
     DiskFailed "disk-failed" NotReady after 0:
         "an fsync failed: this node refuses writes until it is restarted, which `dynamokv serve` does automatically"
         => "check the disk (`dmesg`); if the problem lasts, restart the node"
@@ -160,12 +161,22 @@ kinds! {
         "a seed cannot be reached"
         => "correct `seeds`, or start the missing node; if it is far away, raise \
          `connect-timeout-ms`"
+    Bootstrap "bootstrap" Observed after 0:
+        "this node would create a second cluster if it lost its disk"
+        => "add other members to its `seeds`, remove `single` if it is set, and restart the node"
     Settings "settings" Observed after 0:
         "a setting has no effect"
         => "remove the setting from this node; the value stored in the cluster takes precedence"
+    SettingsDiffer "settings-differ" Observed after 3:
+        "a setting that must be equal on all nodes differs"
+        => "give all nodes the same value, and restart those that you change, one at a time"
     Certificate "certificate" Observed after 3:
         "the certificate of this node needs attention"
         => "replace the certificate files; the node reloads them without a restart"
+    Token "token" Observed after 0:
+        "access tokens expire soon, and have no successor"
+        => "`dynamokv token list` shows them; create a token of the same name and deploy it, or \
+         revoke a token that is no longer needed"
     OpenPort "open-port" Observed after 0:
         "a port that other machines can reach is open to everyone"
         => "set `tls-cert`, or `insecure = true` if this is intended"

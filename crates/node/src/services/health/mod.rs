@@ -12,9 +12,12 @@ pub(crate) mod file_descriptors;
 mod keyspaces;
 pub(crate) mod losses;
 mod redis;
+mod shared_settings;
 pub(crate) mod store_probe;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,6 +31,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::store_probe::StoreProbe;
+use self::tokens::TokenExpiries;
 use crate::NodeConfig;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
@@ -89,6 +93,19 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
             .gossip()
             .with(|gossip| gossip.set_kv(KEY_PROBLEMS, own));
         worker.rest(CHECK_EVERY).await;
+    }
+}
+
+/// Checks how operators have set the cluster up, for as long as the ports of this node are open.
+/// Readiness depends on none of that, so no request for the status repeats these checks.
+pub(crate) async fn watch_setup(health: &HealthChecks) {
+    let mut tokens = TokenExpiries::default();
+    loop {
+        let view = health.cluster.view();
+        shared_settings::check(health, &view);
+        tokens.check(health);
+        bootstrap(health, &view);
+        tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
@@ -206,6 +223,19 @@ fn membership(health: &HealthChecks, view: &View) {
         Vec::new()
     };
     problems.replace(Kind::Settings, unheeded);
+}
+
+/// Checks whether this node would create a second cluster after the loss of its disk. A cluster on
+/// loopback addresses is an experiment.
+fn bootstrap(health: &HealthChecks, view: &View) {
+    let gossip = health.cluster.gossip();
+    let address = gossip.with(|gossip| gossip.local().profile.address.parse::<SocketAddr>());
+    let is_at_risk = health.bootstrap.at_start().is_some()
+        && view.current.members().len() > 1
+        && !address.is_ok_and(|address| address.ip().is_loopback());
+    health
+        .problems
+        .replace(Kind::Bootstrap, own(is_at_risk.then_some("")));
 }
 
 /// Checks why this node is in no ring of its cluster: it has not joined yet, or is leaving.
