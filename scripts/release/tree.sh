@@ -21,4 +21,4 @@ completions zsh zsh/site-functions/_dynamokv
 put -t "$tree/lib/systemd/system" "$root"/deploy/systemd/*.{service,timer}
 put "$root/deploy/systemd/dynamokv.sysusers" "$tree/lib/sysusers.d/dynamokv.conf"
 put -t "$doc/examples" "$root"/deploy/systemd/{dynamokv.toml,single.env}
-put -t "$doc" "$root"/LICENSE-*
+put -t "$doc" "$root"/LICENSE-* "$root/deploy/nginx/nginx.conf"
