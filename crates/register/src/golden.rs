@@ -86,7 +86,9 @@ fn the_fields_in_functions_are_stable() {
     check_fields::<Recover>(
         "0a 040a020801 = restore: { old: { version: 1
          10 01         = keeps_deletes: true
-         18 01         = keeps_leases: true",
+         18 01         = keeps_leases: true
+         20 01         = is_copy: true
+         28 01         = is_continued: true",
     );
 
     check_fields::<Touch>("08 8080808010 = ttl_ms: 4294967296");

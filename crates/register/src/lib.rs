@@ -10,6 +10,7 @@ pub mod functions;
 mod golden;
 mod lease;
 mod message;
+mod origin;
 mod owners;
 mod receipts;
 mod round;

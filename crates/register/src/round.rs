@@ -22,6 +22,7 @@ use prost::DecodeError;
 use crate::content::Content;
 use crate::functions::{Call, Effect, Functions, Ttl};
 use crate::lease::{Lease, LeaseState};
+use crate::origin::Origin;
 use crate::receipts::{Receipts, UNDATED};
 use crate::{Command, Decision, Now, Outcome, Register, Verdict, Watch, Write};
 
@@ -86,7 +87,7 @@ impl Round {
             // `recent` recognizes the writes from before the first receipt, so it stays for as long
             // as their receipts would.
             if receipts.has_outlasted_repeats(&now) {
-                register.recent.clear();
+                register.recent.retain(Origin::is_entry);
             }
         }
 
@@ -275,21 +276,40 @@ impl Round {
                 ttl,
                 answer,
             },
-            Effect::Restore(old, answer) => Update {
-                value: Some(NewValue {
-                    body: old.body,
-                    content_type: old.content_type,
-                    time_ms: match old.time_ms {
-                        0 => self.now.ms,
-                        time_ms => time_ms,
-                    },
-                }),
-                version: self.next_version.max(old.version.saturating_add(1)),
-                ttl: old.expires_ms.map_or(Ttl::Never, Ttl::Until),
-                answer,
-            },
+            Effect::Restore(old, answer) => return self.restore(old, answer),
+            Effect::Copy(old, answer) => return self.copy(old, answer),
         };
         self.write(update)
+    }
+
+    fn restore(&mut self, old: Register, answer: Bytes) -> Outcome {
+        self.write(Update {
+            value: Some(NewValue {
+                body: old.body,
+                content_type: old.content_type,
+                time_ms: match old.time_ms {
+                    0 => self.now.ms,
+                    time_ms => time_ms,
+                },
+            }),
+            version: self.next_version.max(old.version.saturating_add(1)),
+            ttl: old.expires_ms.map_or(Ttl::Never, Ttl::Until),
+            answer,
+        })
+    }
+
+    fn copy(&mut self, old: Register, answer: Bytes) -> Outcome {
+        let source_version = old.version;
+        let outcome = self.restore(old, answer);
+
+        if outcome.verdict() == Verdict::Applied {
+            let origin = Origin {
+                source_version,
+                copy_version: outcome.version,
+            };
+            origin.save(&mut self.content.register);
+        }
+        outcome
     }
 
     /// Gives the register a new version, unless that has a ttl and the time is not known.

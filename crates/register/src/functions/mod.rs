@@ -89,6 +89,9 @@ pub enum Effect {
     /// The key gets the value, media type and times of a register, and a version above its own. The
     /// bytes are for the caller.
     Restore(Register, Bytes),
+    /// As [`Restore`](Self::Restore), and the key remembers the version of that register.
+    #[doc(hidden)]
+    Copy(Register, Bytes),
 }
 
 /// When a value expires.

@@ -3,6 +3,7 @@ use prost::Message;
 
 use super::{Effect, Function, Restore};
 use crate::Register;
+use crate::origin::Origin;
 
 /// As [`Restore`], for a key that clients may be using. It never shortens the expiry of a value,
 /// since a client may hold a lock until then.
@@ -18,17 +19,23 @@ pub struct Recover {
     /// Whether a value that has an expiry stays.
     #[prost(bool, tag = "3")]
     pub keeps_leases: bool,
+    /// Whether the value is a copy, and no new write. It replaces the copy of an earlier version,
+    /// unless a client has changed that. Earlier releases ignore this field and the next.
+    #[doc(hidden)]
+    #[prost(bool, tag = "4")]
+    pub is_copy: bool,
+    /// Whether a key stays deleted if it has had a copy of this version.
+    #[doc(hidden)]
+    #[prost(bool, tag = "5")]
+    pub is_continued: bool,
 }
 
 impl Recover {
     /// The answer if the key keeps another value, or a delete. The others are those of [`Restore`].
     pub const KEPT: Bytes = Bytes::from_static(b"kept");
-}
 
-impl Function for Recover {
-    const NAME: &'static str = "recover";
-
-    fn apply(&self, found: &Register) -> Effect {
+    /// Decides without regard to earlier copies.
+    fn recover(&self, found: &Register) -> Effect {
         let old = &self.restore.old;
         if found.body.is_none() {
             if self.keeps_deletes && found.version > old.version {
@@ -51,5 +58,38 @@ impl Function for Recover {
         let both = old.expires_ms.zip(found.expires_ms);
         lasting.old.expires_ms = both.map(|(old_ms, found_ms)| old_ms.max(found_ms));
         lasting.apply(found)
+    }
+}
+
+impl Function for Recover {
+    const NAME: &'static str = "recover";
+
+    fn apply(&self, found: &Register) -> Effect {
+        if !self.is_copy {
+            return self.recover(found);
+        }
+
+        let old = &self.restore.old;
+        let effect = match Origin::of(found) {
+            Some(origin)
+                if origin.copy_version == found.version && origin.source_version < old.version =>
+            {
+                let answer = found.body.as_ref().map(|_| Restore::REPLACED);
+                Effect::Restore(old.clone(), answer.unwrap_or_default())
+            }
+            Some(origin)
+                if self.is_continued
+                    && found.body.is_none()
+                    && origin.source_version == old.version =>
+            {
+                Effect::Answer(Self::KEPT)
+            }
+            _ => self.recover(found),
+        };
+
+        match effect {
+            Effect::Restore(old, answer) => Effect::Copy(old, answer),
+            other => other,
+        }
     }
 }

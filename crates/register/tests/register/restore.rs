@@ -1,7 +1,7 @@
 //! A restored value goes on above its old version, and keeps its times.
 
 use bytes::Bytes;
-use dynamokv_register::functions::{Effect, Function, Recover, Restore};
+use dynamokv_register::functions::{Call, Effect, Function, Put, Recover, Restore};
 use dynamokv_register::{Command, Now, Register, Round, Watch};
 
 const BALLOT: u64 = 100;
@@ -17,13 +17,20 @@ fn value(body: &'static str, version: u64) -> Register {
 }
 
 fn restore(found: Register, old: Register, keeps_present: bool) -> (Bytes, Register) {
-    let mut now = Now::default();
     let mut function = Restore::default();
-    now.ms = 1_000;
-    now.bounds_ms = Some((990, 1_010));
     function.old = old;
     function.keeps_present = keeps_present;
-    let mut command = Command::new(function.call());
+    run(found, function.call(), 1_000)
+}
+
+fn run(found: Register, call: Call, now_ms: u64) -> (Bytes, Register) {
+    let mut now = Now::default();
+    now.ms = now_ms;
+    now.bounds_ms = Some((now_ms - 10, now_ms + 10));
+    now.confirmed_ms = Some(now_ms - 10);
+
+    let mut command = Command::new(call);
+    command.first_ms = now_ms;
     command.slot = Some(found.version);
     let mut round = Round::new(found, BALLOT, true, now, &mut Watch::default()).unwrap();
     (round.apply(&command, None).answer, round.finish())
@@ -104,5 +111,50 @@ fn a_recovery_keeps_only_later_deletes_and_only_if_asked() {
             is_kept,
             "{version}"
         );
+    }
+}
+
+/// A time at which the receipts of the first rounds are forgotten.
+const LATER_MS: u64 = 1 << 40;
+
+fn copy(body: &'static str, version: u64, is_continued: bool) -> Call {
+    let mut function = Recover::default();
+    function.restore.old = value(body, version);
+    function.restore.old.expires_ms = None;
+    function.restore.keeps_present = true;
+    function.is_copy = true;
+    function.is_continued = is_continued;
+    function.call()
+}
+
+#[test]
+fn a_copy_replaces_only_the_unchanged_copy_of_an_earlier_version() {
+    let (_, copied) = run(Register::default(), copy("ada", 5, false), 1_000);
+    let (_, written) = restore(copied.clone(), value("eve", 0), false);
+
+    for (found, version, now_ms, expected) in [
+        (&copied, 6, LATER_MS, "bob"),
+        (&copied, 4, LATER_MS, "ada"),
+        (&written, 5_000, 1_000, "eve"),
+    ] {
+        let (_, after) = run(found.clone(), copy("bob", version, false), now_ms);
+        assert_eq!(after.value(), Some(expected.into()), "{version}");
+    }
+}
+
+#[test]
+fn a_continued_copy_keeps_only_the_deletes_of_what_it_has_copied() {
+    let (_, copied) = run(Register::default(), copy("ada", 5, false), 1_000);
+
+    for (before, is_continued, is_back) in [
+        (copied.clone(), true, false),
+        (copied, false, true),
+        (value("ada", 5), true, true),
+    ] {
+        let (_, deleted) = run(before, Put::default().call(), 5_000);
+        assert_eq!(deleted.value(), None);
+
+        let (_, after) = run(deleted, copy("ada", 5, is_continued), 5_000);
+        assert_eq!(after.value().is_some(), is_back);
     }
 }

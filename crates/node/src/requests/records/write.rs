@@ -363,6 +363,8 @@ impl Gate {
             recover.restore = function;
             recover.keeps_deletes = mode == Mode::Merge;
             recover.keeps_leases = mode == Mode::Overwrite { keeps_leases: true };
+            recover.is_copy = mode.joins();
+            recover.is_continued = mode == Mode::Fill { is_continued: true };
             recover.call()
         } else {
             function.call()
