@@ -2,6 +2,7 @@
 
 mod convert;
 mod folder;
+pub(super) mod grace;
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
