@@ -24,7 +24,7 @@ pub(crate) struct RestoreArgs {
     /// member
     #[arg(long, value_name = "HEX", value_parser = cluster_id)]
     pub(crate) new_cluster_id: Option<NonZeroU64>,
-    /// The cluster's `tombstone-grace-s`, if you changed it; a snapshot older than this is refused
+    /// Refuse a snapshot older than this [default: the `tombstone-grace-s` of its node]
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..=YEAR_S))]
     pub(crate) tombstone_grace_s: Option<u64>,
 }
@@ -39,7 +39,7 @@ fn cluster_id(text: &str) -> Result<NonZeroU64, String> {
 pub(crate) struct RejoinArgs {
     /// Data directory of the removed node; its new id is written there
     pub(crate) folder: PathBuf,
-    /// The cluster's `tombstone-grace-s`, if you changed it; a node removed longer ago is refused
+    /// Refuse a node that was removed longer ago [default: its `tombstone-grace-s`]
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..=YEAR_S))]
     pub(crate) tombstone_grace_s: Option<u64>,
     /// Rejoin even if deleted values may reappear, or if the node was not told that it was removed
