@@ -9,6 +9,9 @@ use bytes::Bytes;
 
 use super::Listing;
 
+const DENIED: &str = "run the command as the owner of the folder; to list, verify and restore, it \
+    can be enough to join its group (`sudo usermod -aG GROUP USER`) and log in again";
+
 #[derive(Debug, Clone)]
 pub(super) struct Folder(PathBuf);
 
@@ -45,7 +48,13 @@ impl Folder {
     pub(super) async fn put(&self, bytes: Bytes) -> Result<(), String> {
         self.run(move |path| {
             let folder = folder_of(path);
-            create_folder(folder)?;
+            if !folder.exists() {
+                create_folder(folder)?;
+                // If the caller may not do that, the folder stays private.
+                #[cfg(unix)]
+                let _ = share_with_group(folder);
+            }
+
             let mut partial = path.as_os_str().to_owned();
             partial.push(format!(".{}.partial", process::id()));
             let written = File::create(&partial).and_then(|mut file| {
@@ -97,7 +106,10 @@ impl Folder {
         let path = self.0.clone();
         let result = tokio::task::spawn_blocking(move || work(&path)).await;
         let result = result.unwrap_or_else(|error| Err(error.into()));
-        result.map_err(|error| error.to_string())
+        result.map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied => format!("{error}; {DENIED}"),
+            _ => error.to_string(),
+        })
     }
 }
 
@@ -130,6 +142,24 @@ fn create_folder(path: &Path) -> io::Result<()> {
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(path)?;
     sync_folder(folder_of(path))
+}
+
+/// Gives the folder of a backup to the owner and group of its place, if that is open to the group and
+/// closed to others. A place that all may read has the default mode, which shows no such intent.
+#[cfg(unix)]
+fn share_with_group(path: &Path) -> io::Result<()> {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+
+    let place = folder_of(path).metadata()?;
+    if place.mode() & 0o057 != 0o050 {
+        return Ok(());
+    }
+
+    chown(path, None, Some(place.gid()))?;
+    let mode = path.metadata()?.mode() | 0o050;
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+    // A scheduled job must be able to prune what root has written.
+    chown(path, Some(place.uid()), None)
 }
 
 fn sync_folder(path: &Path) -> io::Result<()> {

@@ -1,8 +1,8 @@
-//! What the restore of a whole backup adds beside its keyspaces: tokens and some cluster settings.
+//! What the restore of a whole backup adds beside its keyspaces: tokens and cluster settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_gossip_core::ClusterSettings;
+use dynamokv_gossip_core::{ClusterSettings, Definition};
 
 use crate::manifest::CERTIFICATE;
 use crate::{Catalog, Cluster, Manifest, Repository};
@@ -48,20 +48,20 @@ impl Additions {
     }
 }
 
-/// Returns the settings that belong to the data, not to the nodes. A certificate can be allowed again,
-/// so the denials of earlier backups do not count.
+/// Returns all settings but the switches and N, which depend on the nodes. A certificate can be
+/// allowed again, so the denials of earlier backups do not count.
 fn settings(all: &[&Manifest], backup: &Manifest) -> BTreeMap<String, String> {
     let since = all.iter().skip_while(|other| other.name != backup.name);
     let denials = since
         .flat_map(|other| &other.catalog.settings)
         .filter(|(name, _)| name.starts_with(CERTIFICATE));
-    let required = backup
-        .catalog
-        .settings
-        .get_key_value(ClusterSettings::REQUIRE_KEYSPACES);
+    let chosen = Definition::KNOWN
+        .iter()
+        .filter(|known| known.feature.is_none() || known.name == ClusterSettings::REQUIRE_KEYSPACES)
+        .filter_map(|known| backup.catalog.settings.get_key_value(known.name));
 
     denials
-        .chain(required)
+        .chain(chosen)
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }

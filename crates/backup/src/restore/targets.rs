@@ -228,7 +228,13 @@ pub(super) async fn examine<C: Cluster>(
             target.mode = match claims.get(&target.name).map(|claim| claim.mode) {
                 Some(Mode::Fill) => Mode::ContinuedFill,
                 Some(mode) => mode,
-                None if target.was_dropped => Mode::Merge,
+                None if target.was_dropped => {
+                    cluster.tell(&format!(
+                        "warning: {has_data} from after its drop, so the backup is merged with \
+                         that as by --merge; --overwrite prefers the values of the backup"
+                    ));
+                    Mode::Merge
+                }
                 None => return Err(Error::refused(has_data, HAS_DATA).into()),
             };
         }

@@ -109,8 +109,7 @@ pub(crate) struct RestoreBackupArgs {
     #[command(flatten)]
     pub(crate) chosen: ChosenBackup,
     /// Restore only these keyspaces, separated by commas; OLD=NEW renames a keyspace [default: all,
-    /// with any access tokens, denied certificates and `require-keyspaces`, but no other cluster
-    /// settings]
+    /// with cluster settings and any access tokens]
     #[arg(long, value_name = "NAME[=NEW]", value_delimiter = ',', value_parser = renaming)]
     pub(crate) keyspaces: Vec<(String, String)>,
     /// Merge into keyspaces that have data, keeping writes and deletes made since the backup
@@ -119,9 +118,14 @@ pub(crate) struct RestoreBackupArgs {
     /// Give every key in the backup its backed-up value, undoing later writes and deletes
     #[arg(long, conflicts_with = "merge")]
     pub(crate) overwrite: bool,
-    /// With --overwrite, skip linearizable keys that have a TTL, because they may be locks
+    /// With --overwrite, skip linearizable keys that have a TTL, because they may be held locks.
+    /// This is the default
     #[arg(long, requires = "overwrite")]
-    pub(crate) keep_leases: bool,
+    keep_leases: bool,
+    /// With --overwrite, also reset linearizable keys that have a TTL. A held lock returns to its
+    /// earlier holder
+    #[arg(long, requires = "overwrite", conflicts_with_all = ["keep_leases", "merge"])]
+    pub(crate) reset_leases: bool,
     /// Restore what is readable in a damaged or incomplete backup, and list the lost keys
     #[arg(long)]
     pub(crate) salvage: bool,

@@ -102,14 +102,10 @@ fn remark(target: &Target) -> Option<&'static str> {
         ),
         Mode::Overwrite if may_have_locks => Some(
             "a held lock reverts to the holder recorded in the backup, and its lease is not \
-             shortened; --keep-leases leaves keys with an expiry untouched",
+             shortened",
         ),
-        Mode::OverwriteKeepingLeases if may_have_locks => {
-            Some("keys with an expiry stay untouched, sessions as well as locks")
-        }
-        Mode::ContinuedFill if target.is_linearizable => Some(
-            "values that clients have written since the interruption stay; --merge also keeps \
-             their deletes, and --overwrite undoes both",
+        Mode::OverwriteKeepingLeases if may_have_locks => Some(
+            "keys with a TTL stay untouched, sessions as well as locks; --reset-leases resets them",
         ),
         Mode::ContinuedFill => Some(
             "what clients have written or deleted since the interruption is merged; --overwrite undoes it instead",

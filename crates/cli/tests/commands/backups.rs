@@ -471,6 +471,12 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
     run(&old, &format!("{restore} --merge {admin}")).await;
     let daily = run(&old, &format!("{create} --keyspaces shop {shop}")).await;
     assert_eq!(daily["tokens_left_out"], 1);
+    let (_, said) = fails(
+        &new,
+        &format!("backup restore --from {place}-shop --dry-run {admin}"),
+    )
+    .await;
+    assert!(said.contains("need new access tokens"), "{said}");
     run(&new, &format!("{restore} {admin}")).await;
     for shell in [&old, &new] {
         run(shell, &format!("get -k shop cart {shop}")).await;
@@ -552,5 +558,23 @@ async fn a_new_export_is_private_and_a_replaced_one_keeps_its_mode() {
         run(&shell, &format!("export --to {file}")).await;
         assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, mode);
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_private_unless_its_place_is_meant_for_a_group() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    for (of_place, expected) in [(0o700, 0o700), (0o755, 0o700), (0o750, 0o750)] {
+        let place = tempfile::tempdir().unwrap();
+        let place = place.path();
+        fs::set_permissions(place, fs::Permissions::from_mode(of_place)).unwrap();
+
+        let made = run(&shell, &format!("backup create --to {}", place.display())).await;
+        let folder = place.join(made["name"].as_str().unwrap());
+        assert_eq!(folder.metadata().unwrap().mode() & 0o777, expected);
     }
 }

@@ -12,9 +12,9 @@ use crate::program::{Dynamokv, exit};
 use crate::support::{TestNode, cluster_with, config, eventually, http, memory};
 
 /// Begins each value that is going to be damaged.
-const DOOMED: &str = "DOOMED";
+pub(crate) const DOOMED: &str = "DOOMED";
 
-fn open(folder: &Path) -> Arc<dyn Engine> {
+pub(crate) fn open(folder: &Path) -> Arc<dyn Engine> {
     Arc::new(LogEngine::open(folder, Family::CLUSTER, &LogOptions::default()).unwrap())
 }
 
@@ -25,7 +25,7 @@ fn logs(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Flips a bit in each doomed value.
-fn damage(folder: &Path) {
+pub(crate) fn damage(folder: &Path) {
     for log in logs(folder) {
         let mut bytes = fs::read(&log).unwrap();
         for at in 0..bytes.len() {

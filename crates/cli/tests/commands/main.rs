@@ -35,6 +35,7 @@ mod restores;
 mod rows;
 mod scripts;
 mod security;
+mod snapshot_restores;
 mod users;
 mod waits;
 mod watches;

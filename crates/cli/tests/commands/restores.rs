@@ -60,13 +60,11 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
     assert_eq!([&spared["kept"], &spared["written"]], [1, 2]);
     assert_eq!(lock().await, held);
 
-    let taken = run(&shell, &format!("{restore} --overwrite")).await;
-    assert!(
-        taken["keyspaces"][0]["remark"]
-            .as_str()
-            .unwrap()
-            .contains("--keep-leases")
-    );
+    let (code, said) = fails(&shell, &format!("{restore} --overwrite")).await;
+    assert!(code == 0 && said.contains("--reset-leases"), "{said}");
+    assert_eq!(lock().await, held);
+
+    run(&shell, &format!("{restore} --overwrite --reset-leases")).await;
     assert_eq!(lock().await, held.replace("bob", "ada"));
 }
 
@@ -93,6 +91,7 @@ async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node
     }
     let (code, warnings) = fails(&shell, &format!("backup restore --from {place} --yes")).await;
     assert_eq!(code, 0, "{warnings}");
+    assert!(warnings.contains("as by --merge"), "{warnings}");
     assert!(warnings.contains("as siblings"), "{warnings}");
     assert!(!warnings.contains("only this node has"), "{warnings}");
 
@@ -231,4 +230,73 @@ async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
         assert!(code != 0 && said.contains("dropped or cleared"), "{said}");
         assert_eq!(export(&shell, "default").await, expected);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_merge_replaces_what_only_a_restore_has_written() {
+    let (_folder, place) = place();
+    let nodes = [single().await, single().await];
+    let old = through(&nodes[..1]);
+    let new = through(&nodes[1..]);
+    let create = format!("backup create --to {place}");
+    let restore = format!("backup restore --from {place} --yes");
+
+    run_all(
+        &old,
+        &[
+            "keyspace create stock --kind linearizable",
+            "settings feature-delay-s=77",
+            "put -k stock pots 10",
+            "put -k stock pans 10",
+        ],
+    )
+    .await;
+    let first = run(&old, &create).await;
+    assert_eq!(
+        run(&new, &restore).await["settings"],
+        json!({"feature-delay-s": "77"})
+    );
+
+    run(&new, "put -k stock pans 7").await;
+    run_all(
+        &old,
+        &["put -k stock pots 3", "put -k stock pans 3", &create],
+    )
+    .await;
+
+    let earlier = format!(" --backup {}", first["name"].as_str().unwrap());
+    for choice in ["", &earlier] {
+        let (code, said) = fails(&new, &format!("{restore} --merge{choice}")).await;
+        assert!(code == 0 && said.contains("keyspace clear stock"), "{said}");
+        assert_eq!(new.text(&["get", "-k", "stock", "pots"]).await, "3\n");
+        assert_eq!(new.text(&["get", "-k", "stock", "pans"]).await, "7\n");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_fill_keeps_the_deletes_of_linearizable_keys() {
+    let (_folder, place) = place();
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let restore = format!("backup restore --from {place} --keyspaces jobs=copy --yes");
+    run_all(
+        &shell,
+        &[
+            "keyspace create jobs --kind linearizable",
+            "keyspace create copy --kind linearizable --ttl-max 1h",
+            "put -k jobs done 1 --ttl 30m",
+            "put -k jobs open 1 --ttl 30m",
+            "put -k jobs lasting 1",
+            &format!("backup create --to {place}"),
+        ],
+    )
+    .await;
+
+    // The refusal of one record leaves the restore unfinished.
+    assert_eq!(fails(&shell, &restore).await.0, 6);
+    run(&shell, "delete -k copy done").await;
+
+    let (_, said) = fails(&shell, &restore).await;
+    assert!(said.contains("clients have written or deleted"), "{said}");
+    assert_eq!(fails(&shell, "get -k copy done").await.0, 3);
 }

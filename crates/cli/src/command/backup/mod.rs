@@ -7,6 +7,7 @@ mod restore;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
+use dynamokv::storage::FolderKind;
 use dynamokv_backup::{ACTIVE_FOR, Found, Place, Repository};
 
 use super::{now_ms, printed};
@@ -64,9 +65,22 @@ async fn prune(args: &PruneArgs, screen: &Screen) -> Result<()> {
 async fn open(BackupPlace { from }: &BackupPlace) -> Result<Repository> {
     let repository = open_above(from).await?;
     if repository.all().is_empty() {
-        return Err(dynamokv_backup::Error::NotFound(format!("{from} has no backup")).into());
+        return Err(no_backup(from));
     }
     Ok(repository)
+}
+
+fn no_backup(place: &str) -> Error {
+    if FolderKind::of(place).is_none() {
+        return dynamokv_backup::Error::NotFound(format!("{place} has no backup")).into();
+    }
+
+    Error::NotFound(format!(
+        "{place} has no backup: it is a snapshot or a data directory"
+    ))
+    .with_hint(format!(
+        "use `dynamokv verify {place}`, or `dynamokv restore --from {place} --to FOLDER`"
+    ))
 }
 
 fn open_place(text: &str) -> Result<Place> {
@@ -83,8 +97,19 @@ async fn open_above(place: &str) -> Result<Repository> {
 
 /// Opens a place. Also returns the backup that the option or the path names.
 async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String>)> {
-    let (repository, folder) = Repository::open(open_place(&chosen.place.from)?).await?;
+    let from = &chosen.place.from;
+    let (repository, folder) = Repository::open(open_place(from)?).await?;
+    if repository.all().is_empty() && FolderKind::of(from).is_some() {
+        return Err(no_backup(from));
+    }
+
     let name = chosen.backup.as_ref().or(folder.as_ref());
+    let name = name.map(|name| name.trim_end_matches('/').to_owned());
+    if let Some(folder) = folder.filter(|folder| Some(folder) != name.as_ref()) {
+        note(&format!(
+            "warning: --from names the backup {folder}, but that of --backup is used"
+        ));
+    }
 
     if name.is_none()
         && let Some((last, Found::Unreadable(_))) = repository.all().last()
@@ -94,10 +119,7 @@ async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String
             "warning: the latest backup {last} cannot be read; --backup {readable} takes the one before"
         ));
     }
-    Ok((
-        repository,
-        name.map(|name| name.trim_end_matches('/').to_owned()),
-    ))
+    Ok((repository, name))
 }
 
 async fn verify(chosen: &ChosenBackup, screen: &Screen) -> Result<()> {

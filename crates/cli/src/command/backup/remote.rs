@@ -285,7 +285,8 @@ impl Cluster for Remote<'_> {
                 Mode::Merge => RestoreMode::Merge,
                 _ => RestoreMode::Fill,
             },
-            keeps_leases: mode == Mode::OverwriteKeepingLeases,
+            // Nodes that cannot keep leases can still take the keys that are not linearizable.
+            keeps_leases: mode == Mode::OverwriteKeepingLeases && record.version > 0,
             is_continued: mode == Mode::ContinuedFill,
             fence: self.fence,
         };

@@ -25,6 +25,9 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
     if args.dry_run || screen.format == Format::Table {
         printed(screen.show(&shown))?;
     }
+    if restore.manifest().cluster_id != nodes.status.cluster_id {
+        warn_of_move(&restore, args);
+    }
     if args.dry_run {
         return Ok(());
     } else if !args.yes {
@@ -49,6 +52,11 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
             "warning: some keys were not restored because clients have written or deleted them; \
              --overwrite restores them too, and undoes those changes",
         );
+    } else if outcome.account.kept > 0 && !args.reset_leases {
+        note(
+            "warning: some linearizable keys were not restored because they have a TTL, and may \
+             be held locks; --reset-leases restores them too",
+        );
     }
     if merges && outcome.account.written > 0 {
         note(
@@ -57,6 +65,28 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
         );
     }
     check_complete(outcome)
+}
+
+/// Names what a restore does not bring from another cluster.
+fn warn_of_move(restore: &Restore, args: &RestoreBackupArgs) {
+    for target in restore.targets().values() {
+        if target.mode == Mode::Merge && target.is_linearizable && target.creation.is_none() {
+            let name = &target.name;
+            note(&format!(
+                "warning: a backup has no deletes of linearizable keys, so keyspace {name:?} keeps \
+                 those of an earlier restore that the other cluster has deleted since; for an \
+                 exact copy, run `dynamokv keyspace clear {name}` before the restore"
+            ));
+        }
+    }
+
+    let catalog = &restore.manifest().catalog;
+    if args.keyspaces.is_empty() && catalog.tokens.is_none() && catalog.valid_tokens > 0 {
+        note(
+            "warning: the backup was made without --tokens, so clients of the other cluster need \
+             new access tokens; issue them with `dynamokv token create`",
+        );
+    }
 }
 
 fn merges_values(target: &Target) -> bool {
@@ -74,10 +104,10 @@ fn options(args: &RestoreBackupArgs, backup: Option<String>) -> RestoreOptions {
 
     if args.merge {
         options.mode = Mode::Merge;
-    } else if args.keep_leases {
-        options.mode = Mode::OverwriteKeepingLeases;
-    } else if args.overwrite {
+    } else if args.reset_leases {
         options.mode = Mode::Overwrite;
+    } else if args.overwrite {
+        options.mode = Mode::OverwriteKeepingLeases;
     }
     options
 }

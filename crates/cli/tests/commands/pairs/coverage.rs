@@ -44,8 +44,8 @@ fn features_of(event: Event) -> &'static str {
 const WITHOUT_CELLS: &[(&str, &str)] = &[
     ("--ttl-max", "only an empty keyspace can get it"),
     (
-        "--keep-leases",
-        "it concerns only linearizable keys with a TTL",
+        "--keep-leases --reset-leases",
+        "they concern only linearizable keys with a TTL",
     ),
     ("--backup --salvage", "they choose the files that are read"),
     (
