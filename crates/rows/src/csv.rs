@@ -18,6 +18,8 @@ use crate::{
 const MAX_TITLE_LINES: u64 = 100;
 /// What spreadsheets call a row of sums.
 const TOTALS: [&str; 5] = ["total", "totals", "subtotal", "grand total", "sum"];
+const JOINED_ROWS: &str = "the lines of a quoted cell look like rows; if they are, pass \
+    --no-quotes, and otherwise put the names in the header in quotes";
 
 /// A CSV file whose header has been read.
 pub(crate) struct Table {
@@ -219,6 +221,9 @@ impl Table {
             }
 
             split.fault = split.fault.or_else(|| header.misfit(&split.cells));
+            if split.lines > 1 && self.are_rows(&String::from_utf8_lossy(&text)) {
+                split.fault.get_or_insert_with(|| JOINED_ROWS.to_owned());
+            }
             match &mut split.fault {
                 Some(fault) if split.lines > 1 => {
                     *fault += &format!(" (quotes join lines {line} to {})", source.line - 1);
@@ -280,6 +285,30 @@ impl Table {
                 }
             }
         }
+    }
+
+    /// Returns whether the lines that quotes have joined are more likely rows than the text of a cell.
+    fn are_rows(&self, text: &str) -> bool {
+        let header = &self.header;
+        if self.is_export || header.has_quotes {
+            return false;
+        }
+
+        // A space after a comma is a sign of prose, and a doubled quote one of correct quoting.
+        let delimiter = header.dialect.delimiter;
+        let allows_spaces = header.dialect.spaced || delimiter == '\t';
+        let is_row = |line: &str| {
+            let mut cells = line.split(delimiter);
+            cells.clone().count() == header.cells.len()
+                && (allows_spaces || !cells.any(|cell| cell.starts_with(' ')))
+                && !line.contains("\"\"")
+        };
+
+        // One row in ten may be invalid by itself.
+        let lines = text.split(['\n', '\r']).filter(|line| !line.is_empty());
+        let fits: Vec<bool> = lines.map(is_row).collect();
+        let misfits = fits.iter().filter(|fits| !**fits).count();
+        matches!(fits[..], [true, .., true]) && misfits * 10 <= fits.len()
     }
 
     fn doubt_about_quotes(&self, split: &Split) -> Option<&'static str> {

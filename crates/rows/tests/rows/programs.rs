@@ -24,19 +24,42 @@ fn quotes_that_may_be_text_are_named_and_can_be_kept() {
     check(
         file,
         &options,
-        &["1=", "3="],
-        &["line 2: quotes join", "line 4: the quotes around"],
+        &["2: the lines of a quoted cell", "3="],
+        &["line 4: the quotes around"],
     );
     check(
         &file.replace('\t', ","),
         &options,
-        &["1=", "3="],
-        &["line 2: quotes join"],
+        &["2: the lines of a quoted cell", "3="],
+        &[],
     );
 
     options.no_quotes = true;
     options.value = Some("a".into());
     check(file, &options, &["1=\"Live", "2=12\"", "3=\"Help\""], &[]);
+}
+
+#[test]
+fn joined_rows_are_rejected_although_one_of_them_is_invalid() {
+    let rows = "2\tx\r\n".repeat(20);
+    let file = format!("id\ta\r\n1\t\"Live\r\n{rows}short\r\n3\t12\"\r\n");
+    let rows = shown(file, &keyed("id"));
+    assert!(rows[0].ends_with("(quotes join lines 2 to 24)"), "{rows:?}");
+}
+
+#[test]
+fn cells_of_several_lines_are_read() {
+    for file in [
+        "id,a\n1,\"Main Street\nLondon\"\n",
+        "id,a\n1,\"Main Street\nLondon, UK\"\n",
+        "id,a\n1,\"x,y\n3,4\"\n",
+        "id,a\n1,\"[\n1,\n2\n]\"\n",
+        "id,a\n1,\"[\n\"\"x\"\",2]\"\n",
+        "id\ta\n1\t\"Dear Ada,\nthanks\"\n",
+        "\"id\",\"a\"\n1,\"Live\n2,12\"\n",
+    ] {
+        assert_begin(&shown(file, &keyed("id")), &["1="]);
+    }
 }
 
 #[test]
