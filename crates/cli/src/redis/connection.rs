@@ -239,7 +239,7 @@ pub(super) fn strings(reply: Reply) -> Result<Vec<Bytes>, Reply> {
 }
 
 /// Returns the parts of an array of two. Any other reply is the error.
-pub(super) fn pair(reply: Reply) -> Result<[Reply; 2], Reply> {
+fn pair(reply: Reply) -> Result<[Reply; 2], Reply> {
     match reply {
         Reply::Array(parts) => parts.try_into().map_err(Reply::Array),
         other => Err(other),

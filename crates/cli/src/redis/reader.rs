@@ -2,6 +2,9 @@
 //!
 //! Types and sizes come first. Small values are then read whole, many in one pipeline. A large one
 //! is read in pages, so that Redis serves its other clients meanwhile.
+//!
+//! Each read stands between `WATCH` and an empty transaction, which fails if the key has changed.
+//! It cannot stand in the transaction, since a Redis at its `maxmemory` may refuse to queue it.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -10,7 +13,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use dynamokv_redis_core::{Kind, Reply};
 
-use super::connection::{REPLY_BYTES_MAX, TOO_LONG, pair, strings};
+use super::connection::{REPLY_BYTES_MAX, TOO_LONG, strings};
 use super::value::{self, Builder};
 use super::{Connection, Value, Words, on_key, words};
 use crate::content::Content;
@@ -23,6 +26,8 @@ const PAGE_ELEMENTS: u64 = 1_024;
 /// The assumed size of an element where `MEMORY USAGE` is refused.
 const ELEMENT_BYTES: u64 = 1_024;
 const ATTEMPTS_MAX: u32 = 5;
+/// Stands for the replies about a key that has changed between them.
+const CHANGED: Reply = Reply::Error(Bytes::from_static(b"CHANGED"));
 
 /// What has become of a key.
 pub(crate) enum Outcome {
@@ -59,7 +64,7 @@ pub(crate) struct Reader<'a> {
     /// Whether the values are for a keyspace that keeps siblings.
     as_elements: bool,
     attempts: u32,
-    /// A key returns here if its type changes.
+    /// A key returns here if it changes during its read.
     unmeasured: Vec<Bytes>,
     small: VecDeque<Measured>,
     large: Vec<Measured>,
@@ -191,17 +196,20 @@ impl<'a> Reader<'a> {
 
     async fn read_whole(&mut self, group: Vec<Measured>) -> Result<()> {
         let is_alone = group.len() == 1;
-        let read =
-            |Measured { key, kind, .. }: &Measured| with_ttl(value::read_whole(*kind, key), key);
+        let read = |Measured { key, kind, .. }: &Measured| {
+            let start = [on_key("WATCH", key, &[]), value::read_whole(*kind, key)];
+            start.into_iter().chain(end_watch(key))
+        };
         let commands = group.iter().flat_map(read).collect();
         let read_at = Instant::now();
         let replies = self.connection.exchange(commands, self.room()).await?;
 
-        for (measured, replies) in group.into_iter().zip(replies.as_chunks().0) {
-            let value = executed(replies).and_then(|[value, ttl]| {
+        for (measured, replies) in group.into_iter().zip(replies.as_chunks::<5>().0) {
+            let [_, value, ..] = replies;
+            let value = watched_ttl(replies).and_then(|ttl| {
                 let mut builder =
                     Builder::new(measured.kind, self.value_bytes_max, self.as_elements);
-                builder.add(strings(value)?)?;
+                builder.add(strings(value.clone())?)?;
                 builder.finish(ttl, read_at)
             });
             match value {
@@ -222,19 +230,13 @@ impl<'a> Reader<'a> {
         };
 
         // The transaction ends the watch, so it is sent after a failure too.
-        let commands = vec![
-            words(&["MULTI"]),
-            on_key("PTTL", &key, &[]),
-            words(&["EXEC"]),
-        ];
+        let commands = end_watch(&key).into();
         let read_at = Instant::now();
-        let mut replies = self.connection.exchange(commands, REPLY_BYTES_MAX).await?;
+        let replies = self.connection.exchange(commands, REPLY_BYTES_MAX).await?;
 
-        match (builder, replies.pop()) {
+        match (builder, watched_ttl(&replies)) {
             (Err(error), _) => self.end(key, Err(error)),
-            (Ok(builder), Some(Reply::Array(mut ttl))) if ttl.len() == 1 => {
-                self.end(key, builder.finish(ttl.remove(0), read_at));
-            }
+            (Ok(builder), Ok(ttl)) => self.end(key, builder.finish(ttl, read_at)),
             // The key has changed, and a busy one would again. The pages have shown that it is
             // within the limit, so one command may read it.
             (Ok(builder), _) => {
@@ -302,11 +304,11 @@ impl<'a> Reader<'a> {
         let outcome = match value {
             Ok(Some(value)) => Outcome::Read(value),
             Ok(None) => Outcome::Gone,
-            Err(Reply::Error(text)) if text.starts_with(b"WRONGTYPE") => {
+            Err(error) if has_changed(&error) => {
                 if self.attempts < ATTEMPTS_MAX {
                     return self.unmeasured.push(key);
                 }
-                Outcome::Left(format!("its type changed during {ATTEMPTS_MAX} attempts"))
+                Outcome::Left(format!("it changed during {ATTEMPTS_MAX} attempts"))
             }
             Err(error) => Outcome::Left(self.cause(&error)),
         };
@@ -325,19 +327,26 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Returns a transaction of a read and the TTL of its key.
-fn with_ttl(read: Words, key: &Bytes) -> [Words; 4] {
+/// Returns the commands that read the TTL of a watched key, and end the watch.
+fn end_watch(key: &Bytes) -> [Words; 3] {
     [
-        words(&["MULTI"]),
-        read,
         on_key("PTTL", key, &[]),
+        words(&["MULTI"]),
         words(&["EXEC"]),
     ]
 }
 
-/// Returns the two results of that transaction, or its first error.
-fn executed(replies: &[Reply; 4]) -> Result<[Reply; 2], Reply> {
-    let [.., results] = replies;
-    let error = replies.iter().find(|it| matches!(it, Reply::Error(_)));
-    pair(error.unwrap_or(results).clone())
+/// Returns the TTL from replies that end with those to [`end_watch`], or their first error.
+fn watched_ttl(replies: &[Reply]) -> Result<Reply, Reply> {
+    if let Some(error) = replies.iter().find(|it| matches!(it, Reply::Error(_))) {
+        return Err(error.clone());
+    }
+    match replies {
+        [.., ttl, _, Reply::Array(_)] => Ok(ttl.clone()),
+        _ => Err(CHANGED),
+    }
+}
+
+fn has_changed(error: &Reply) -> bool {
+    *error == CHANGED || matches!(error, Reply::Error(text) if text.starts_with(b"WRONGTYPE"))
 }

@@ -479,3 +479,17 @@ async fn a_keyspace_for_strings_gets_them_with_its_ttl() {
     let sent = "SELECT app; TTL text; TTL n; TTL short; SET text b";
     scene.target.check(sent, "+OK; :5…; :5…; :2…; +OK").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_redis_is_imported() {
+    let mut scene = Scene::new(1, "").await;
+    scene.repeat(2_000, "'SADD', 'large', i").await;
+    scene
+        .fill("SETEX small 900 v; CONFIG SET maxmemory 1")
+        .await;
+    assert!(scene.source.say("SET more v").await[0].starts_with("-OOM"));
+
+    scene.import("redis://SOURCE", 0).await;
+    scene.assert_same("GET small; SCARD large").await;
+    assert!((800..=900).contains(&number(&mut scene.target, "TTL small").await));
+}
