@@ -43,7 +43,8 @@ pub(crate) struct ExportArgs {
     /// created
     #[arg(long)]
     pub(crate) late_keys: bool,
-    /// The file to write; it appears when it is complete [default: standard output]
+    /// The file to write; it appears when it is complete. FILE.gz is compressed [default: standard
+    /// output]
     #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().try_map(text_file))]
     pub(crate) to: Option<PathBuf>,
     /// Format of the file [default: csv for FILE.csv, tab-separated for FILE.tsv, otherwise jsonl]
@@ -72,12 +73,22 @@ impl ExportArgs {
 
     /// Returns whether the file's name promises a compression or a format that no export has.
     pub(crate) fn has_misleading_name(&self) -> bool {
-        self.has_ending(&["gz", "tgz", "bz2", "xz", "zst", "lz4", "zip", "7z", "tar"])
+        self.has_ending(&["tgz", "bz2", "xz", "zst", "lz4", "zip", "7z", "tar"])
             || self.has_ending(&["parquet", "avro", "xml", "yaml", "yml", "sql", "rdb"])
     }
 
-    fn has_ending(&self, endings: &[&str]) -> bool {
+    pub(crate) fn is_compressed(&self) -> bool {
         let ending = self.to.as_deref().and_then(Path::extension);
+        ending.is_some_and(|ending| ending.eq_ignore_ascii_case("gz"))
+    }
+
+    /// Checks the ending that the file has once it is unpacked.
+    fn has_ending(&self, endings: &[&str]) -> bool {
+        let mut name = self.to.as_deref();
+        if self.is_compressed() {
+            name = name.and_then(Path::file_stem).map(Path::new);
+        }
+        let ending = name.and_then(Path::extension);
         ending.is_some_and(|ending| endings.iter().any(|it| ending.eq_ignore_ascii_case(it)))
     }
 }
@@ -132,7 +143,8 @@ pub(crate) struct ImportArgs {
     /// Treat quotes as plain text and each line as one row, as in tab-separated database dumps
     #[arg(long)]
     no_quotes: bool,
-    /// Read the whole file, show its first records and the counts, and write nothing
+    /// Read the whole file, show its first records and the counts, and write nothing. If a node
+    /// answers, check the limits of the keyspace too
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// The file for rows or keys that are not imported [default: FILE.rejected.csv or .jsonl]

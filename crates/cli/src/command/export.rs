@@ -12,6 +12,8 @@ use dynamokv_backup::Gaps;
 use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::{Expiry, Format, Record, Value, Writer};
 use dynamokv_rpc::pb;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use tokio::sync::mpsc;
 
 use super::console::stop_signal;
@@ -57,8 +59,8 @@ async fn export_to(
             _ => "JSON Lines",
         };
         note(&format!(
-            "warning: {name} gets uncompressed {format}, in spite of its name; compress or convert \
-             in a pipe, such as `dynamokv export --format csv | gzip > FILE.csv.gz`"
+            "warning: {name} gets {format}, in spite of its name; use FILE.csv.gz or FILE.jsonl.gz \
+             to compress it, or convert it in a pipe"
         ));
     }
 
@@ -67,15 +69,9 @@ async fn export_to(
         None => Box::new(io::stdout()),
     };
 
-    let writer = if args.is_tab_separated() {
-        Writer::tab_separated(out)
-    } else {
-        Writer::new(out, args.format())
-    };
-
     // The next page is read while this one is written.
     let (pages, received) = mpsc::channel(1);
-    let writing = tokio::task::spawn_blocking(move || write(writer?, received));
+    let writing = tokio::task::spawn_blocking(writer(args, out, received));
 
     let shows_progress = path.is_some() || Destination::of_output() != Destination::Terminal;
     let progress = shows_progress.then(|| Progress::new("exporting", screen));
@@ -180,6 +176,30 @@ async fn read(
         if to.send(page.records).await.is_err() || cursor.is_empty() {
             return Ok(lacking);
         }
+    }
+}
+
+/// Returns the blocking work that writes the pages as the options say.
+fn writer(
+    args: &ExportArgs,
+    mut out: Box<dyn Write + Send>,
+    pages: mpsc::Receiver<Vec<pb::Record>>,
+) -> impl FnOnce() -> io::Result<u64> + use<> {
+    let format = args.format();
+    let is_tab_separated = args.is_tab_separated();
+    let write_text = move |out: &mut dyn Write| match is_tab_separated {
+        true => write(Writer::tab_separated(out)?, pages),
+        false => write(Writer::new(out, format)?, pages),
+    };
+
+    let is_compressed = args.is_compressed();
+    move || {
+        if !is_compressed {
+            return write_text(&mut out);
+        }
+        let mut encoder = GzEncoder::new(out, Compression::default());
+        let records = write_text(&mut encoder)?;
+        encoder.finish().map(|_| records)
     }
 }
 

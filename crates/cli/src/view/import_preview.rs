@@ -16,6 +16,9 @@ pub(crate) struct ImportPreview {
     keyspace: String,
     first: Vec<ShownRecord>,
     pub(crate) records: Counts,
+    /// Why the limits of the keyspace are not checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unchecked: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -41,6 +44,7 @@ impl ImportPreview {
             keyspace: keyspace.to_owned(),
             first: Vec::new(),
             records: Counts::default(),
+            unchecked: None,
         }
     }
 
@@ -96,9 +100,15 @@ impl View for ImportPreview {
             }
         }
 
+        let unchecked = match &self.unchecked {
+            Some(cause) => format!("the limits of the cluster were not checked: {cause}"),
+            None => {
+                "roles, quotas and the nodes' own `value-bytes-max` were not checked".to_owned()
+            }
+        };
         format!(
             "{}\nwould import into {}: {}, {} with a duplicate key; {} expired, {} rejected\n\
-             nothing was written, and the limits of the cluster were not checked\n",
+             nothing was written, and {unchecked}\n",
             lines(table),
             self.keyspace,
             counted(self.records.valid, "record", "records"),

@@ -6,6 +6,7 @@ use dynamokv_testkit::eventually;
 use serde_json::json;
 use tokio::process::Command;
 
+use crate::backups::run;
 use crate::program::{Dynamokv, exit, single};
 use crate::support::{TestNode, cluster};
 
@@ -192,8 +193,21 @@ async fn an_export_fits_the_name_of_its_file_or_warns() {
             .contains("cart\t\ttea\t")
     );
 
-    let output = shell.run(&["export", "--to", &path("all.csv.gz")]).await;
-    assert!(String::from_utf8_lossy(&output.stderr).contains("uncompressed JSON Lines"));
+    let packed = path("all.csv.gz");
+    shell.text(&["export", "--to", &packed]).await;
+    let text = Command::new("gzip").args(["-dc", &packed]).output().await;
+    assert!(String::from_utf8_lossy(&text.unwrap().stdout).contains("cart,,tea,"));
+    shell.text(&["import", &packed, "-k", "copy"]).await;
+    assert_eq!(shell.text(&["get", "-k", "copy", "cart"]).await, "tea\n");
+
+    let bytes = fs::read(&packed).unwrap();
+    let cut = shell
+        .run_with_input(&["import"], &bytes[..bytes.len() - 12])
+        .await;
+    assert_eq!(exit(&cut), 1, "{cut:?}");
+
+    let output = shell.run(&["export", "--to", &path("all.zip")]).await;
+    assert!(String::from_utf8_lossy(&output.stderr).contains("gets JSON Lines"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -227,4 +241,40 @@ async fn an_interrupted_export_leaves_only_the_earlier_file() {
         assert_eq!(files(), 1);
         assert_eq!(fs::read_to_string(&file).unwrap(), "earlier");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_rejects_what_the_keyspace_would() {
+    let mut node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    run(
+        &shell,
+        "keyspace create small --last-writer --value-bytes-max 4 --ttl-max 1h",
+    )
+    .await;
+    run(&shell, "settings require-keyspaces=on").await;
+
+    let rows = [
+        json!({"key": "fits", "value": "1234"}),
+        json!({"key": "large", "value": "12345"}),
+        json!({"key": "k".repeat(70_000), "value": "1"}),
+        json!({"key": "lasting", "values": [{"value": "1", "expires_ms": null}]}),
+        json!({"key": "two", "values": [{"value": "1"}, {"value": "2"}]}),
+    ];
+    let rows = rows.map(|row| row.to_string()).join("\n");
+    let rejected = async |keyspace, option| {
+        let import = ["import", "-ojson", "-k", keyspace, option];
+        let output = shell.run_with_input(&import, rows.as_bytes()).await;
+        assert_eq!(exit(&output), 2);
+        let shown: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        shown["records"]["rejected"].clone()
+    };
+
+    for option in ["--dry-run", "--rejects=/dev/null"] {
+        assert_eq!(rejected("small", option).await, 4, "{option}");
+    }
+    assert_eq!(rejected("missing", "--dry-run").await, 5);
+
+    node.stop().await;
+    assert_eq!(rejected("small", "--dry-run").await, 1);
 }

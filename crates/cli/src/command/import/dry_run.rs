@@ -6,6 +6,7 @@ use dynamokv_rpc::pb::RecordValue;
 
 use super::NAMED_MAX;
 use super::input::Input;
+use super::limits::Limits;
 use crate::args::ImportArgs;
 use crate::bulk::Progress;
 use crate::command::{now_ms, printed};
@@ -16,19 +17,29 @@ use crate::view::ImportPreview;
 pub(super) async fn show(path: &Path, args: &ImportArgs, screen: &Screen) -> Result<()> {
     let mut input = Input::open(path, args).await?;
     let name = input.name.clone();
-    let past = 1..=now_ms()?;
+    let now_ms = now_ms()?;
+    let past = 1..=now_ms;
     let has_expired = |value: &RecordValue| value.expires_ms.is_some_and(|ms| past.contains(&ms));
 
     let mut preview = ImportPreview::new(&input.keyspace);
+    let limits = Limits::fetch(args, &input.keyspace).await;
+    preview.unchecked = limits.as_ref().err().map(ToString::to_string);
+    let limits = limits.unwrap_or_default();
+
     let progress = Progress::new("reading", screen);
     while let Some(rows) = input.next().await {
         progress.advance(rows.len(), None);
         for row in rows {
-            match row.record {
-                Ok(_) if row.key_expires_ms.is_some_and(|ms| past.contains(&ms)) => {
-                    preview.records.expired += 1
-                }
-                Ok(record) if record.values.iter().all(has_expired) => preview.records.expired += 1,
+            let has_key_expired = row.key_expires_ms.is_some_and(|ms| past.contains(&ms));
+            let checked = row.record.and_then(|mut record| {
+                record
+                    .values
+                    .retain(|value| !has_key_expired && !has_expired(value));
+                limits.check(&record, now_ms).map(|()| record)
+            });
+
+            match checked {
+                Ok(record) if record.values.is_empty() => preview.records.expired += 1,
                 Ok(record) => preview.add(row.line, &record),
                 Err(cause) => {
                     preview.records.rejected += 1;

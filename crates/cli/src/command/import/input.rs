@@ -1,13 +1,14 @@
 //! Reads a file or a pipe as records, and warns of what may be misread.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, Cursor, IsTerminal, Read};
 use std::path::Path;
 
 use bytes::Bytes;
 use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv_rows::{Expiry, Format, Reader, Warning};
 use dynamokv_rpc::pb;
+use flate2::read::MultiGzDecoder;
 use tokio::sync::mpsc;
 
 use super::ROW_BYTES_MAX;
@@ -22,6 +23,7 @@ use crate::output::note;
 /// Rows that pass from the thread that reads them at once.
 const CHUNK_ROWS: usize = 256;
 const CHUNK_BYTES: usize = 1 << 20;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 pub(super) struct Input {
     /// The name in messages.
@@ -54,14 +56,21 @@ impl Input {
         let (name, stream) = open(path)?;
         let mut options = args.options();
         options.quoted_bytes_max = Some(ROW_BYTES_MAX);
+        let has_delimiter = options.delimiter.is_some();
 
-        let reader = tokio::task::spawn_blocking(move || Reader::new(stream, &options)).await;
+        let begin = move || Reader::new(unpacked(stream)?, &options);
+        let reader = tokio::task::spawn_blocking(begin).await;
         let reader = reader.map_err(|error| Error::Failed(error.to_string()))?;
         let reader = reader.map_err(|error| unreadable(&name, error))?;
         if reader.skipped_lines() > 0 {
             note(&format!(
                 "warning: {name}: lines above the header are left out: {}",
                 reader.skipped_lines()
+            ));
+        }
+        if has_delimiter && reader.format() != Format::Csv {
+            note(&format!(
+                "warning: {name}: --delimiter has no effect on JSON Lines"
             ));
         }
 
@@ -136,6 +145,22 @@ fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>)> {
         ));
     }
     Ok(("standard input".to_owned(), Box::new(io::stdin())))
+}
+
+/// Decompresses gzip. The content decides, since earlier releases have exported plain text as `.gz`.
+fn unpacked(mut stream: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
+    let mut start = Vec::new();
+    stream
+        .by_ref()
+        .take(GZIP_MAGIC.len() as u64)
+        .read_to_end(&mut start)?;
+
+    let is_compressed = start == GZIP_MAGIC;
+    let whole = Cursor::new(start).chain(stream);
+    Ok(match is_compressed {
+        true => Box::new(MultiGzDecoder::new(whole)),
+        false => Box::new(whole),
+    })
 }
 
 /// Passes on the rows up to the first error, for as long as they are taken.

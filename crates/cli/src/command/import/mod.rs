@@ -5,6 +5,7 @@ mod duplicates;
 mod file;
 mod input;
 mod key_expiry;
+mod limits;
 mod redis;
 mod rejects;
 mod row;
