@@ -39,6 +39,7 @@ mod scripts;
 mod security;
 #[cfg(target_os = "linux")]
 mod service;
+mod snapshot_restores;
 mod users;
 mod waits;
 mod watches;

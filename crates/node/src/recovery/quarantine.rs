@@ -241,6 +241,7 @@ impl Quarantine {
 /// The failure of the store, or [`Error::OlderDisk`] if the node was restored from a snapshot that
 /// has expired since.
 pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
+    super::restore::grace::save(&quarantine.store, &quarantine.config)?;
     let view = quarantine.cluster.view();
 
     // A snapshot that was restored, and started only after the grace time, would bring deleted keys
