@@ -170,7 +170,7 @@ pub(crate) enum Command {
     /// Restores one node's snapshot (for backups: `backup restore`)
     ///
     /// This command works offline: it creates a data directory from a snapshot that `dynamokv
-    /// snapshot` took. Check the snapshot with `dynamokv verify` first, and start the node on the
+    /// snapshot` took, and checks it for damage. Start the node on the
     /// new directory afterwards. To load a backup into a running cluster, use
     /// `dynamokv backup restore` instead.
     Restore(RestoreArgs),

@@ -3,7 +3,7 @@
 use dynamokv::gossip::{KEY_PURGED, KeyspaceDrops, KeyspaceSettings};
 use dynamokv_rpc::pb::Member;
 
-use super::keyspace_state::{CHECK, COUNT_MAX, records, settings_of, size};
+use super::keyspace_state::{CHECK, COUNT_MAX, records, settings_of, size, value_of};
 use super::transfers::POLL;
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
@@ -32,6 +32,13 @@ pub(super) async fn drop_keyspace(
             "warning: keyspace {:?} was not created, and has no keys",
             args.name
         ));
+    }
+    let is_linearizable = settings_of(&known, &args.name).is_some_and(|it| it.linearizable);
+    if is_linearizable && !keeps_settings && value_of(&known, "require-keyspaces") != Some("on") {
+        note(
+            "warning: later writes to this name are only eventually consistent; `dynamokv keyspace \
+             clear` keeps the keyspace linearizable",
+        );
     }
 
     let mut dropped = DroppedKeyspace::new(&args.name, &size);
