@@ -62,6 +62,7 @@ say "it has the keys of the single node in three copies, and serves Redis client
 
 on n3 sed -i '1i zoen = "east"' /etc/dynamokv/dynamokv.toml
 ! install_on n3 2>/dev/null || fail "an upgrade succeeds although the node does not start"
+! on n3 dpkg --configure dynamokv &>/dev/null || fail "its second attempt succeeds"
 ! on n3 systemctl restart dynamokv 2>/dev/null || fail "a restart succeeds although the node does not start"
 on n3 sed -i 1d /etc/dynamokv/dynamokv.toml
 on n3 dpkg --configure dynamokv >/dev/null

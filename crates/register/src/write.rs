@@ -79,7 +79,10 @@ impl Write {
             time_ms: self.time_ms,
             expires_ms: self.expires_ms,
             recent: [kept, &[RecentWrite { id, version }]].concat(),
-            horizon: dropped.last().map_or(found.horizon, |write| write.version),
+            horizon: dropped
+                .iter()
+                .map(|write| write.version)
+                .fold(found.horizon, u64::max),
         }
     }
 }

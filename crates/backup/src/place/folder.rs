@@ -9,9 +9,6 @@ use bytes::Bytes;
 
 use super::Listing;
 
-const DENIED: &str = "run the command as the owner of the folder; to list, verify and restore, it \
-    can be enough to join its group (`sudo usermod -aG GROUP USER`) and log in again";
-
 #[derive(Debug, Clone)]
 pub(super) struct Folder(PathBuf);
 
@@ -48,13 +45,7 @@ impl Folder {
     pub(super) async fn put(&self, bytes: Bytes) -> Result<(), String> {
         self.run(move |path| {
             let folder = folder_of(path);
-            if !folder.exists() {
-                create_folder(folder)?;
-                // If the caller may not do that, the folder stays private.
-                #[cfg(unix)]
-                let _ = share_with_group(folder);
-            }
-
+            create_folder(folder)?;
             let mut partial = path.as_os_str().to_owned();
             partial.push(format!(".{}.partial", process::id()));
             let written = File::create(&partial).and_then(|mut file| {
@@ -107,7 +98,9 @@ impl Folder {
         let result = tokio::task::spawn_blocking(move || work(&path)).await;
         let result = result.unwrap_or_else(|error| Err(error.into()));
         result.map_err(|error| match error.kind() {
-            ErrorKind::PermissionDenied => format!("{error}; {DENIED}"),
+            ErrorKind::PermissionDenied => {
+                format!("{error}; run the command as the owner of the folder, or with sudo")
+            }
             _ => error.to_string(),
         })
     }
@@ -142,24 +135,6 @@ fn create_folder(path: &Path) -> io::Result<()> {
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(path)?;
     sync_folder(folder_of(path))
-}
-
-/// Gives the folder of a backup to the owner and group of its place, if that is open to the group and
-/// closed to others. A place that all may read has the default mode, which shows no such intent.
-#[cfg(unix)]
-fn share_with_group(path: &Path) -> io::Result<()> {
-    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
-
-    let place = folder_of(path).metadata()?;
-    if place.mode() & 0o057 != 0o050 {
-        return Ok(());
-    }
-
-    chown(path, None, Some(place.gid()))?;
-    let mode = path.metadata()?.mode() | 0o050;
-    fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
-    // A scheduled job must be able to prune what root has written.
-    chown(path, Some(place.uid()), None)
 }
 
 fn sync_folder(path: &Path) -> io::Result<()> {

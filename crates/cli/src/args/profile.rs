@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 
 /// The variable that names the profile.
 pub(super) const VARIABLE: &str = "DYNAMOKV_PROFILE";
-/// The profile of all users that have none, and so also that of commands under `sudo`.
+/// The profile of the users that have none and may read it, and so of commands under `sudo`.
 const OF_MACHINE: &str = "/etc/dynamokv/profile.toml";
 
 /// Default values of options, by their long names.
@@ -119,8 +119,12 @@ fn find() -> Option<PathBuf> {
     };
     let folder = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
     let of_user = folder.map(|folder| folder.join("dynamokv/profile.toml"));
-    let mut paths = of_user.into_iter().chain([OF_MACHINE.into()]);
-    paths.find(|path| path.exists())
+    let of_machine = || {
+        std::fs::File::open(OF_MACHINE)
+            .ok()
+            .map(|_| OF_MACHINE.into())
+    };
+    of_user.filter(|path| path.exists()).or_else(of_machine)
 }
 
 #[cfg(unix)]

@@ -38,13 +38,18 @@ pub(super) fn check(program: &Command, matches: &ArgMatches) -> Result<()> {
         return Ok(());
     }
 
+    let levels = levels(program, matches);
+    if others.contains("DYNAMOKV_SEEDS") && could_harm_without("DYNAMOKV_NODES", &levels) {
+        note("warning: DYNAMOKV_SEEDS is a setting of nodes; commands use DYNAMOKV_NODES");
+    }
+
     for schema in [Schema::of::<NodeConfig>(), Schema::of::<GatewayConfig>()] {
         known.extend(schema.settings().iter().map(|it| it.variable.clone()));
     }
     for name in others.difference(&known) {
         let unknown = format!("unknown environment variable {name}");
         match nearest(name, &known) {
-            Some(meant) if could_harm_without(meant, &levels(program, matches)) => {
+            Some(meant) if could_harm_without(meant, &levels) => {
                 return Err(Error::Usage(format!("{unknown}; did you mean {meant}?"))
                     .with_hint("rename or unset the variable; nothing was changed"));
             }

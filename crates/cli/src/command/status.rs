@@ -7,7 +7,7 @@ use dynamokv_rpc::pb::kv_client::KvClient;
 use super::printed;
 use crate::args::StatusArgs;
 use crate::error::{Error, Result};
-use crate::node::{Admin, Connect, query_each};
+use crate::node::{Admin, query_each};
 use crate::output::Screen;
 use crate::view::Statuses;
 
@@ -15,7 +15,7 @@ pub(super) async fn status(args: &StatusArgs, screen: &Screen) -> Result<()> {
     let nodes = &args.nodes;
     let admin = nodes.connect.admin_named(nodes.target.as_deref()).await?;
     let statuses = if nodes.all || (args.check.is_some() && nodes.target.is_none()) {
-        of_cluster(&nodes.connect, &admin).await?
+        of_cluster(args, &admin).await?
     } else {
         Statuses::one(admin.status().await?)
     };
@@ -29,7 +29,8 @@ pub(super) async fn status(args: &StatusArgs, screen: &Screen) -> Result<()> {
     }
 }
 
-async fn of_cluster(connect: &Connect, admin: &Admin) -> Result<Statuses> {
+async fn of_cluster(args: &StatusArgs, admin: &Admin) -> Result<Statuses> {
+    let connect = &args.nodes.connect;
     let members = admin.members().await?;
     let topology = async |_, request| KvClient::new(admin.link.channel()).topology(request).await;
     let (answers, shares, topology) = tokio::join!(
@@ -39,7 +40,12 @@ async fn of_cluster(connect: &Connect, admin: &Admin) -> Result<Statuses> {
     );
 
     // A node outside of a cluster has no ring, and reports that as its problem.
-    let shares = shares.unwrap_or_default();
+    let shares = match shares {
+        Err(error) if args.check.is_some() && members.iter().any(|it| it.in_ring) => {
+            return Err(error);
+        }
+        shares => shares.unwrap_or_default(),
+    };
     let ring = topology.ok().and_then(|answer| ring_of(answer.topology?));
     Ok(Statuses::all(answers, &shares, ring.as_ref()))
 }

@@ -560,21 +560,3 @@ async fn a_new_export_is_private_and_a_replaced_one_keeps_its_mode() {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
     }
 }
-
-#[cfg(unix)]
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_is_private_unless_its_place_is_meant_for_a_group() {
-    use std::os::unix::fs::{MetadataExt, PermissionsExt};
-
-    let node = single().await;
-    let shell = Dynamokv::through([node.address()]);
-    for (of_place, expected) in [(0o700, 0o700), (0o755, 0o700), (0o750, 0o750)] {
-        let place = tempfile::tempdir().unwrap();
-        let place = place.path();
-        fs::set_permissions(place, fs::Permissions::from_mode(of_place)).unwrap();
-
-        let made = run(&shell, &format!("backup create --to {}", place.display())).await;
-        let folder = place.join(made["name"].as_str().unwrap());
-        assert_eq!(folder.metadata().unwrap().mode() & 0o777, expected);
-    }
-}

@@ -102,6 +102,13 @@ async fn a_service_follows_its_data_into_the_configured_folder() {
         copy().await;
         start(on_disk, Some("has an unused copy")).await;
 
+        let mut unmounted = service(root.path(), "data-dir = 'missing'");
+        if own == "dynamokv-single" {
+            unmounted.env("DYNAMOKV_DATA_DIR", &old);
+        }
+        let printed = unmounted.arg("--print-config").output().await.unwrap();
+        assert!(String::from_utf8_lossy(&printed.stdout).contains("data-dir = \"missing\""));
+
         fs::remove_dir_all(&old).unwrap();
         start(on_disk, None).await;
         assert!(new.join("snapshots/start-6").exists());

@@ -37,7 +37,7 @@ pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
         return Ok(());
     }
 
-    // A member that is removed already is known only to gossip.
+    // A node that died while it joined is in no ring.
     let known = gossip.with(|gossip| {
         let in_ring = gossip.facts()?.current.member(dead).cloned();
         in_ring.or_else(|| gossip.member(dead).map(NodeState::member))
@@ -51,6 +51,9 @@ pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
         let configured = WeightAndZone::configured(&base.config);
         saved_state::save_weight_and_zone(&base.store, &place, &configured).await?;
         gossip.with(|gossip| gossip.set_place(place.weight, place.zone))?;
+    } else {
+        let help = "set `zone` and `weight`, or run `dynamokv set-place`";
+        tracing::warn!(%dead, help, "place of replaced member unknown");
     }
 
     gossip.with(|gossip| gossip.set_kv(KEY_REPLACES, dead.to_string()))?;

@@ -20,7 +20,8 @@ pub struct Recover {
     #[prost(bool, tag = "3")]
     pub keeps_leases: bool,
     /// Whether the value is a copy, and no new write. It replaces the copy of an earlier version,
-    /// unless a client has changed that. Earlier releases ignore this field and the next.
+    /// unless a client has changed that, or it may be a lease. Earlier releases ignore this field
+    /// and the next.
     #[doc(hidden)]
     #[prost(bool, tag = "4")]
     pub is_copy: bool,
@@ -72,7 +73,9 @@ impl Function for Recover {
         let old = &self.restore.old;
         let effect = match Origin::of(found) {
             Some(origin)
-                if origin.copy_version == found.version && origin.source_version < old.version =>
+                if origin.copy_version == found.version
+                    && origin.source_version < old.version
+                    && found.expires_ms.is_none() =>
             {
                 let answer = found.body.as_ref().map(|_| Restore::REPLACED);
                 Effect::Restore(old.clone(), answer.unwrap_or_default())

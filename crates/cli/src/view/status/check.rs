@@ -13,6 +13,7 @@ const WEAKENING: &[&str] = &[
     "unreached",
     "avoided",
     "copies",
+    "single-copy",
 ];
 
 impl Statuses {

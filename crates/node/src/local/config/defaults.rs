@@ -11,6 +11,10 @@ use dynamokv_storage::FolderKind;
 
 use crate::{EngineKind, NodeConfig};
 
+/// A file that marks the store in a folder of the unit as outdated. The node must not return to it
+/// when the disk of `data-dir` is missing.
+const SUPERSEDED: &str = "superseded";
+
 /// What the origins of the settings tell, beyond their values.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Derived {
@@ -95,16 +99,22 @@ impl Unit {
 
         let config = &mut loaded.settings;
         config.data_dir.clone_from(&configured);
+
+        // If the mark cannot be changed, the node cannot write to that folder anyway.
+        let mark = found.join(SUPERSEDED);
         if FolderKind::of(&found).is_none() || is_same_folder(&found, &configured) {
+            let _ = fs::remove_file(mark);
             return;
         }
 
         let old = found.display();
         let new = configured.display();
-        config.derived.misplaced = Some(if last_write(&found) > last_write(&configured) {
+        let stays = !mark.exists() && last_write(&found) > last_write(&configured);
+        config.derived.misplaced = Some(if stays {
             config.data_dir.clone_from(&found);
             format!("the node uses {old}, because {new} has older data or none")
         } else {
+            let _ = fs::write(mark, "");
             format!("the node uses {new}, and {old} has an unused copy")
         });
     }

@@ -163,7 +163,8 @@ kinds! {
          `connect-timeout-ms`"
     Bootstrap "bootstrap" Observed after 0:
         "this node would create a second cluster if it lost its disk"
-        => "add other members to its `seeds`, remove `single` if it is set, and restart the node"
+        => "write its present `cluster` and `data-dir` into its settings, add other members to \
+         `seeds`, remove `single` if it is set, and restart the node"
     Settings "settings" Observed after 0:
         "a setting has no effect"
         => "remove the setting from this node; the value stored in the cluster takes precedence"

@@ -233,9 +233,13 @@ fn bootstrap(health: &HealthChecks, view: &View) {
     let is_at_risk = health.bootstrap.at_start().is_some()
         && view.current.members().len() > 1
         && !address.is_ok_and(|address| address.ip().is_loopback());
-    health
-        .problems
-        .replace(Kind::Bootstrap, own(is_at_risk.then_some("")));
+
+    // For a packaged single node, both come from a file that `seeds` turns off.
+    let details = is_at_risk.then(|| {
+        let folder = health.config.data_dir.display();
+        format!("cluster {}, data in {folder}", health.config.cluster)
+    });
+    health.problems.replace(Kind::Bootstrap, own(details));
 }
 
 /// Checks why this node is in no ring of its cluster: it has not joined yet, or is leaving.
