@@ -171,6 +171,9 @@ impl Connect {
                     .with_hint("name the node that the command is to change")
             })?;
             if let Ok(admin) = connected {
+                note(&format!(
+                    "warning: no node is named, so the command changes the one at {address}"
+                ));
                 return Ok(admin);
             }
         }

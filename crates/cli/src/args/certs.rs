@@ -38,6 +38,8 @@ pub(crate) enum CertsCommand {
 pub(crate) struct SerialArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
+    #[command(flatten)]
+    pub(crate) folder: Folder,
     /// Serial number, as `dynamokv certs list` or `openssl x509 -serial` prints it
     pub(crate) serial: String,
 }
@@ -112,7 +114,7 @@ pub(crate) struct Roles {
     roles: Vec<Role>,
     /// Limit `read` and `write` to this keyspace; can be given more than once
     #[arg(long = "keyspace", value_name = "KEYSPACE")]
-    keyspaces: Vec<String>,
+    pub(crate) keyspaces: Vec<String>,
     /// Limit `read` and `write` to keys with this prefix
     #[arg(
         long,

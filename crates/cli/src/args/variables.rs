@@ -29,6 +29,22 @@ pub(super) fn check(program: &Command, matches: &ArgMatches) -> Result<()> {
     let mut known = BTreeSet::from([profile::VARIABLE.to_owned()]);
     add_variables(program, &mut known);
 
+    // A script that has misspelt its own variable passes an empty one.
+    let levels = levels(program, matches);
+    let connects = levels
+        .last()
+        .is_some_and(|(it, _)| option(it, "token").is_some());
+    for name in known
+        .iter()
+        .filter(|name| env::var_os(name).is_some() && !is_set(name))
+    {
+        if could_harm_without(name, &levels) || (connects && name == "DYNAMOKV_TOKEN") {
+            note(&format!(
+                "warning: {name} is empty, so the profile or the default applies"
+            ));
+        }
+    }
+
     let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let others: BTreeSet<String> = names
         .filter(|name| name.to_uppercase().starts_with("DYN") && !known.contains(name))
@@ -38,7 +54,6 @@ pub(super) fn check(program: &Command, matches: &ArgMatches) -> Result<()> {
         return Ok(());
     }
 
-    let levels = levels(program, matches);
     if others.contains("DYNAMOKV_SEEDS") && could_harm_without("DYNAMOKV_NODES", &levels) {
         note("warning: DYNAMOKV_SEEDS is a setting of nodes; commands use DYNAMOKV_NODES");
     }

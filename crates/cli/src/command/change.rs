@@ -42,8 +42,17 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
         true => Some(observer(&args.connect, &members, &plan.subject).await?),
         false => None,
     };
+    let has_certificate = admin.status().await?.certificate.is_some();
     let call = async |mut client: Client, request| client.leave(request).await;
     admin.change(LeaveRequest {}, call, CHECK_RING).await?;
+
+    if has_certificate {
+        screen.remark(&format!(
+            "the certificate of {} stays valid: once the node has exited, delete its key, and \
+             revoke it with `dynamokv certs deny`",
+            plan.subject.name
+        ));
+    }
 
     let leave = Leave::new(&plan.subject.node, &admin);
     let look = async |observer: &Admin| leave.outcome(observer).await;

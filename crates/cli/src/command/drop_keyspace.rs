@@ -3,7 +3,7 @@
 use dynamokv::gossip::{KEY_PURGED, KeyspaceDrops, KeyspaceSettings};
 use dynamokv_rpc::pb::Member;
 
-use super::keyspace_state::{CHECK, COUNT_MAX, records, settings_of, size, value_of};
+use super::keyspace_state::{CHECK, COUNT_MAX, is_refused, records, settings_of, size, value_of};
 use super::transfers::POLL;
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
@@ -28,10 +28,13 @@ pub(super) async fn drop_keyspace(
         note("warning: its late keys are deleted too; `dynamokv export --late-keys` saves them");
     }
     if size.keys == 0 && !size.estimated && settings_of(&known, &args.name).is_none() {
-        note(&format!(
-            "warning: keyspace {:?} was not created, and has no keys",
-            args.name
-        ));
+        let missing = format!("keyspace {:?} was not created, and has no keys", args.name);
+        if keeps_settings && is_refused(&known, &args.name) {
+            return Err(
+                Error::NotFound(missing).with_hint("`dynamokv keyspace list` shows the names")
+            );
+        }
+        note(&format!("warning: {missing}"));
     }
     let is_linearizable = settings_of(&known, &args.name).is_some_and(|it| it.linearizable);
     if is_linearizable && !keeps_settings && value_of(&known, "require-keyspaces") != Some("on") {

@@ -70,3 +70,10 @@ pub(super) async fn count_within(
     let counted = tokio::time::timeout(limit, admin.count_keyspaces());
     counted.await.ok()?.ok()
 }
+
+/// Returns whether the cluster refuses the requests for this keyspace, since it was not created.
+pub(super) fn is_refused(answer: &SettingsResponse, keyspace: &str) -> bool {
+    value_of(answer, "require-keyspaces") == Some("on")
+        && keyspace != "default"
+        && settings_of(answer, keyspace).is_none()
+}

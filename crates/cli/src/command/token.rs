@@ -5,6 +5,7 @@ use dynamokv_rpc::pb::{
 };
 use serde::Serialize;
 
+use super::keyspace_state::is_refused;
 use super::{order, printed};
 use crate::args::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 use crate::error::{Error, Result};
@@ -33,11 +34,22 @@ async fn create(args: &CreateTokenArgs, screen: &Screen) -> Result<()> {
     let created = order::watched(&admin, patient.change(request, call, CHECK)).await?;
     order::tell_lacking(&admin, &created.lacking).await;
     warn_without_tls(&admin, "the access token").await;
+    warn_of_missing_keyspaces(&admin, &args.roles.keyspaces).await;
 
     printed(screen.show(&Created {
         id: created.id,
         token: created.token,
     }))
+}
+
+async fn warn_of_missing_keyspaces(admin: &Admin, keyspaces: &[String]) {
+    if !keyspaces.is_empty()
+        && let Ok(settings) = admin.settings(true).await
+    {
+        for name in keyspaces.iter().filter(|name| is_refused(&settings, name)) {
+            note(&format!("warning: keyspace {name:?} was not created"));
+        }
+    }
 }
 
 /// Warns if the node cannot enforce `what`. A failed check must not hide the command's result.

@@ -1,5 +1,6 @@
 //! Each variable and setting takes effect, or is named in a refusal or a warning.
 
+use crate::keyspaces::stderr;
 use crate::program::{Dynamokv, exit, single};
 
 /// Runs a command with one more variable. Returns its exit code and its error output.
@@ -71,5 +72,51 @@ async fn a_setting_without_effect_is_named() {
         let (ended, said) = run(&shell, "DYNAMOKV_NAME", &line).await;
         assert_eq!((ended, said.is_empty()), (0, warning.is_empty()), "{said}");
         assert!(said.contains(warning), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slip_of_an_operator_is_named() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address(), node.address()]);
+    shell.text(&["settings", "require-keyspaces=on"]).await;
+
+    for (line, code, part) in [
+        ("keyspace clear crats --yes", 3, "was not created"),
+        (
+            "token create a --role read --keyspace crats",
+            0,
+            "was not created",
+        ),
+        ("set-place --weight 50 --dry-run", 0, "no node is named"),
+    ] {
+        let said = stderr(&shell, line, code).await;
+        assert!(said.contains(part), "{line}: {said}");
+    }
+
+    let mut status = shell.command(&["status"]);
+    let output = status.env("DYNAMOKV_TOKEN", "").output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("DYNAMOKV_TOKEN is empty"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_names_the_earlier_certificate_while_that_is_valid() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path().to_str().unwrap();
+    let certs = async |line: &str| stderr(&shell, &format!("certs {line} --dir {folder}"), 0).await;
+    certs("create").await;
+    certs("renew admin").await;
+
+    let listed = shell.json(&["certs", "list", "--dir", folder]).await;
+    for (list, warns) in [
+        ("certificates", true),
+        ("previous", false),
+        ("certificates", false),
+    ] {
+        let serial = listed[list][0]["serial"].as_str().unwrap();
+        let said = certs(&format!("deny {serial}")).await;
+        assert_eq!(said.contains("still valid"), warns, "{said}");
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use dynamokv_security::CertificateInfo;
+use dynamokv_security::{CertificateInfo, serial_number};
 use serde::Serialize;
 
 use super::{WARN_BEFORE_S, failed};
@@ -95,6 +95,25 @@ struct InFolder {
     identity: Option<String>,
     serial: String,
     expires_in_s: u64,
+}
+
+impl Listed {
+    /// Returns the serial numbers of the certificates that this current one has replaced.
+    pub(super) fn previous_of(&self, serial: &str) -> Vec<String> {
+        let number = |of: &InFolder| serial_number(&of.serial).ok();
+        let mut current = self.certificates.iter();
+        let Some(current) = current.find(|it| number(it).as_deref() == Some(serial)) else {
+            return Vec::new();
+        };
+
+        let name = current.certificate.file_stem();
+        let is_same = |old: &&InFolder| old.certificate.with_extension("").file_stem() == name;
+        self.previous
+            .iter()
+            .filter(is_same)
+            .filter_map(number)
+            .collect()
+    }
 }
 
 impl View for Listed {

@@ -3,15 +3,18 @@
 mod folder;
 mod issue;
 
+use std::path::Path;
+
 use dynamokv_security::serial_number;
 use serde::Serialize;
 
+use super::keyspace_state::value_of;
 use super::token::{days, warn_without_tls};
 use super::{order, printed};
 use crate::args::{CertsCommand, SerialArgs};
 use crate::error::{Error, Result};
-use crate::node::{Connect, query_each};
-use crate::output::{Ink, Screen, Tone, View, lines};
+use crate::node::{Admin, Connect, query_each};
+use crate::output::{Ink, Screen, Tone, View, lines, note};
 
 pub(super) async fn certs(command: &CertsCommand, screen: &Screen) -> Result<()> {
     let issued = match command {
@@ -29,7 +32,7 @@ pub(super) async fn certs(command: &CertsCommand, screen: &Screen) -> Result<()>
 
 async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     let serial = serial_number(&args.serial).map_err(|error| Error::Usage(error.to_string()))?;
-    let name = format!("certificate/{serial}");
+    let name = setting_of(&serial);
     let value = denied.then(|| "denied".to_owned());
     let hint = "`dynamokv settings` lists the denied certificates; it is safe to retry";
     let admin = args.connect.admin().await?;
@@ -37,6 +40,7 @@ async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     order::change_setting(&admin, name, value, hint).await?;
     if denied {
         warn_without_tls(&admin, "the denial").await;
+        warn_of_previous(&admin, &args.folder.path, &serial).await;
     }
 
     // Whole bytes, as `certs list` prints them.
@@ -46,6 +50,27 @@ async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     )
     .to_uppercase();
     printed(screen.show(&Denial { serial, denied }))
+}
+
+fn setting_of(serial: &str) -> String {
+    format!("certificate/{serial}")
+}
+
+/// Warns if the holder of a denied certificate still has an earlier one. The folder is often on
+/// another machine, and then there is nothing to check.
+async fn warn_of_previous(admin: &Admin, folder: &Path, denied: &str) {
+    let (Ok(listed), Ok(settings)) = (folder::list(folder), admin.settings(true).await) else {
+        return;
+    };
+
+    for serial in listed.previous_of(denied) {
+        if value_of(&settings, &setting_of(&serial)) != Some("denied") {
+            note(&format!(
+                "warning: this is the renewed certificate, and an earlier one is still valid; \
+                 revoke that with `dynamokv certs deny {serial}`"
+            ));
+        }
+    }
 }
 
 /// A certificate that was denied, or allowed again.
