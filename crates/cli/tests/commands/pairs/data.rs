@@ -19,7 +19,7 @@ axis! {
         Increments = "Increments",
         /// The [items](data-model.md#items) of one key.
         Items = "Items",
-        /// A [CRDT](crdts.md) counter.
+        /// A [CRDT](data-model.md#crdts) counter.
         Counter = "Counter",
         /// A CRDT set.
         Set = "Set",
