@@ -16,6 +16,10 @@ pub const ITEMS_MAX: usize = 1 << 13;
 const SPLIT_BITS_MAX: u8 = 8;
 
 /// A request of the node that leads an exchange. `E` is an entry: a key with its whole state.
+///
+/// Equal replicas need one request of 24 bytes. If d of n keys differ, an exchange takes
+/// O(partitions + d log(n / d)) hashes of 16 bytes, 24 bytes for each of up to 16 d keys, and the
+/// objects that differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum ExchangeRequest<E> {

@@ -13,6 +13,34 @@ use crate::{Error, Member, NodeId, Result, Zone};
 /// assert_eq!(ring.owners("report").count(), 2);
 /// # Ok::<(), dynamokv_ring::Error>(())
 /// ```
+///
+/// The replicas of a key go to different zones:
+///
+/// ```
+/// use dynamokv_ring::{NamedMember, NamedRing};
+///
+/// let (partitions, replicas) = (1024, 2);
+/// let members = [
+///     NamedMember::new("east-1").with_zone("east").with_weight(200),
+///     NamedMember::new("east-2").with_zone("east"),
+///     NamedMember::new("west-1").with_zone("west"),
+///     NamedMember::new("west-2").with_zone("west"),
+/// ];
+/// let empty = NamedRing::new(partitions, replicas, Vec::<NamedMember>::new())?;
+/// let ring = empty.next(replicas, members)?;
+///
+/// let mut owners: Vec<&str> = ring.owners("cart:42").collect();
+/// owners.sort();
+/// assert!(owners[0].starts_with("east") && owners[1].starts_with("west"));
+///
+/// // To remove a member, pass all the others to `next`.
+/// let smaller = ring.next(replicas, ring.members().filter(|member| member.name != "west-2"))?;
+/// assert!(smaller.owners("cart:42").any(|name| name == "west-1"));
+/// # Ok::<(), dynamokv_ring::Error>(())
+/// ```
+///
+/// Zones take priority over weights. In `smaller`, every key still needs a replica in the west, so
+/// `west-1` stores all keys, whatever its weight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(deny_unknown_fields))]

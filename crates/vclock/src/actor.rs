@@ -60,7 +60,24 @@ impl PartialOrd for ActorId {
 /// works with any actor that is `Ord` and `Clone`. [`ActorId`] is the default; `u64` is enough if
 /// epochs are not needed.
 ///
-/// Lists are written in ascending order, and each actor is encoded relative to the previous one.
+/// # Encoding
+///
+/// All integers are LEB128 in their shortest form. Each value starts with a byte for type and
+/// version. Lists begin with their length and ascend, and each actor is encoded as the difference
+/// to the previous one.
+///
+/// | value | layout |
+/// |---|---|
+/// | `VersionVector` | `0x11`, entries: node, epoch, counter |
+/// | `CausalContext` | `0x21`, entries as above, gaps: node, epoch, counter |
+/// | `Siblings` | `0x31`, context, values: dot, then the bytes of your value |
+/// | `ContextToken` | `0x41`, xxh3-64 of keyspace and key, crc32c, context; no bytes for the empty context |
+///
+/// A `CausalContext` or `Siblings` with marks begins with `0x22` or `0x32`, and has them after the
+/// gaps: flags, cut, expiry, attempts. Their ids and hybrid times are 8 bytes each, little-endian.
+///
+/// Equal values have equal bytes. Decoders accept no other encoding, never panic, and allocate at
+/// most eight bytes for each byte of input, and one box for marks.
 pub trait Actor: Copy + Ord + Hash + fmt::Debug {
     /// Appends `self`, relative to `previous`, which must not be greater.
     fn encode_after(&self, previous: Option<&Self>, out: &mut Vec<u8>);

@@ -11,6 +11,10 @@ use crate::inline::InlineVec;
 use crate::{Actor, ActorId, Dot, Error, HybridTime, varint, wire};
 
 /// What a write says of itself. See [`Siblings::marked_delta`](crate::Siblings::marked_delta).
+///
+/// A mark lets a write replace values that it has not seen. Merge such states with `join_marked`,
+/// because plain `join` keeps the values that the marks should replace. A context remembers the 4
+/// latest replaced requests, and the 16 latest retries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Mark {

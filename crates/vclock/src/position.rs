@@ -12,6 +12,20 @@ use crate::{ActorId, CausalContext, Dot, Epoch};
 /// - if a local write failed or could not be synced, while its dot may have been sent;
 /// - if the store was restored from a copy;
 /// - if [`Position::survives`] returns `false`.
+///
+/// A replicated store has to do the following:
+///
+/// 1. **Put.** Under the lock of the key, issue a dot from the stored `Position` (`issue_dot`),
+///    join the delta to the state of the key, and write the state and the new position in one
+///    atomic batch. Send the same delta to the other replicas. Respond with the context of the
+///    delta, as a `ContextToken`.
+/// 2. **Receive** a delta, a hint or a whole state: `join` it. Keep the position only if
+///    `Position::survives` returns `true`.
+/// 3. **Get.** Join the states of the replicas that responded, and return all values and the
+///    context.
+/// 4. **Delete.** Put a tombstone, which is a value of your own, with the context of a read.
+/// 5. **Start.** Delete all positions unless the last stop was clean. Lease epochs, durably, before
+///    the first write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(deny_unknown_fields))]

@@ -29,6 +29,29 @@ use crate::{Actor, CausalContext, Error, VersionVector};
 /// assert_eq!(serde_json::to_string(&clock)?, r#"[[{"Phone":"ann"},1]]"#);
 /// # Ok::<(), serde_json::Error>(())
 /// ```
+///
+/// # Serialized forms
+///
+/// Lists of dots must be in ascending order without duplicates, or they are refused. In JSON,
+/// whitespace and the order of fields are free. The table shows clocks of `ActorId`. Binary formats
+/// use the compact [encoding](crate::Actor#encoding) only if the actor type implements `Actor`, as
+/// `ActorId` and `u64` do. With other actors, such as `String`, a clock is a list of dots in every
+/// format.
+///
+/// | type | human-readable (JSON, TOML, ...) | binary (postcard, ...) |
+/// |---|---|---|
+/// | `Epoch` | `"1f"`, hexadecimal | `u64` |
+/// | `ActorId` | `"00000000000000ab.1f"` | node, epoch |
+/// | `Dot` | `["00000000000000ab.1f", 3]` | actor, counter |
+/// | `VersionVector` | list of such dots, ascending | bytes, of `encode` |
+/// | `CausalContext` | `{"vector": [...], "gaps": [...]}` | bytes, of `encode` |
+/// | `Siblings` | `{"context": {...}, "values": [[dot, value], ...]}` | context, list |
+/// | `Position` | `{"epoch": "1f", "counter": 3}` | epoch, counter |
+/// | `HybridTime` | number | `u64` |
+///
+/// The lists of a context with marks have a third field, `marks`, with `cut`, `expires_by_ms`, and
+/// the `standing` and `replaced` attempts. Binary formats have no field names, so an extra dot with
+/// the counter 0 at the end of `gaps` tells the decoder that `marks` follows.
 #[diagnostic::on_unimplemented(
     note = "add `impl SerdeActor for {Self} {{}}`, or use `#[serde(with = \"dynamokv_vclock::lists\")]`"
 )]

@@ -1,7 +1,7 @@
 //! The `serde` feature: the serialized form of each type.
 //!
 //! Each value has exactly one form in each format. Lists out of order, entries in the wrong place
-//! and unknown fields are errors, as in the binary encoding. The README has a table of all forms.
+//! and unknown fields are errors, as in the binary encoding. `SerdeActor` lists all forms.
 
 use alloc::vec::Vec;
 use core::fmt;

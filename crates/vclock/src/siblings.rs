@@ -35,6 +35,45 @@ use core::borrow::Borrow;
 /// replica.join(Siblings::delta(Dot::new(1, 2), "milk, eggs", &seen));
 /// assert_eq!(replica.values().map(|(_, v)| *v).collect::<Vec<_>>(), ["milk, eggs"]);
 /// ```
+///
+/// # Read, resolve and send a value
+///
+/// This example sends states as bytes, for which it needs this crate's `serde` feature and a format
+/// such as `postcard` (with its `alloc` feature):
+///
+/// ```
+/// use dynamokv_vclock::{Dot, Siblings};
+///
+/// type Device = u64;
+/// type Note = Siblings<String, Device>;
+///
+/// /// Replaces all values that this copy of the note holds.
+/// fn write(note: &mut Note, device: Device, text: &str) {
+///     let dot = Dot::new(device, note.context().highest(&device) + 1);
+///     note.join(Siblings::delta(dot, text.to_owned(), note.context()));
+/// }
+///
+/// fn main() -> Result<(), postcard::Error> {
+///     let (laptop_id, phone_id) = (1, 2);
+///     let (mut laptop, mut phone) = (Note::new(), Note::new());
+///     write(&mut laptop, laptop_id, "milk");
+///     write(&mut phone, phone_id, "eggs");
+///
+///     // The phone sends its state to the laptop.
+///     let bytes = postcard::to_allocvec(&phone)?;
+///     laptop.join(postcard::from_bytes(&bytes)?);
+///
+///     // `values` yields pairs of dot and value. More than one value means a conflict.
+///     let texts: Vec<&str> = laptop.values().map(|(_dot, text)| text.as_str()).collect();
+///     assert_eq!(texts, ["milk", "eggs"]);
+///
+///     let merged = texts.join(" and ");
+///     write(&mut laptop, laptop_id, &merged);
+///     phone.join_ref(&laptop);
+///     assert_eq!(phone.len(), 1);
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Siblings<V, A = ActorId> {
     context: CausalContext<A>,

@@ -1,5 +1,13 @@
 //! The node of a small Dynamo. Seven modules use the crate of their name, and [`Node::start`] joins
-//! them. `docs/internals/example-node.md` walks through it.
+//! them. `docs/guides/embedding.md` shows how to copy and run it, and lists its limits.
+//!
+//! To follow a request, read `vclock.rs`, `coordinator.rs`, `ring.rs` and `storage.rs`. To follow a
+//! join or a failure, read `gossip.rs`, `members.rs` and `handoff.rs`. An empty engine gets a new
+//! node id, so that its writes cannot be mistaken for those of a lost disk.
+//!
+//! To do without gRPC, replace `Peers` in `rpc.rs` with a type that implements `ReplicaTransport`
+//! and `GossipTransport` and provides the two calls that `handoff.rs` makes. On the receiving side,
+//! pass each request to `ReplicaService`.
 
 mod coordinator; // Reads and writes by quorums.
 mod gossip; // Finds the other nodes, and agrees with them on who is a member.
@@ -62,6 +70,7 @@ pub struct Settings {
 }
 
 /// A running node. Dropping it stops it as a crash would, which loses no acknowledged write.
+/// Its folder stays locked until its tasks have ended.
 pub struct Node {
     parts: Arc<Parts>,
     address: String,

@@ -38,6 +38,17 @@ impl Gossip {
     /// Merges facts from this node's disk, or of a cluster that it creates. Returns whether
     /// anything changed.
     ///
+    /// If your program uses a ring, save these values durably before they are gossiped, and pass
+    /// them back at the next start:
+    ///
+    /// - the generation, which must grow with each start;
+    /// - the cluster facts;
+    /// - the values of the keys `change`, `remove` and `settings`, on which other nodes rely.
+    ///
+    /// To detect stale data directories, let the heartbeat counter continue across restarts
+    /// (`LocalNode::heartbeats_before`, `Gossip::allow_heartbeats`), and periodically save an upper
+    /// bound for it. Peers then refuse a node that returns with an older counter.
+    ///
     /// # Errors
     /// [`Error::WrongClusterName`] if the configuration has another name; otherwise as for
     /// [`ClusterFacts::merge`].

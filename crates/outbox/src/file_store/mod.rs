@@ -33,6 +33,17 @@ const GARBAGE_MIN: u64 = 1 << 20;
 /// Each append and each removal is one record in a log, and one sync. Bodies stay on disk. The
 /// removal that makes more than half of the log garbage, and at least 1 MiB, also copies the
 /// waiting messages to a new log. If that fails, the old log stays and a later removal tries again.
+///
+/// # Format
+///
+/// `FileStore` writes format 1: a file `outbox.log` with a header and one checksummed record of
+/// less than 4 GiB per write. Bodies are MessagePack with field names, so you can later remove
+/// fields and add optional ones. A renamed field needs `#[serde(alias)]`. As in JSON, `Some(None)`
+/// and `Some(())` come back as `None`.
+///
+/// Opening the store discards a write that a crash left unfinished. A changed byte in any finished
+/// write, including the last, causes `Error::Damaged`. A truncated file cannot be distinguished
+/// from a crash.
 pub struct FileStore {
     folder: PathBuf,
     log: Log,

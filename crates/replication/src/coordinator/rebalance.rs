@@ -23,6 +23,17 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
     /// As [`start`](Self::start), for a cluster whose members may change between starts. Make the
     /// node reachable, and then call [`rebalance`](Self::rebalance).
     ///
+    /// The transport must implement `transfer`. To change the members:
+    ///
+    /// 1. Restart all nodes with the new list, and start the new nodes. Restart leaving nodes too,
+    ///    and list them on every node with `FixedMembership::with_leavers`. Nodes with different
+    ///    lists refuse each other as belonging to "another cluster".
+    /// 2. Wait while `rebalance` copies each member's keys from all current and former members.
+    ///    Writes succeed once those members have answered. A read fails until R replicas of its key
+    ///    have finished, so a key that has not arrived yet is never reported as missing.
+    /// 3. Stop a leaving node once all members have finished and its `hints_waiting()` is 0. Delete
+    ///    its store, and remove its name from the leavers.
+    ///
     /// # Errors
     /// As those of [`start`](Self::start), and [`SetupError::Store`] or
     /// [`SetupError::UnreadableRing`].
@@ -51,6 +62,9 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
     /// As [`rebalance`](Self::rebalance), without the nodes with these names. That misses no
     /// acknowledged write if they and the nodes that have lost their stores are fewer than W, and
     /// fewer than R.
+    ///
+    /// The exception is a write that was still in flight to its second replica while its first
+    /// replica was being refilled.
     ///
     /// # Errors
     /// As those of [`rebalance`](Self::rebalance).

@@ -72,6 +72,10 @@ use rendezvous::RendezvousNode;
 /// at all sizes. In return, its table depends on the previous one. [`TokenRing`](crate::TokenRing)
 /// with 128 tokens a node moves the least and has peaks of 1.06 to 1.30. The number of partitions is
 /// fixed when the cluster is created. With N = 3, 256 are enough for 100 nodes.
+///
+/// Sources: Thaler and Ravishankar, "Using name-based mappings to increase hit rates" (1998), for
+/// rendezvous hashing; Mirrokni et al., "Consistent hashing with bounded loads" (2018), for the
+/// limit on the load.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PartitionRing {
     /// log2 of the number of partitions.

@@ -68,6 +68,10 @@ impl KvFrontEnd {
     /// `read` gets only requests whose caller has the role, and its future is dropped at their
     /// timeout. Its error reaches the client: the [kind](Failure::kind) as the status, with the
     /// message.
+    ///
+    /// To use your own state, pass a closure that clones an `Arc` for each call:
+    /// `read_only(move |request| lookup(Arc::clone(&table), request))`, where `lookup` is an
+    /// `async fn`.
     pub fn read_only<R, V, E>(
         read: impl Fn(dynamokv_api::Request) -> R + Send + Sync + 'static,
     ) -> Self

@@ -183,7 +183,38 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves `RawKV`.
+    /// Serves `RawKV`, which exposes a local store without replication or versions.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use dynamokv_rpc::{ServerBuilder, ServerConfig, pb};
+    /// use dynamokv_rpc::storage::{Family, MemoryEngine, RawOptions, RawStore};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let engine = Arc::new(MemoryEngine::new([Family::DEFAULT]));
+    /// let store = Arc::new(RawStore::open(engine, RawOptions::default())?);
+    ///
+    /// let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    /// let address = listener.local_addr()?;
+    /// let server = ServerBuilder::new(ServerConfig::default()).raw(store);
+    /// server.health().set_ready(true);
+    /// let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    /// let serving = tokio::spawn(server.serve(listener, async { stopped.await.unwrap_or(()) }));
+    ///
+    /// let mut client = pb::raw_kv_client::RawKvClient::connect(format!("http://{address}")).await?;
+    /// let (family, key) = (String::new(), "milk".into());
+    /// client.raw_put(pb::RawPutRequest { family, key, value: "1 l".into() }).await?;
+    /// let (family, key) = (String::new(), "milk".into());
+    /// let got = client.raw_get(pb::RawGetRequest { family, key }).await?.into_inner();
+    /// assert_eq!(got.value, "1 l");
+    ///
+    /// let _ = stop.send(());
+    /// drop(client);
+    /// serving.await??;
+    /// # Ok(())
+    /// # }
+    /// ```
     #[must_use]
     pub fn raw(mut self, store: Arc<RawStore>) -> Self {
         let server = RawKvServer::new(raw::Handler::new(store))

@@ -96,6 +96,34 @@ use crate::{Error, Result, Usage};
 ///
 /// Calls block for engine reads and writes, which are mostly in memory. They do not block for syncs
 /// unless their documentation says so.
+///
+/// ```
+/// use std::sync::Arc;
+/// use dynamokv_storage::{Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, Value, visible_values};
+/// use dynamokv_storage::vclock::{CausalContext, HybridTime};
+///
+/// let engine = Arc::new(MemoryEngine::new(Family::CLUSTER));
+/// let store = ObjectStore::open(engine, StoreOptions::new(/* node */ 1, /* random seed */ 7))?;
+///
+/// let cart = ObjectKey::new("default", "cart")?;
+/// let nothing_seen = CausalContext::new();
+/// let value = |body| Value::new(HybridTime(0), body);
+/// store.put(&cart, value("milk"), &nothing_seen, |_| {})?;
+/// let write = store.put(&cart, value("eggs"), &nothing_seen, |_| {})?;
+/// let durable = store.wait_durable(write.seq); // a future: `durable.await?` before acknowledging
+/// # drop(durable);
+/// let state = store.get(&cart)?.unwrap_or_default();
+/// assert_eq!(visible_values(&state).len(), 2, "concurrent writes are both kept");
+///
+/// store.put(&cart, value("milk and eggs"), state.context(), |_| {})?;
+/// let state = store.get(&cart)?.unwrap_or_default();
+/// assert_eq!(visible_values(&state).len(), 1, "a write supersedes what its context covers");
+/// store.close()?;
+/// # Ok::<(), dynamokv_storage::Error>(())
+/// ```
+///
+/// For last-writer-wins or idempotent retries, use `put_ordered` with a `WriteOrder`. Both rely on
+/// marks, so first call `begin_marks`, and merge states with `join_states`.
 pub struct ObjectStore {
     options: StoreOptions,
     sync: GroupCommit,
