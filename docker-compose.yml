@@ -1,5 +1,7 @@
 # Five nodes and a gateway on a private network: `docker compose up --build`.
 # HTTP (8080), the Redis protocol (6379) and the console (7080) are published on localhost only.
+# ${DYNAMOKV_HTTP_PORT}, ${DYNAMOKV_REDIS_PORT} and ${DYNAMOKV_CONSOLE_PORT} change these ports.
+# To use an image that is already built, name it in ${DYNAMOKV_IMAGE} and leave out `--build`.
 #
 # Each node has its own volume. `docker compose down` keeps the data; `down --volumes` deletes it.
 # See docs/guides/containers.md for how to add or remove a node, and how to enable TLS.

@@ -4,6 +4,12 @@
 #
 # Roles are URIs in the certificates: dynamokv://NAME/ROLE. Browsers, curl and Redis clients check
 # the names instead. In another namespace, replace `default` in them.
+#
+# Without cert-manager, issue the certificates with `dynamokv certs`, passing the DNS names below as
+# --host. Create the secrets dynamokv-node, dynamokv-gateway and dynamokv-backup like this:
+#
+#   kubectl create secret generic dynamokv-node --from-file=ca.crt=certs/ca.crt \
+#     --from-file=tls.crt=certs/node.crt --from-file=tls.key=certs/node.key
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata: {name: dynamokv-root}

@@ -210,7 +210,7 @@ impl Error {
         }
     }
 
-    /// The JSON shape that docs/reference/cli.md documents.
+    /// The JSON shape that crates/cli/tests/output/json.md shows.
     pub(crate) fn shape(&self) -> impl Serialize {
         #[derive(Serialize)]
         struct Shape {

@@ -17,7 +17,7 @@ pub(crate) enum Format {
     /// Tables and text
     #[default]
     Table,
-    /// One JSON document; docs/reference/cli-json.md describes the fields
+    /// One JSON document; see docs/reference/cli.md#json-output
     Json,
 }
 

@@ -387,17 +387,17 @@ fn http_routes_stay() {
     keeps("http.txt", &lines);
 }
 
-// -- What is read from the pages of the documentation, which other tests hold to the code
+// -- What is read from generated pages, which other tests hold to the code
 
-fn page(name: &str) -> String {
-    std::fs::read_to_string(root().join("docs/reference").join(name)).unwrap()
+fn page(path: &str) -> String {
+    std::fs::read_to_string(root().join(path)).unwrap()
 }
 
 #[test]
 fn metrics_stay() {
     let mut of = "";
     let mut lines = Lines::new();
-    let page = page("metrics.md");
+    let page = page("docs/reference/metrics.md");
     for line in page.lines() {
         if let Some(heading) = line.strip_prefix("## ") {
             of = heading;
@@ -415,7 +415,8 @@ fn metrics_stay() {
 #[test]
 fn json_of_the_command_line_stays() {
     let mut lines = Lines::new();
-    for example in page("cli-json.md").split("<!-- ").skip(1) {
+    let samples = page("crates/cli/tests/output/json.md");
+    for example in samples.split("<!-- ").skip(1) {
         let Some((command, rest)) = example.split_once(", json -->\n```json\n") else {
             continue;
         };

@@ -20,6 +20,9 @@ pub(crate) struct BenchArgs {
     pub(crate) connect: Connect,
     /// Workloads, separated by commas: YCSB's a, b, c, d or f, or one action: get, put, insert or
     /// delete
+    ///
+    /// a is 50 % reads and 50 % updates; b is 95 % reads and 5 % updates; c is only reads; d is 95
+    /// % reads of recent keys and 5 % inserts; f is 50 % reads and 50 % read-modify-writes.
     #[arg(
         default_value = "a",
         value_delimiter = ',',

@@ -21,6 +21,8 @@ pub(crate) struct ConfirmArgs {
     #[arg(long, conflicts_with_all = ["yes", "wait"])]
     pub(crate) dry_run: bool,
     /// Show progress until the change is finished
+    ///
+    /// The exit code is 6 if the request for a membership change is cancelled meanwhile.
     #[arg(short, long)]
     pub(crate) wait: bool,
 }
@@ -29,6 +31,9 @@ pub(crate) struct ConfirmArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RoomArgs {
     /// Make the change even if its data does not seem to fit on the disks
+    ///
+    /// Otherwise, the change is refused if a node's new data exceeds its room by more than a
+    /// quarter. The size is estimated from a sample, without compression or room for compactions.
     #[arg(long)]
     pub(crate) ignore_space: bool,
 }

@@ -104,9 +104,12 @@ pub(crate) enum Command {
     Get(GetArgs),
     /// Writes a value to a key
     ///
-    /// By default, the new value replaces all current values of the key.
+    /// By default, the new value replaces all current values of the key, which the command reads
+    /// first. If that read fails, the write still goes ahead.
     Put(PutArgs),
     /// Changes the TTL of a key without changing its value
+    ///
+    /// For a counter, set or map, use its `expire` command instead.
     Touch(TouchArgs),
     /// Deletes the value of a key, its items, or all of its data
     Delete(DeleteArgs),
@@ -115,6 +118,8 @@ pub(crate) enum Command {
     #[command(flatten)]
     Linearizable(linearizable::Command),
     /// Lists the keys of a keyspace
+    ///
+    /// By default, lists each key that has a plain value once, in no particular order.
     Keys(KeysArgs),
     /// Lists the items of a key, ordered by sort key
     ///
@@ -122,28 +127,52 @@ pub(crate) enum Command {
     /// VALUE --sort SORT_KEY`.
     Range(RangeArgs),
     /// Prints a key, and prints it again whenever it changes
+    ///
+    /// If its node fails, the command switches to another. During an outage, it warns and keeps
+    /// retrying.
     Watch(WatchArgs),
     /// Shows the health of one node or of all nodes
     Status(StatusArgs),
     /// Lists the nodes of the cluster, and which of them are down
+    ///
+    /// RING shows `member` for a node that stores data, and `next` for a node that is joining.
     Members(MembersArgs),
     /// Shows how partitions are spread over nodes and zones
     ///
     /// Also shows the membership change in progress, and what that change is waiting for.
+    ///
+    /// COPIES counts the partitions that a node stores, and FIRST those for which it is the first
+    /// replica. SHARE is the node's share of all copies, and FAIR the ideal share for its weight.
     Ring(Connect),
     /// Shows the replicas of a key, and the copy on each
+    ///
+    /// STATE is a hash of the copy, so nodes with the same STATE agree.
     Locate(LocateArgs),
     /// Shows writes kept for unreachable replicas (hinted handoff)
+    ///
+    /// OBJECTS counts the waiting hints. Beyond `hints-max`, the node tracks whole RANGES of the
+    /// ring instead. LAST is the time since the last delivery.
     Hints(NodeOrAll),
     /// Shows the data transfers of a membership change
     Transfers(TransfersArgs),
     /// Shows which replicas differ (anti-entropy)
+    ///
+    /// COUNTED shows how many Merkle tree buckets are up to date. The second table compares the
+    /// node with each other replica.
     Exchanges(NodeOrAll),
     /// Shows the progress and errors of background workers
+    ///
+    /// A worker is in `backoff` after a failed round. A worker that changes data is `suspended`
+    /// until the other members have accepted the node after its start.
     Workers(NodeOrAll),
     /// Shows the load per keyspace, and the hottest and largest keys
+    ///
+    /// Rates are averaged over about 30 s, and the hottest keys are sampled. The row `*` counts
+    /// invalid keyspace names, names with only denied requests, and keyspaces beyond the first 100.
     Top(TopArgs),
     /// Lists recent starts, failures, problems and admin commands
+    ///
+    /// Each node keeps its last 1,000 events. Admin commands have the kind `order`.
     Events(EventsArgs),
     /// Opens the web console of a cluster in your browser
     Console(ConsoleArgs),
@@ -233,6 +262,9 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Token(TokenCommand),
     /// Generates load, and measures throughput and latency
+    ///
+    /// Overwrites the keys `user0000000000000000` and up, by default in the keyspace `bench`.
+    /// Failed requests are counted by kind, and excluded from the latencies.
     Bench(BenchArgs),
     /// Prints a completion script for a shell
     Completions {

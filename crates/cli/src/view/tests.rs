@@ -1,4 +1,4 @@
-//! Compares every output with docs/reference/cli.md and docs/reference/cli-json.md.
+//! Compares every output with its sample in tests/output, and the list of commands with the manual.
 //! `UPDATE_DOCS=1 cargo test -p dynamokv-cli docs` updates the pages.
 
 use std::fmt::Write as _;
@@ -517,7 +517,7 @@ fn examples() -> Vec<(String, String)> {
     examples.extend(both("increment", &incremented));
     examples.extend(both("settle", &super::linearizable::Settled::example()));
     for (command, answered) in super::crdt::Answered::examples() {
-        // The page has the other texts in a table.
+        // The other texts are too simple to need a sample.
         let is_shown = |name: &str| name.ends_with(", json") || command == "map fields";
         let forms = both(command, &answered).into_iter();
         examples.extend(forms.filter(|(name, _)| is_shown(name)));
@@ -584,17 +584,21 @@ fn docs_show_the_current_output() {
     let (json, text): (Vec<_>, Vec<_>) = examples()
         .into_iter()
         .partition(|(name, _)| name.ends_with(", json"));
-    for (page, examples) in [("cli.md", text), ("cli-json.md", json)] {
-        check_page(page, &examples);
-    }
+    let (commands, text): (Vec<_>, Vec<_>) = text
+        .into_iter()
+        .partition(|(name, _)| name == "commands, text");
+
+    check_page("docs/reference/cli.md", &commands);
+    check_page("crates/cli/tests/output/text.md", &text);
+    check_page("crates/cli/tests/output/json.md", &json);
 }
 
 fn check_page(name: &str, examples: &[(String, String)]) {
-    let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
-    let path = docs.join(name);
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let path = root.join(name);
     let page = std::fs::read_to_string(&path).unwrap();
     let right = with_examples(&page, examples)
-        .unwrap_or_else(|example| panic!("docs/reference/{name} has no block <!-- {example} -->"));
+        .unwrap_or_else(|example| panic!("{name} has no block <!-- {example} -->"));
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, right).unwrap();
         return;
@@ -607,7 +611,7 @@ fn check_page(name: &str, examples: &[(String, String)]) {
     }
     assert!(
         wrong.is_empty(),
-        "docs/reference/{name} is outdated (UPDATE_DOCS=1 updates it):\n{wrong}"
+        "{name} is outdated (UPDATE_DOCS=1 updates it):\n{wrong}"
     );
 }
 

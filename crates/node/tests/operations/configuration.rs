@@ -17,9 +17,6 @@ whole cluster are changed with [`dynamokv settings`](operations.md#cluster-setti
 
 ## The ten most common settings
 
-Most clusters need only these. The [production guide](../guides/production.md) sets up three
-machines step by step.
-
 | example | use it to |
 |---|---|
 ";
@@ -84,19 +81,68 @@ TOML, with the source of its value, and exits.
 const GATEWAY: &str = "\
 ## The gateway
 
-A gateway (`dynamokv gateway`) stores no data, and forwards requests to the nodes. You configure it
-in the same three ways. Its environment variables begin with `DYNAMOKV_GATEWAY_`, and
-`DYNAMOKV_GATEWAY_CONFIG` names its file.
+You configure a [gateway](deployment.md#ports) in the same three ways. Its environment variables
+begin with `DYNAMOKV_GATEWAY_`, and `DYNAMOKV_GATEWAY_CONFIG` names its file.
 
+These settings work as on a node:
 ";
+
+/// The settings of a gateway that the page only names.
+const SHARED: [&str; 15] = [
+    "admin-listen",
+    "redis-listen",
+    "redis-databases",
+    "redis-scripts",
+    "redis-overlap-writes",
+    "tls-key",
+    "tls-ca",
+    "tls-nodes",
+    "tls-clients",
+    "tls-roles",
+    "allowed-hosts",
+    "insecure",
+    "connect-timeout-ms",
+    "value-bytes-max",
+    "log-json",
+];
+
+fn gateway_section() -> String {
+    let names = SHARED.map(|key| format!("`{key}`"));
+    let lines: Vec<_> = names.chunks(5).map(|line| line.join(", ")).collect();
+    let shared = lines.join(",\n");
+
+    let is_shared = |row: &str| SHARED.contains(&row.split('`').nth(1).unwrap_or_default());
+    let others: String = Schema::of::<GatewayConfig>()
+        .to_markdown()
+        .split_inclusive('\n')
+        .filter(|row| !is_shared(row))
+        .collect();
+
+    format!("{GATEWAY}{shared}.\n\nThe other settings differ:\n\n{others}")
+}
 
 fn page() -> String {
     let common = COMMON
         .map(|(line, purpose)| format!("| `{line}` | {purpose} |\n"))
         .concat();
     let node = Schema::of::<NodeConfig>().to_markdown();
-    let gateway = Schema::of::<GatewayConfig>().to_markdown();
-    format!("{INTRODUCTION}{common}\n{SOURCES}{node}\n{GATEWAY}{gateway}")
+    let gateway = gateway_section();
+    format!("{INTRODUCTION}{common}\n{SOURCES}{node}\n{gateway}")
+        .replace("| a whole number from ", "| ")
+        .replace("| a whole number of ", "| ")
+}
+
+#[test]
+fn shared_settings_have_the_same_values_and_default() {
+    let schemas = [Schema::of::<NodeConfig>(), Schema::of::<GatewayConfig>()];
+    for key in SHARED {
+        let [node, gateway] = schemas.each_ref().map(|schema| {
+            let mut settings = schema.settings().iter();
+            settings.find(|setting| setting.key == key).unwrap()
+        });
+        assert_eq!(node.kind, gateway.kind, "{key}");
+        assert_eq!(node.default, gateway.default, "{key}");
+    }
 }
 
 #[test]

@@ -14,8 +14,8 @@ node's log, and in the metric `dynamokv_problems`, labelled by kind.
 A node reports most problems within ten seconds. In an idle cluster, it takes about fifteen seconds
 to report a member that has stopped responding.
 
-In the tables below, `NODE` stands for the name of the affected node. The [glossary](glossary.md)
-explains the terms, and the [recovery guide](../guides/recovery.md) has step-by-step procedures.
+In the tables below, `NODE` stands for the name of the affected node. The
+[recovery guide](../guides/recovery.md) has step-by-step procedures.
 
 **If running nodes report each other as down, do not remove any of them.** You have a
 [network partition](../guides/recovery.md#the-network-is-partitioned).
