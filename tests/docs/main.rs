@@ -159,7 +159,6 @@ fn every_link_and_path_of_a_page_leads_somewhere() {
 fn the_index_lists_every_page() {
     let docs = Path::new("docs");
     let index = docs.join("README.md");
-    let decisions = docs.join("internals/decisions");
 
     let text = std::fs::read_to_string(&index).unwrap();
     let listed: HashSet<PathBuf> = local_links(&text)
@@ -168,10 +167,7 @@ fn the_index_lists_every_page() {
 
     let mut pages = Vec::new();
     files(docs, &[".md"], &mut pages);
-    pages.retain(|page| *page != index && !page.starts_with(&decisions));
-    pages.push(decisions);
-
-    pages.retain(|page| !listed.contains(page));
+    pages.retain(|page| *page != index && !listed.contains(page));
     assert!(pages.is_empty(), "the index lacks {pages:?}");
 }
 

@@ -9,7 +9,7 @@ mod versioned_keys;
 
 /// Kills in every run of the tests.
 const SHORT: usize = 10;
-/// Kills in a run by hand or at night: see docs/internals/testing.md.
+/// Kills in a run by hand or at night: see tests/README.md.
 const LONG: usize = 200;
 /// The engines that keep data on disk.
 const ENGINES: [&str; 2] = ["rocksdb", "log"];
