@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Builds the wheel and the npm package, installs them elsewhere, and runs their examples.
 
-The examples are the code blocks of each README and of docs/reference/clients.md. A line that prints
-ends with a comment that says what it prints.
+The examples are the code blocks of each README, docs/reference/clients.md and clients/examples.md.
+A line that prints ends with a comment that says what it prints.
 """
 
 import argparse
@@ -25,6 +25,7 @@ from harness.processes import Cluster, await_that, cluster, free_address
 
 CLIENTS = HERE.parent.parent / "clients"
 REFERENCE = CLIENTS.parent / "docs/reference/clients.md"
+EXAMPLES = CLIENTS / "examples.md"
 # Runs of each example between two steps of an upgrade.
 RUNS_BETWEEN = 10
 
@@ -186,11 +187,11 @@ def main() -> None:
                 examples = [c.program(c.for_older_nodes(), http) for c in clients]
                 upgrade(nodes, program, examples)
             await_that("maps are on", lambda: is_on(nodes, "crdts"))
-            for command in code_blocks(REFERENCE, "sh"):
+            for command in code_blocks(EXAMPLES, "sh"):
                 if command.startswith("dynamokv"):
                     nodes.run(command.removeprefix("dynamokv"))
             for client in clients:
-                for page in (CLIENTS / client.name / "README.md", REFERENCE):
+                for page in (CLIENTS / client.name / "README.md", REFERENCE, EXAMPLES):
                     client.program(code_blocks(page, client.language), http)()
                     print(f"{client.name}: the examples of {page.name} work")
 

@@ -1,4 +1,6 @@
-"""The tables of docs/reference/clients.md name every public call and option of the three clients.
+"""Every public call of the Python and TypeScript clients has a docstring or TSDoc.
+
+The lint `missing_docs` checks the Rust client.
 
 `python tests/clients/test_reference.py`
 """
@@ -6,32 +8,37 @@
 import inspect
 import re
 import unittest
-from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import dynamokv as kv
 
-ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs/reference/clients.md"
+SOURCES = Path(__file__).resolve().parents[2] / "clients/typescript/src"
 
-# How the page writes the receiver of a call, and the types that have such calls.
-PYTHON: dict[str, list[type]] = {
-    "client": [kv.Client, kv.AsyncClient],
-    "counter": [kv.Counter, kv.AsyncCounter],
-    "set": [kv.Set, kv.AsyncSet],
-    "map": [kv.Map, kv.AsyncMap],
-    "watch": [kv.Watch, kv.AsyncWatch],
-    "lock": [kv.BlockingLock, kv.AsyncLock],
-}
-TYPESCRIPT = {
-    "client": ["Client"],
-    "counter": ["CrdtCounter", "Handle"],
-    "set": ["CrdtSet", "Collection", "Handle"],
-    "map": ["CrdtMap", "Collection", "Handle"],
-    "watch": ["Watch"],
-    "lock": ["Lock"],
-}
-RUST = ["Client", "Counter", "Set", "Map", "Watch", "Lock", "Pipeline", "Operation"]
+PYTHON: list[type] = [
+    kv.Client,
+    kv.AsyncClient,
+    kv.Counter,
+    kv.AsyncCounter,
+    kv.Set,
+    kv.AsyncSet,
+    kv.Map,
+    kv.AsyncMap,
+    kv.Watch,
+    kv.AsyncWatch,
+    kv.BlockingLock,
+    kv.AsyncLock,
+]
+TYPESCRIPT = [
+    "Client",
+    "CrdtCounter",
+    "CrdtSet",
+    "CrdtMap",
+    "Collection",
+    "Handle",
+    "Watch",
+    "Lock",
+    r"\w*Options",
+]
 
 
 def find(pattern: str, text: str) -> list[str]:
@@ -41,77 +48,28 @@ def find(pattern: str, text: str) -> list[str]:
     return found
 
 
-def cells_of(language: str) -> Iterator[str]:
-    """Yields the table cells whose row or column is labelled with the language."""
-    for table in find(r"(?:^\|.*\n)+", PAGE.read_text()):
-        header, *rows = [line.split("|")[1:-1] for line in table.splitlines()]
-        for row in rows:
-            for title, cell in zip(header, row, strict=True):
-                if language in title or language in row[0]:
-                    yield cell
-
-
-def bodies(folder: str, opening: str) -> str:
-    """Returns the top-level blocks of a folder's sources whose first line matches."""
-    files = (ROOT / folder).rglob("*.[rt]s")
-    sources = "\n".join(file.read_text() for file in files)
-    return "".join(find(rf"^{opening}.*\{{\n((?: .*\n|\n)*)\}}", sources))
-
-
-def python_names() -> Iterator[str]:
-    yield from inspect.signature(kv.Client).parameters
-    yield from (f"ops.{name}" for name in kv.ops.__all__ if name.islower())
-
-    for receiver, classes in PYTHON.items():
-        members = [member for each in classes for member in inspect.getmembers(each)]
-        for name, member in members:
-            if name.startswith("_"):
-                continue
-            yield f"{receiver}.{name}"
-            if callable(member):
-                yield from inspect.signature(member).parameters.keys() - {"self"}
-
-
-def typescript_names() -> Iterator[str]:
-    folder = "clients/typescript/src"
-    member = r"^  (?:async |get |readonly )?\*?(?!constructor)(\w+)[(<?:]"
-    yield from find(member, bodies(folder, r"export interface \w*Options\b"))
-
-    for receiver, types in TYPESCRIPT.items():
-        for each in types:
-            body = bodies(folder, rf"(?:export|abstract) (?:class|interface) {each}\b")
-            yield from (f"{receiver}.{name}" for name in find(member, body))
-
-
-def rust_names() -> Iterator[str]:
-    folder = "crates/client/src"
-    for each in ("ClientConfig", "Options"):
-        yield from find(r"^    pub (\w+):", bodies(folder, rf"pub struct {each}\b"))
-
-    function = r"^    pub (?:async |const )?fn (\w+)"
-    for each in RUST:
-        body = bodies(folder, rf"impl(?:<.*>)? {each}\b")
-        methods = re.findall(
-            rf"{function}[^(]*\(\s*&?(?:mut )?self", body, re.MULTILINE
-        )
-        for name in find(function, body):
-            yield f"{each.lower()}.{name}" if name in methods else f"{each}::{name}"
-
-
 class Reference(unittest.TestCase):
-    def assert_documented(self, language: str, names: Iterable[str]) -> None:
-        code = " ".join(find("`([^`]+)`", " ".join(cells_of(language))))
-        missing = {n for n in names if not re.search(rf"\b{re.escape(n)}\b", code)}
-        self.assertFalse(missing, f"add these to a table for {language} in {PAGE}")
-
     def test_python(self) -> None:
-        self.assert_documented("Python", python_names())
+        calls = {f"ops.{name}": getattr(kv.ops, name) for name in kv.ops.__all__}
+        for each in PYTHON:
+            for name, member in inspect.getmembers(each):
+                if not name.startswith("_"):
+                    calls[f"{each.__name__}.{name}"] = member
+
+        missing = [name for name, call in calls.items() if not inspect.getdoc(call)]
+        self.assertFalse(missing, "add a docstring to these")
 
     def test_typescript(self) -> None:
-        self.assert_documented("TypeScript", typescript_names())
+        sources = "\n".join(file.read_text() for file in SOURCES.glob("*.ts"))
+        member = r"^  (?:async |get |readonly )?\*?(?!constructor)(\w+)[(<?:]"
 
-    def test_rust(self) -> None:
-        self.assert_documented("Rust", rust_names())
+        for each in TYPESCRIPT:
+            opening = rf"^(?:export|abstract) (?:class|interface) {each}\b"
+            for body in find(opening + r".*\{\n((?: .*\n|\n)*)\}", sources):
+                # One comment covers all overloads of a name.
+                documented = re.findall(rf"\*/\n{member}", body, re.MULTILINE)
+                missing = set(find(member, body)) - set(documented)
+                self.assertFalse(missing, f"add TSDoc to these members of {each}")
 
 
 if __name__ == "__main__":

@@ -10,13 +10,15 @@ import { TIMER_MS_MAX, pauseMs, pollSockets, sleep } from "./waits.js";
 
 /** The options of a client's calls. */
 export interface Options {
+  /** The keyspace that stores the keys; `default` if unset. */
   keyspace?: string;
   /** Timeout of a request, including all retries; 10 s by default. */
   timeoutMs?: number;
   /** Merges the siblings that a read finds. */
   resolver?: Resolver;
-  /** The replicas that must answer a read, and store a write. */
+  /** Number of replicas that must answer a read. */
   r?: number;
+  /** Number of replicas that must store a write. */
   w?: number;
   /** If true, only replicas count towards `r` and `w`, and stand-ins do not. */
   strict?: boolean;

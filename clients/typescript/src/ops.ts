@@ -44,7 +44,9 @@ export interface PutOptions extends TouchOptions, DeleteOptions {
 }
 
 export interface IncrementOptions<N> extends WriteOptions {
+  /** Lower bound: a decrement that would end below it is refused with `out_of_bounds`. */
   min?: N;
+  /** Upper bound: an increment that would end above it is refused with `out_of_bounds`. */
   max?: N;
   /** The TTL if the key is created. An existing key keeps its TTL. */
   ttlMs?: number;

@@ -93,12 +93,14 @@ export class Watch<T> implements AsyncIterableIterator<T> {
     this.#closed.abort();
   }
 
+  /** Waits for the next state. */
   next(): Promise<IteratorResult<T, undefined>> {
     const step = this.#lastStep.then(() => this.#step());
     this.#lastStep = step.catch(() => undefined);
     return step;
   }
 
+  /** Closes the watch. Leaving a `for await` loop calls this. */
   return(): Promise<IteratorResult<T, undefined>> {
     this.close();
     return Promise.resolve({ done: true, value: undefined });

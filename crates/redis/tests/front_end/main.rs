@@ -525,7 +525,7 @@ fn databases_are_numbers_with_names() {
 
 #[test]
 fn the_manual_has_the_table_of_commands() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/redis.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/redis.md");
     let page = std::fs::read_to_string(path).unwrap();
     let start = page.find("| for | commands |").unwrap();
     let table = command_table();
