@@ -31,7 +31,7 @@ class Chapter:
 CHAPTERS = [
     Chapter(CHECKS, "Before the upgrade", is_usual=False),
     Chapter(GUIDES / "upgrades.md", "Rolling upgrade"),
-    Chapter(GUIDES / "upgrades.md", "Packages up to 1502b5c", is_usual=False),
+    Chapter(GUIDES / "upgrades.md", "Upgrade the package of a preview", is_usual=False),
     Chapter(CHECKS, "After the upgrade", is_usual=False),
     Chapter(GUIDES / "upgrades.md", "Feature switches"),
     Chapter(GUIDES / "scaling.md", "Move the data to another disk"),
