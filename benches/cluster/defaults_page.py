@@ -115,7 +115,7 @@ def million(results: dict[str, Any]) -> str:
     rows = {title: results["runs"][name] for name, title in WORKLOADS.items()}
     return f"""\
 Three nodes run with default settings: RocksDB, N = 3, R = W = 2, and an fsync on two nodes before a
-put is acknowledged. [`dynamokv bench`](cli.md#bench) loads the empty cluster with values of
+put is acknowledged. [`dynamokv bench`](../guides/sizing.md#measure-on-your-own-hardware) loads the empty cluster with values of
 {plan["value"]:,} random bytes, and keeps {plan["load_in_flight"]} pipelined puts in flight.
 
 {loading(results["load"], plan)}
@@ -175,7 +175,7 @@ replicas have caught up. Redis keeps all data in memory; the other two keep it i
 
 {by_store(commands, "CPU per request, µs")}
 
-With [`{OVERLAP}`](redis.md#overlapping-writes), the writes of a pipeline to different keys can
+With [`{OVERLAP}`](../guides/redis.md#overlapping-writes), the writes of a pipeline to different keys can
 take effect in any order.
 Kvrocks and Redis keep the order, as DynamoKV does by default. That row is measured on the
 one node that has the setting.

@@ -1,4 +1,4 @@
-# A daily backup of the cluster of dynamokv.yaml to S3 (see docs/reference/backup.md). It needs a secret:
+# A daily backup of the cluster of dynamokv.yaml to S3 (see docs/guides/backup.md). It needs a secret:
 #
 #   kubectl create secret generic dynamokv-backup-place --from-literal=PLACE=s3://BUCKET/PATH \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=... --from-literal=AWS_REGION=...

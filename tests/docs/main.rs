@@ -203,3 +203,13 @@ fn sources_name_pages_and_headings_that_exist() {
     assert!(named > 10, "{named}");
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
+
+#[test]
+fn the_page_of_a_crate_has_no_link_that_rustdoc_cannot_follow() {
+    for folder in std::fs::read_dir("crates").unwrap() {
+        let page = folder.unwrap().path().join("README.md");
+        let text = prose(&std::fs::read_to_string(&page).unwrap_or_default());
+        let to_file = local_links(&text).find(|link| !link.starts_with('#'));
+        assert_eq!(to_file, None, "{}", page.display());
+    }
+}

@@ -27,7 +27,7 @@ limits! {
          replicas";
 
     /// A replica that is refilled: it serves no reads, and may lack writes.
-    Refill: "reference/recovery.md",
+    Refill: "guides/recovery.md",
         "does not count towards read quorums for a partition until that is done";
 
     /// A call that needs a node or link that has been healthy for less than 4 s.
@@ -60,11 +60,11 @@ limits! {
         "It may miss an acknowledged write or include a deleted value.";
 
     /// The order in which the watcher of a range sees its states.
-    WatchedRange: "reference/watch.md",
+    WatchedRange: "guides/watching.md",
         "Yes, just as two successive reads can.";
 
     /// The values of a member that has not answered throughout a backup.
-    BackupWithoutMember: "reference/backup.md",
+    BackupWithoutMember: "guides/backup.md",
         "The backup records which members were missing.";
 
     /// A read with `local` that had no local majority, or whose members were changing.
@@ -99,7 +99,7 @@ limits! {
         "If `durability` is not `sync`, count a power failure as a lost disk.";
 
     /// The content of an engine that reports a loss without its keys.
-    UnnamedLoss: "reference/recovery.md",
+    UnnamedLoss: "guides/recovery.md",
         "A faulty disk can lose synced writes together with their keys or the node's metadata.";
 
     /// The third copy of a write, in runs in which hints grow old.
@@ -111,15 +111,15 @@ limits! {
         "A delete leaves a small record, called a tombstone, which is cleaned up later.";
 
     /// A repeated write without an idempotency key, or one that many others have followed.
-    ForgottenRetry: "reference/idempotency.md",
+    ForgottenRetry: "guides/retries.md",
         "If an attempt of a forgotten write arrives, its value reappears as a sibling.";
 
     /// The values on disk beside a last write that was forwarded.
-    HiddenValues: "reference/idempotency.md",
+    HiddenValues: "guides/retries.md",
         "it hides them from reads but leaves them on disk";
 
     /// A write to a key that some call may have found expired, and some call may have extended.
-    UnseenExtension: "reference/crdts.md",
+    UnseenExtension: "reference/data-model.md",
         "Only such a write overrides an extension that it has not seen.";
 
     // Clocks
@@ -139,7 +139,7 @@ limits! {
         "If the clocks disagree, an earlier write can win";
 
     /// What the late attempt of a removal takes, if clocks move.
-    LateRemoval: "reference/idempotency.md",
+    LateRemoval: "guides/retries.md",
         "With correct clocks, a late attempt removes nothing that was written after its call was \
          acknowledged.";
 
@@ -170,11 +170,11 @@ limits! {
         "An unreachable node would keep using the old quorums.";
 
     /// A change while one member is away and another one is refilled.
-    RefillWaits: "reference/recovery.md",
+    RefillWaits: "guides/recovery.md",
         "The refill waits if one of those replicas is down.";
 
     /// A change while one member is away and another one must catch up.
-    CatchUpWaits: "reference/recovery.md",
+    CatchUpWaits: "guides/recovery.md",
         "`true` costs availability, because more operations wait for nodes that are down.";
 
     /// The collection of tombstones while a dead leaver is not removed.
@@ -187,15 +187,15 @@ limits! {
 
     /// What a node knows that has an old disk or a running copy. Runs that reset a disk after a
     /// crash set `require-catch-up`.
-    OldDisk: "reference/recovery.md",
+    OldDisk: "guides/recovery.md",
         "A node that starts on an old copy of its disk cannot tell that writes are missing";
 
     /// A node does not stay away for long while a copy of it has run.
-    OutdatedDisk: "reference/recovery.md",
+    OutdatedDisk: "guides/recovery.md",
         "The node stops, because it would bring deleted keys back.";
 
     /// A node that returns to the ring, since it lost its disk before it had finished leaving.
-    ForgottenLeave: "reference/recovery.md",
+    ForgottenLeave: "guides/scaling.md",
         "If a node loses its data before it has finished leaving, it can forget the request and \
          join again under the same `id`.";
 
@@ -204,7 +204,7 @@ limits! {
         "The change was not confirmed within `--wait-ms`, but may already be in force.";
 
     /// A cancel on disks that take no write at all.
-    NoReserve: "reference/recovery.md",
+    NoReserve: "guides/recovery.md",
         "you must free space outside DynamoKV";
 }
 

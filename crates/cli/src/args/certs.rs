@@ -59,7 +59,7 @@ pub(crate) struct NodeCertsArgs {
     #[arg(required = true)]
     pub(crate) names: Vec<String>,
     /// Host name or IP address at which programs such as curl reach the nodes; can be given more
-    /// than once. DynamoKV's own clients accept any node of the cluster [default: the hosts of the
+    /// than once. Nodes, commands and the Rust client need none [default: the hosts of the
     /// certificate that is replaced]
     #[arg(long = "host", value_name = "HOST")]
     pub(crate) hosts: Vec<String>,

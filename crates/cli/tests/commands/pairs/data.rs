@@ -27,7 +27,7 @@ axis! {
         MapOfBytes = "Map of bytes",
         /// A CRDT map whose fields are added to, like a cart.
         MapOfNumbers = "Map of numbers",
-        /// A [Redis](redis.md) hash in a linearizable keyspace. Sets, sorted sets and lists are
+        /// A [Redis](../guides/redis.md) hash in a linearizable keyspace. Sets, sorted sets and lists are
         /// stored in the same way, as one encoded value.
         Collection = "Redis collection",
         /// A Redis string in a keyspace with siblings. Other interfaces list, expire and delete it

@@ -13,7 +13,7 @@ axis! {
         Write = "Write",
         /// A read returns what was written.
         Read = "Read",
-        /// A write that is [sent again](idempotency.md) counts once, and undoes no later write.
+        /// A write that is [sent again](../guides/retries.md) counts once, and undoes no later write.
         Retry = "Retry",
         /// `delete_all`, or `DEL` in Redis, removes everything. The key can be written again.
         DeleteKey = "Delete the key",
