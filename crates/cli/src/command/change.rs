@@ -300,7 +300,13 @@ impl Plan<'_> {
     ) -> Result<Option<Ordered>> {
         let replicas = request.replicas;
         let mut preview = self.admin.preview(request.clone()).await?;
-        let survival = self.admin.survival(Some(request)).await?;
+        // The forecast takes all remaining members to be up, and would mislead after a disaster.
+        let down = self.members.iter().filter(|it| it.in_ring && !it.live);
+        let survival = if !request.removing.is_empty() && down.count() > 1 {
+            Default::default()
+        } else {
+            self.admin.survival(Some(request)).await?
+        };
         let shortages = self.room.shortages(self.members, &preview.nodes).await?;
         preview
             .warnings

@@ -34,12 +34,9 @@ struct Setting {
 }
 
 impl Setting {
-    /// Returns whether it turns on a feature after an upgrade. Nodes mark the switches beyond the
-    /// frozen [`Feature::KNOWN`] only by their meaning.
+    /// Returns whether it turns on a feature after an upgrade.
     fn is_switch(&self) -> bool {
-        let is_known = Feature::KNOWN.iter().any(|feature| self.is(*feature));
-        (is_known && !self.is(Feature::Replicas))
-            || self.meaning.ends_with("cannot be switched off")
+        ["on", "off"].contains(&self.value.as_str()) && self.name != "require-keyspaces"
     }
 
     fn is(&self, feature: Feature) -> bool {

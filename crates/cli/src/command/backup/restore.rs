@@ -69,13 +69,15 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
 
 /// Names what a restore does not bring from another cluster.
 fn warn_of_move(restore: &Restore, args: &RestoreBackupArgs) {
+    // Without `--node`, the advice could clear the cluster that the backup comes from.
+    let nodes = Vec::from_iter(args.connect.nodes().map(String::as_str)).join(",");
     for target in restore.targets().values() {
         if target.mode == Mode::Merge && target.is_linearizable && target.creation.is_none() {
             let name = &target.name;
             note(&format!(
                 "warning: a backup has no deletes of linearizable keys, so keyspace {name:?} keeps \
-                 those of an earlier restore that the other cluster has deleted since; for an \
-                 exact copy, run `dynamokv keyspace clear {name}` before the restore"
+                 those of an earlier restore that the other cluster has deleted since, unless you \
+                 have run `dynamokv keyspace clear {name} --node {nodes}` in between"
             ));
         }
     }
