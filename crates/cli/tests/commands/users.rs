@@ -259,10 +259,7 @@ async fn serve_join_and_replace_run_nodes() {
     let moved = ["replace", "n2", "--dry-run", "--zone=east", "--seed", &seed];
     let notes = String::from_utf8(nobody.run(&moved).await.stderr).unwrap();
     assert!(notes.contains("member to replace: n2"), "{notes}");
-    assert!(
-        notes.contains("--zone default") && !notes.contains("--weight"),
-        "{notes}"
-    );
+    assert!(notes.contains("has zone east and weight 100"), "{notes}");
 
     let replace = ["replace", "n2", "--yes", "--seed", &seed, "--name", "n3"];
     let _third = node(&nobody, &replace).await;
