@@ -9,6 +9,7 @@ mod strings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -354,7 +355,32 @@ impl Crdts {
             let finish = async |object, place| self.read_and_delete(&store, object, place).await;
             self.for_each_object(places, finish).await?;
             self.judge()?;
-            self.await_collection().await
+            let Err(story) = self.await_collection().await else {
+                return Ok(());
+            };
+
+            // An abandoned write may have arrived after the delete, and left a value, which is no
+            // tombstone. The oracle judges whether it may be there.
+            let has_value = AtomicBool::new(false);
+            let finish_late = async |object, place| {
+                let index = self.begin(object, self.call_at_rest(list_all()));
+                let response = self.attempt(&store, object, index, place, None).await?;
+                let is_empty = response.elements.is_empty();
+                self.acknowledge(object, index, response);
+                if is_empty {
+                    return Ok(());
+                }
+
+                has_value.store(true, Ordering::Relaxed);
+                finish(object, place).await
+            };
+            self.for_each_object(places, finish_late).await?;
+            self.judge()?;
+
+            match has_value.into_inner() {
+                true => self.await_collection().await,
+                false => Err(story),
+            }
         };
         if let Err(story) = checked.await {
             self.record.violate(NAME, story);
