@@ -12,6 +12,7 @@ ADDITIONS = (b'"amount"', b"added-once")
 # Nor has the delete of a range, whose key the cases mark.
 RANGE = b"late-range"
 HTTP2 = b"PRI * HTTP/2"
+PREFACE_BYTES = 24
 # A client that is silent for so long has sent all of its request.
 SILENCE_S = 0.1
 
@@ -52,10 +53,18 @@ def start(upstream: str, losses: Losses) -> str:
     return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
+def is_write(data: bytes) -> bool:
+    return any(mark in data for mark in (WRITE, RANGE, *ADDITIONS))
+
+
 class Link:
     def __init__(self, client: socket.socket, losses: Losses) -> None:
         self.client, self.losses = client, losses
-        self.is_http2 = self.has_write = False
+        self.is_http2 = False
+        # The streams that await the answer to a write. HTTP/1 has only stream 0.
+        self.writes: set[int] = set()
+        self.sent = b""
+        self.next_frame = PREFACE_BYTES
         self.delay: Delay | None = None
 
     def run(self, upstream: str) -> None:
@@ -75,14 +84,30 @@ class Link:
     def requests(self, server: socket.socket) -> None:
         with suppress(OSError):
             while data := self.receive():
-                is_write = any(mark in data for mark in (WRITE, RANGE, *ADDITIONS))
-                if is_write and self.losses.delays:
+                if is_write(data) and self.losses.delays:
                     self.hold_back()
                     server.sendall(data)
                     return
-                self.has_write |= is_write
+                self.note_writes(data)
                 server.sendall(data)
             server.shutdown(socket.SHUT_RDWR)
+
+    def note_writes(self, data: bytes) -> None:
+        """A cut at the answer of another stream, such as a probe, would cancel the write."""
+        if not self.is_http2:
+            if is_write(data):
+                self.writes.add(0)
+            return
+
+        self.sent += data
+        while len(frames := self.sent[self.next_frame :]) >= 9:
+            size = 9 + int.from_bytes(frames[:3])
+            if len(frames) < size:
+                return
+            if is_write(frames[:size]):
+                self.writes.add(int.from_bytes(frames[5:9]))
+            self.sent = frames
+            self.next_frame = size
 
     def receive(self) -> bytes:
         data = self.client.recv(1 << 16)
@@ -113,8 +138,9 @@ class Link:
                     self.delay.answered.set()
                     return
                 continue
-            if is_answer and self.has_write:
+            stream_id = int.from_bytes(data[5:9]) if self.is_http2 else 0
+            if is_answer and stream_id in self.writes:
                 if self.losses.take():
                     return
-                self.has_write = False
+                self.writes.discard(stream_id)
             self.client.sendall(data)
