@@ -7,7 +7,7 @@ use dynamokv_coordinator::{
     Error, Membership, Options, PauseDetector, PutReply, PutRequest, Replica, ReplicaError, Terms,
     View,
 };
-use dynamokv_storage::{ItemRange, ObjectKey, RecordKind};
+use dynamokv_storage::{ItemRange, ObjectKey, RecordKind, ScannedRecord};
 use tokio::time::timeout;
 
 use super::crdt::witnesses::Witnesses;
@@ -70,20 +70,20 @@ impl DataPath {
         self.coordinator.write(put, terms).await
     }
 
-    /// Returns whether this node has a live item of a key in a range. Returns `None` if it is no
-    /// owner, or gets no thread for the scan within `patience`.
-    pub(super) async fn has_own_items(
+    /// Looks for a live item of a key in a range of this node's copy. Returns `None` if the node is
+    /// no owner, or gets no thread for the scan within `patience`.
+    pub(super) async fn find_own_item(
         &self,
         key: &ObjectKey,
         range: &ItemRange,
         patience: Duration,
-    ) -> Option<bool> {
+    ) -> Option<Option<ScannedRecord>> {
         let is_owner = || self.cluster.view().answers(key.token());
         if !is_owner() {
             return None;
         }
 
-        let scan = async { is_owner().then(|| items::has_live(self, key, range)) };
+        let scan = async { is_owner().then(|| items::first_live(self, key, range)) };
         timeout(patience, self.blocking.run(scan)).await.ok()?
     }
 

@@ -79,8 +79,10 @@ pub(super) async fn value_only(
         // Most keys have only a value, which an owner sees without a message. Another node asks only
         // if the delete reads anyway.
         let all = ItemRange::default();
-        let has_own = core.has_own_items(&key, &all, core.timeout(&options)).await;
-        let may_have = has_own.unwrap_or(!is_blind && core.metadata.is_on(Feature::Items));
+        let may_have = match core.find_own_item(&key, &all, core.timeout(&options)).await {
+            Some(own) => own.is_some(),
+            None => !is_blind && core.metadata.is_on(Feature::Items),
+        };
         if !may_have {
             return Vec::new();
         }

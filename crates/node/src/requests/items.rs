@@ -311,21 +311,25 @@ pub(crate) fn scan(
     Ok(found)
 }
 
-/// Returns whether this node's own copy has a live item near the beginning of a range.
-pub(super) fn has_live(core: &DataPath, key: &ObjectKey, range: &ItemRange) -> bool {
+/// Returns the first live item of this node's own copy, if it is near the beginning of a range.
+pub(super) fn first_live(
+    core: &DataPath,
+    key: &ObjectKey,
+    range: &ItemRange,
+) -> Option<ScannedRecord> {
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
     let mut passed = 0;
-    let mut is_live = false;
+    let mut live = None;
 
     let walked = core.store.walk_live_items(key, range, now_ms, |record| {
         passed += 1;
-        is_live = lives_until(&record.state) > now_ms;
-        match is_live || passed >= DEAD_ITEMS_MAX {
+        live = (lives_until(&record.state) > now_ms).then_some(record);
+        match live.is_some() || passed >= DEAD_ITEMS_MAX {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
     });
-    walked.is_ok() && is_live
+    walked.ok().and(live)
 }
 
 /// Returns the sort keys of the items of a scan that the engine has lost.

@@ -290,3 +290,37 @@ async fn a_witness_saves_the_search_for_the_type_only_while_it_exists() {
         Reason::WrongType
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_with_outdated_elements_refuses_their_type() {
+    let mut accepted = Vec::new();
+    for (kind, action) in [
+        (Kind::Map, put("tea", "1", 0)),
+        (Kind::Map, add("eggs", 1)),
+        (Kind::Map, remove("tea")),
+        (Kind::Map, Action::Get(vec!["tea".into()])),
+        (Kind::Map, Action::Size { from: Bytes::new() }),
+        (Kind::Counter, add("", 1)),
+    ] {
+        let shop = Shop::open().await;
+        let name = if kind == Kind::Map { "eggs" } else { "" };
+        shop.send(OTHER_OWNER, kind, add(name, 1)).await.unwrap();
+        shop.agrees_on(kind, &format!("{name}#1")).await;
+
+        // One owner misses the change of the type.
+        let links = shop.nodes[1..]
+            .iter()
+            .map(|from| (from.id(), shop.nodes[OWNER].id()));
+        shop.network.mute_links.lock().extend(links);
+        shop.send(OTHER_OWNER, kind, delete()).await.unwrap();
+        shop.send(OTHER_OWNER, Kind::Set, put("salt", "", 0))
+            .await
+            .unwrap();
+
+        match shop.send(OWNER, kind, action.clone()).await {
+            Ok(_) => accepted.push((kind, action)),
+            Err(failure) => assert_eq!(failure.reason, Reason::WrongType),
+        }
+    }
+    assert!(accepted.is_empty(), "{accepted:?}");
+}

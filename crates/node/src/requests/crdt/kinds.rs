@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use dynamokv_api::crdt::Kind;
 use dynamokv_api::{DataType, ErrorKind, Reason};
-use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership};
+use dynamokv_coordinator::{Degrade, Error, GetRequest};
 use dynamokv_objects::crdt::{all_elements, element_of, lifetime_and_elements, range_of};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 use futures_util::future::join;
@@ -23,7 +23,8 @@ const CHECK_SHARES: u32 = 4;
 /// What a request has gathered for the check.
 #[derive(Default)]
 pub(super) struct Evidence {
-    has_own_elements: Option<bool>,
+    has_searched_own_copy: bool,
+    own_element: Option<ObjectKey>,
     survey: Option<Box<Survey>>,
 }
 
@@ -77,7 +78,7 @@ impl Run<'_> {
 
         let is_write = purpose == Purpose::Write;
         let needs_quorum = is_write && self.may_inherit_end();
-        if !needs_quorum && self.has_own_elements(kind).await {
+        if !needs_quorum && Box::pin(self.confirms_own_element(kind)).await {
             return Ok(());
         }
 
@@ -111,24 +112,45 @@ impl Run<'_> {
             return false;
         }
 
+        let is_unknown = self.own_element(kind).await.is_none();
         if kind == Kind::Counter
             && let Ok(counter) = self.key_of(kind, &Bytes::new())
         {
             witnesses.remember(&counter, &State::new());
         }
-        !self.has_own_elements(kind).await
+        is_unknown
     }
 
-    async fn has_own_elements(&mut self, kind: Kind) -> bool {
-        if let Some(is_found) = self.evidence.has_own_elements {
-            return is_found;
-        }
+    /// Returns an element of the type in this node's copy, and makes it the witness.
+    async fn own_element(&mut self, kind: Kind) -> Option<ObjectKey> {
+        if !std::mem::replace(&mut self.evidence.has_searched_own_copy, true) {
+            let core = self.core;
+            let range = range_of(kind, b"");
+            let patience = core.timeout(&self.options);
+            let own = core.find_own_item(&self.key, &range, patience).await??;
 
-        let core = self.core;
-        let range = range_of(kind, b"");
-        let patience = core.timeout(&self.options);
-        let is_found = core.has_own_items(&self.key, &range, patience).await == Some(true);
-        *self.evidence.has_own_elements.insert(is_found)
+            core.witnesses.remember(&own.key, &own.state);
+            self.evidence.own_element = Some(own.key);
+        }
+        self.evidence.own_element.clone()
+    }
+
+    /// Returns whether a quorum has an element of this node's copy too. The copy alone proves
+    /// nothing, since it may have missed a delete.
+    async fn confirms_own_element(&mut self, kind: Kind) -> bool {
+        let Some(key) = self.own_element(kind).await else {
+            return false;
+        };
+        let Ok(options) = self.read_options(CHECK_SHARES) else {
+            return false;
+        };
+
+        let request = GetRequest {
+            key: key.clone(),
+            options,
+        };
+        let read = self.core.coordinator.read(request, Degrade::Always).await;
+        read.is_ok_and(|reply| self.hear_witness(&key, reply.state))
     }
 
     /// Surveys the key in the round trip of the read before a write.
@@ -165,9 +187,9 @@ impl Run<'_> {
 
     /// Returns the [witness](super::witnesses) that a read should take along.
     pub(super) fn witness(&self, kind: Kind, purpose: Purpose) -> Option<ObjectKey> {
-        let is_needed = purpose == Purpose::Write && kind != Kind::Counter;
-        let has_own_copy = || self.core.cluster.view().answers(self.key.token());
-        if !is_needed || self.has_checked_kind || has_own_copy() {
+        // A field that is read or removed usually exists, which proves the type without a witness.
+        let is_needed = kind == Kind::Set || (kind == Kind::Map && purpose == Purpose::Write);
+        if !is_needed || self.has_checked_kind {
             return None;
         }
 
@@ -175,12 +197,12 @@ impl Run<'_> {
         self.key_of(kind, &name).ok()
     }
 
-    /// Takes the type as checked if the witness exists.
-    pub(super) fn hear_witness(&mut self, witness: &ObjectKey, state: State) {
+    /// Returns whether the witness exists, which proves the type.
+    pub(super) fn hear_witness(&self, witness: &ObjectKey, state: State) -> bool {
         let state = expiry::visible_after_write(&self.core.clock, state);
         let state = self.lifetime.current.hide(state).unwrap_or_default();
         self.core.witnesses.remember(witness, &state);
-        self.has_checked_kind |= lives_until(&state) > 0;
+        lives_until(&state) > 0
     }
 
     async fn has_plain_value(&self) -> Result<bool, Error> {

@@ -262,12 +262,14 @@ impl Run<'_> {
             true => Degrade::Always,
             false => Degrade::IfInformed,
         };
+
+        // This may find the witness, so it comes first.
+        let may_be_new = purpose == Purpose::Write && self.may_be_new(kind).await;
         let witness = self
             .witness(kind, purpose)
             .filter(|key| !keys.contains(key));
         let wanted = keys.iter().chain(&witness).chain(&lifetime).cloned();
         let reads = Vec::from_iter(wanted.map(|key| GetRequest { key, options }));
-        let may_be_new = purpose == Purpose::Write && self.may_be_new(kind).await;
         let replies = core.coordinator.read_all(reads.into_iter(), degrade);
         let mut replies: Vec<_> = match may_be_new {
             true => Box::pin(self.survey_during(kind, replies.collect())).await,
@@ -283,7 +285,7 @@ impl Run<'_> {
         if let Some(witness) = witness
             && let Some((_, Ok(reply))) = replies.pop()
         {
-            self.hear_witness(&witness, reply.state);
+            self.has_checked_kind |= self.hear_witness(&witness, reply.state);
         }
 
         let mut seen = Vec::with_capacity(keys.len());

@@ -1,7 +1,7 @@
-//! Remembers one element of each set or map that this node has lately written without owning it.
+//! Remembers one element of each set or map that this node has lately used.
 //!
-//! The read before a write takes that *witness* along, in the same messages. If it still exists, the
-//! key has its type, and no range must be read to check that. An outdated witness is not found,
+//! A read of other elements takes that *witness* along, in the same messages. If it still exists,
+//! the key has its type, and no range must be read to check that. An outdated witness is not found,
 //! and proves nothing. A counter is its own witness, which only says that the key is not new.
 
 use std::collections::BTreeMap;
