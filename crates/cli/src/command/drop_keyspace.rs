@@ -3,7 +3,9 @@
 use dynamokv::gossip::{KEY_PURGED, KeyspaceDrops, KeyspaceSettings};
 use dynamokv_rpc::pb::Member;
 
-use super::keyspace_state::{CHECK, COUNT_MAX, is_refused, records, settings_of, size, value_of};
+use super::keyspace_state::{
+    CHECK, COUNT_MAX, is_refused, records, requires_keyspaces, settings_of, size,
+};
 use super::transfers::POLL;
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
@@ -37,7 +39,7 @@ pub(super) async fn drop_keyspace(
         note(&format!("warning: {missing}"));
     }
     let is_linearizable = settings_of(&known, &args.name).is_some_and(|it| it.linearizable);
-    if is_linearizable && !keeps_settings && value_of(&known, "require-keyspaces") != Some("on") {
+    if is_linearizable && !keeps_settings && !requires_keyspaces(&known) {
         note(
             "warning: later writes to this name are only eventually consistent; `dynamokv keyspace \
              clear` keeps the keyspace linearizable",

@@ -71,9 +71,11 @@ pub(super) async fn count_within(
     counted.await.ok()?.ok()
 }
 
+pub(super) fn requires_keyspaces(answer: &SettingsResponse) -> bool {
+    value_of(answer, ClusterSettings::REQUIRE_KEYSPACES) == Some("on")
+}
+
 /// Returns whether the cluster refuses the requests for this keyspace, since it was not created.
 pub(super) fn is_refused(answer: &SettingsResponse, keyspace: &str) -> bool {
-    value_of(answer, "require-keyspaces") == Some("on")
-        && keyspace != "default"
-        && settings_of(answer, keyspace).is_none()
+    requires_keyspaces(answer) && keyspace != "default" && settings_of(answer, keyspace).is_none()
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use dynamokv::gossip::{ClusterSettings, KeyspaceSettings};
+use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::storage::{self, ObjectKey};
 use dynamokv_objects::crdt::element_of;
 use dynamokv_rpc::pb::{Record, RecordValue};
 
 use crate::args::ImportArgs;
+use crate::command::keyspace_state::{is_refused, settings_of};
 use crate::error::Result;
 
 /// The default has only the limits that hold in every cluster.
@@ -22,19 +23,10 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) async fn fetch(args: &ImportArgs, keyspace: &str) -> Result<Self> {
-        let all = args.connect.admin().await?.settings(true).await?.settings;
-        let value_of = |name: &str| {
-            let setting = all.iter().find(|it| it.set && it.name == name)?;
-            Some(setting.value.as_str())
-        };
-
-        let created = value_of(&KeyspaceSettings::name_of(keyspace));
-        let is_required = value_of(ClusterSettings::REQUIRE_KEYSPACES) == Some("on");
+        let known = args.connect.admin().await?.settings(true).await?;
         Ok(Self {
-            settings: created
-                .and_then(|text| text.parse().ok())
-                .unwrap_or_default(),
-            is_missing: is_required && created.is_none() && keyspace != "default",
+            settings: settings_of(&known, keyspace).unwrap_or_default(),
+            is_missing: is_refused(&known, keyspace),
             ttl: args.ttl,
         })
     }
