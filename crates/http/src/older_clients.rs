@@ -34,7 +34,7 @@ impl Withheld {
         }
     }
 
-    /// Judges a batch of so many operations. Without a put or delete, the clients of 1502b5c send
+    /// Judges a batch of so many operations. Without a put or delete, the clients of preview 4 send
     /// the same bytes as the older ones, but they [split](crate::batch::outcome) it.
     pub(crate) fn of_batch(uri: &Uri, headers: &HeaderMap, body: &[u8], count: usize) -> Self {
         let start = &body[..body.len().min(FIRST_KEY_BYTES)];

@@ -88,7 +88,8 @@ pub enum RestoreMode {
     /// As `MERGE`, without records that are deleted or have expired. For a keyspace without records.
     Fill = 1,
     /// As replicas merge their copies: later writes and deletes stay, and concurrent values become
-    /// siblings. A linearizable key keeps its value, or a later delete.
+    /// siblings. A linearizable key keeps a later delete. It keeps its value too, unless that was
+    /// filled or merged from an older backup and has no TTL.
     Merge = 2,
     /// As `WriteRecords` does: the values are new writes, which replace the present ones. A
     /// linearizable key keeps its expiry if that is later.

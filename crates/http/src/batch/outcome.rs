@@ -26,8 +26,8 @@ pub(crate) struct Outcomes {
 }
 
 impl Outcomes {
-    /// Several reads that are [withheld](older_clients) get the status 413. A client of 1502b5c then
-    /// splits them down to single requests, whose form shows that it knows degraded results.
+    /// Several reads that are [withheld](older_clients) get the status 413. A client of preview 4
+    /// then splits them down to single requests, whose form shows that it knows degraded results.
     pub(super) fn new(finished: Vec<Finished>) -> Self {
         let is_withheld = |failed: &Failed| older_clients::is_withheld_read(&failed.failure);
         let failures = finished.iter().filter_map(|one| one.reply.as_ref().err());

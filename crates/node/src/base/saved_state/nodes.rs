@@ -21,7 +21,7 @@ pub(super) fn stage_nodes(batch: &mut Batch, nodes: &BTreeMap<NodeId, KnownNode>
     ObjectStore::stage_meta(batch, PROCESSES, processes);
 }
 
-/// Encodes one node a line: id and address, in the format of commit 79a60c5; all else but the
+/// Encodes one node a line: id and address, in the format of preview 1; all else but the
 /// process; and the process.
 fn texts(nodes: &BTreeMap<NodeId, KnownNode>) -> [String; 3] {
     let nodes = || nodes.values().take(NODES_MAX);
@@ -39,7 +39,7 @@ fn texts(nodes: &BTreeMap<NodeId, KnownNode>) -> [String; 3] {
     ]
 }
 
-/// Decodes the texts. Nodes saved by commit 79a60c5 have an address only.
+/// Decodes the texts. Nodes saved by preview 1 have an address only.
 pub(super) fn nodes_from_text(
     addresses: &str,
     rest: &str,
@@ -125,7 +125,7 @@ mod tests {
             let [addresses, rest, processes] = texts(&nodes);
             let loaded = nodes_from_text(&addresses, &rest, &processes);
             prop_assert_eq!(loaded, Some(nodes.clone()));
-            // Commit 79a60c5 keeps only the addresses up to date.
+            // Preview 1 keeps only the addresses up to date.
             let earlier = nodes_from_text(&addresses, "", "");
             prop_assert_eq!(earlier.map(|earlier| earlier.len()), Some(nodes.len()));
         }

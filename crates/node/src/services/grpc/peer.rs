@@ -231,7 +231,7 @@ impl PeerService for Services {
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
         let is_meant = match envelope {
             Some(envelope) => envelope.to.is_none_or(|to| to == self.core.me),
-            // Commit 79a60c5 sends no envelope.
+            // Preview 1 sends no envelope.
             None => !self.core.metadata.is_on(Feature::NamedMessages),
         };
         let is_meant = is_meant || planted::is(Bug::AddresseeIgnored);

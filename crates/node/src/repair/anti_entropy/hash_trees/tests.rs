@@ -226,7 +226,7 @@ fn trees_saved_by_an_earlier_stop_are_ignored() {
     store.close_with(|batch| save(trees, store, batch)).unwrap();
     world = World::open(world.disk.crash());
     assert!(world.loaded);
-    // Commit 79a60c5 stops cleanly as well, but saves no trees.
+    // Preview 1 stops cleanly as well, but saves no trees.
     world.run(&Op::Put {
         key: 1,
         blind: true,
