@@ -5,21 +5,26 @@ describe RESULTS DISK NAME=VALUE...   records the machine, the disk of a folder,
 write RESULTS FOLDER                  writes the page and its charts, usually to `docs/reference`
 """
 
-import datetime
 import json
 import math
-import os
-import platform
 import re
 import statistics
-import subprocess
 import sys
-import tempfile
-import textwrap
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from page_parts import (
+    DOCS,
+    ROOT,
+    checked_out_commit,
+    machine,
+    number,
+    output,
+    replace_part,
+    table,
+    write_part,
+)
 
 Run = dict[str, Any]
 Figure = Callable[[Run], float]
@@ -34,44 +39,13 @@ ENGINES = {"log": "#0969da", "rocksdb": "#bc4c00"}
 ACTIONS = {"put": "update", "get": "read"}
 GREY, RULE = "#8c959f", "#d1d9e0"
 WIDTH = 760
-ROOT = Path(__file__).resolve().parents[2]
-DOCS = ROOT / "docs/reference"
 
-# -- The machine
-
-
-def output(*command: str) -> str:
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+# -- The settings
 
 
 def version(program: str) -> str:
     found = re.search(r"\d+\.\d+\.\d+", output(program, "--version"))
     return found[0] if found else "of unknown version"
-
-
-def fdatasync_ms(folder: str) -> float:
-    """Returns the median time to append 1 KiB to a file and sync it."""
-    times = []
-    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
-        for _ in range(500):
-            begun = time.perf_counter()
-            file.write(os.urandom(1024))
-            os.fdatasync(file)
-            times.append(time.perf_counter() - begun)
-    return statistics.median(times) * 1_000
-
-
-def machine(disk: str) -> dict[str, Any]:
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    return {
-        "cores": len(os.sched_getaffinity(0)),
-        "processor": model[1] if model else platform.machine(),
-        "memory_gib": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30,
-        "system": f"{platform.system()} {platform.release().partition('-')[0]}",
-        "file_system": output("df", "--output=fstype", disk).split()[-1],
-        "fdatasync_ms": fdatasync_ms(disk),
-        "date": str(datetime.datetime.now(datetime.UTC).date()),
-    }
 
 
 def describe(results: str, disk: str, *settings: str) -> None:
@@ -81,6 +55,7 @@ def describe(results: str, disk: str, *settings: str) -> None:
         "etcd": version("etcd"),
         **dict(setting.split("=", 1) for setting in settings),
     }
+    about["commit"] = about["commit"] or checked_out_commit()
     Path(results, "about.json").write_text(json.dumps(about, indent=2) + "\n")
 
 
@@ -147,14 +122,6 @@ def cpu_us(run: Run) -> float:
 
 def median_ms(run: Run) -> float:
     return float(run["actions"][0]["latency"]["p50_us"]) / 1_000
-
-
-def number(value: float) -> str:
-    """Rounds to two digits, or to a whole number from 10 on."""
-    rounded = float(f"{value:.2g}")
-    if rounded >= 10 or rounded == 0:
-        return f"{value:,.0f}"
-    return f"{rounded:.{1 - math.floor(math.log10(rounded))}f}"
 
 
 # -- The charts
@@ -263,11 +230,6 @@ def tail_chart(results: Results) -> str:
 # -- The page
 
 
-def table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    lines = ["| " + " | ".join(cells) + " |" for cells in (head, *rows)]
-    return "\n".join([lines[0], "|---|" + "--:|" * (len(head) - 1), *lines[1:]])
-
-
 def comparison(results: Results, load: str, columns: dict[str, Figure]) -> str:
     """Returns a table of all stores. A heading has `{}` for the workload."""
     cells = [
@@ -300,22 +262,6 @@ def tails(results: Results) -> str:
     return table(["ms", *columns.values()], rows)
 
 
-def ratios(results: Results) -> str:
-    """Returns the CPU time of the engine `log` by that of the other stores, as sentences."""
-
-    def ratio(workload: str, other: str) -> str:
-        ours, theirs = (
-            results.spread(s, "pipelined", workload, cpu_us) for s in ("log", other)
-        )
-        return number(ours.median / theirs.median)
-
-    return (
-        f"On `log`, a put takes {ratio('put', 'redis')} times the CPU time of Redis and "
-        f"{ratio('put', 'etcd')} times that of etcd. For a get the factors are "
-        f"{ratio('get', 'redis')} and {ratio('get', 'etcd')}."
-    )
-
-
 def failures(results: Results) -> str:
     counts = {
         f"{STORES[store]}, {load}, workload `{workload}`": count
@@ -328,48 +274,6 @@ def failures(results: Results) -> str:
         if counts
         else "No request failed."
     )
-
-
-def wrapped(block: str) -> str:
-    """Wraps a paragraph or the items of a list. Leaves any other block as it is."""
-    if block.startswith(("#", "|", "```", "![")):
-        return block
-    is_list = block.startswith("- ")
-    wrapper = textwrap.TextWrapper(
-        100,
-        subsequent_indent="  " * is_list,
-        break_on_hyphens=False,
-        break_long_words=False,
-    )
-    items = re.split(r"\n(?=- )", block)
-    return "\n".join(wrapper.fill(" ".join(item.split())) for item in items)
-
-
-def provenance(about: dict[str, Any]) -> str:
-    """Returns the sentences that name the commit and the machine of a part."""
-    trial = "**This is a trial: its runs are too short to compare.**"
-    return f"""\
-These figures are from commit {about["commit"]}, measured on {about["date"]}. The machine has
-{about["cores"]} cores ({about["processor"]}) and {about["memory_gib"]:.0f} GiB of memory, and runs
-{about["system"]}. An `fdatasync` of 1 KiB takes {number(about["fdatasync_ms"])} ms on its disk
-({about["file_system"]}). {trial if about["trial"] else ""}"""
-
-
-def with_part(folder: Path, name: str, part: str) -> str:
-    """Returns the page of a folder, or else that of `docs/reference`, with one part replaced."""
-    path = folder / "benchmarks.md"
-    if not path.exists():
-        path = DOCS / path.name
-
-    begin = f"<!-- begin generated: {name} -->"
-    end = f"<!-- end generated: {name} -->"
-    before, _, rest = path.read_text(encoding="utf-8").partition(begin)
-    _, found, after = rest.partition(end)
-    if not found:
-        raise SystemExit(f"{path} has no place for a part: add {begin} and {end}")
-
-    blocks = map(wrapped, part.strip().split("\n\n"))
-    return "\n\n".join([before + begin, *blocks, end + after])
 
 
 def page(results: Results) -> str:
@@ -391,12 +295,8 @@ def page(results: Results) -> str:
         "CPU of a {}, µs": cpu_us,
     }
     return f"""\
-{provenance(about)} {warning}
-
-### What is compared?
-
-Each store has three servers, which share the machine with the load tool and talk over loopback.
-Values have {int(about["value"]):,} bytes, and keys are chosen uniformly.
+Each store has three servers. Values have {int(about["value"]):,} bytes, and keys are chosen
+uniformly. {warning}
 
 | | a put is acknowledged after | a get asks |
 |---|---|---|
@@ -408,9 +308,7 @@ DynamoKV runs with each of its [engines](deployment.md#storage-engines), configu
 [nodes that share a machine](deployment.md#several-nodes-on-one-machine). Each put passes the
 context of the key's last response.
 
-The stores take turns, each time on new servers. A figure is the median of {about["times"]} runs,
-with the range in brackets. Where two ranges overlap, a difference may be chance.
-CPU time is the sum over the three servers, kernel included. {failures(results)}
+The stores take turns for {about["times"]} runs, each time on new servers. {failures(results)}
 
 ### What does a request cost under load?
 
@@ -423,7 +321,7 @@ multiplexes calls over HTTP/2.
 
 ![CPU time of a pipelined put and get, for each store](benchmarks-cpu.svg)
 
-{ratios(results)} Throughput also depends on the load tool, which takes its share of the cores.
+Throughput also depends on the load tool, which takes its share of the cores.
 
 ### How long does a single request take?
 
@@ -450,10 +348,26 @@ These times include the delay of the load tool itself: it started 99 % of the re
 """
 
 
+def summary(results: Results) -> str:
+    """Returns the three figures that the README repeats."""
+
+    def cost(store: str) -> str:
+        return f"{number(results.spread(store, 'pipelined', 'put', cpu_us).median)} µs"
+
+    return f"""\
+A put of {int(results.about["value"]):,} bytes that two of three servers sync to disk takes
+**{cost("rocksdb")}** of CPU time on RocksDB, summed over the servers. It takes {cost("etcd")} in etcd
+and {cost("redis")} in Redis. These are pipelined puts to {int(results.about["keys"]):,} keys; the
+[benchmarks](docs/reference/benchmarks.md) also measure reads, latency and larger data."""
+
+
 def write(source: str, folder: str) -> None:
     results = Results(Path(source))
+    write_part(Path(folder), "engines", page(results), results.about)
+    if Path(folder).resolve() == DOCS:
+        replace_part(ROOT / "README.md", "speed", summary(results))
+
     files = {
-        "benchmarks.md": with_part(Path(folder), "engines", page(results)),
         "benchmarks-cpu.svg": cpu_chart(results),
         "benchmarks-tails.svg": tail_chart(results),
     }

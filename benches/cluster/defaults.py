@@ -10,13 +10,12 @@ import argparse
 import json
 import shutil
 import tempfile
-import time
 from pathlib import Path
 
 import defaults_million
 import defaults_page
 import defaults_ports
-from cluster_page import DOCS, ROOT, machine, output
+from page_parts import DOCS, checked_out_commit, machine, new_results_folder
 
 PARTS = {"million": defaults_million.measure, "ports": defaults_ports.measure}
 
@@ -41,19 +40,8 @@ def main() -> None:
     if "ports" in parts:
         defaults_ports.check_programs(args.program)
 
-    describe = [
-        "git",
-        "-C",
-        str(ROOT),
-        "describe",
-        "--always",
-        "--dirty",
-        "--exclude=*",
-    ]
-    commit = args.commit or output(*describe).strip()
-    name = time.strftime("%Y%m%d-%H%M%S-defaults", time.gmtime())
-    kept = ROOT / "target/benchmarks" / (f"{name}-quick" if args.quick else name)
-    kept.mkdir(parents=True)
+    commit = args.commit or checked_out_commit()
+    kept = new_results_folder("defaults", args.quick)
     folder = kept if args.quick else DOCS
 
     for part in parts:

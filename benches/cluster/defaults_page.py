@@ -8,18 +8,9 @@ import statistics
 from pathlib import Path
 from typing import Any
 
-from cluster_page import (
-    Figure,
-    Run,
-    Spread,
-    cpu_us,
-    number,
-    provenance,
-    table,
-    thousands_a_second,
-    with_part,
-)
+from cluster_page import Figure, Run, Spread, cpu_us, thousands_a_second
 from defaults_ports import OVERLAP
+from page_parts import number, table, write_part
 
 WORKLOADS = {
     "get": "get",
@@ -120,16 +111,14 @@ put is acknowledged. [`dynamokv bench`](../guides/sizing.md#measure-on-your-own-
 
 {loading(results["load"], plan)}
 
-Then three workloads take turns, for {plan["seconds"]} s per run, with {plan["in_flight"]} pipelined
+Then three workloads take turns, for {plan["times"]} runs of {plan["seconds"]} s, with {plan["in_flight"]} pipelined
 requests in flight. Gets and updates choose uniformly among the {plan["keys"]:,} keys.
-A figure is the median of {plan["times"]} runs, with the range in brackets. {failures(rows)}
+{failures(rows)}
 
 {by_figure(rows, {**COSTS, "99th percentile, ms": p99_ms})}
 
 A compaction is charged to whichever run it overlaps, so the initial load is the better guide to
 the long-term cost of writes. The resident memory of a node reached {number(results["memory_mib"])} MiB.
-
-{provenance(results["about"])}
 """
 
 
@@ -154,9 +143,7 @@ def ports(results: dict[str, Any]) -> str:
     return f"""\
 These tables have **{plan["keys"]:,} keys of {plan["value"]} bytes**, which fit into the caches. All
 requests go to one of three servers, and choose uniformly among existing keys. Stores and workloads
-take turns, for about {plan["seconds"]} s per run. A figure is the median of {plan["times"]} runs, with the range in brackets. {failures(http)}
-
-{provenance(results["about"])}
+take turns, for {plan["times"]} runs of about {plan["seconds"]} s. {failures(http)}
 
 ### The Redis port
 
@@ -194,9 +181,8 @@ PARTS = {"million": million, "ports": ports}
 
 def write(results: Path, folder: Path) -> None:
     """Writes the part after which a file of results is named."""
-    part = PARTS[results.stem](json.loads(results.read_text()))
-    page = with_part(folder, results.stem, part)
-    (folder / "benchmarks.md").write_text(page, encoding="utf-8")
+    measured = json.loads(results.read_text())
+    write_part(folder, results.stem, PARTS[results.stem](measured), measured["about"])
 
 
 def main() -> None:

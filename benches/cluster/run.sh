@@ -398,7 +398,6 @@ mkdir -p "$results"
 case "$what" in
     page)
         find_peers
-        commit=${commit:-$(git describe --always --dirty --exclude '*')}
         benches/cluster/cluster_page.py describe "$results" "$work" commit="$commit" trial="$quick" engines="$engines" \
             times="$times" value="$value" keys="$keys" seconds="$seconds" in_flight="$in_flight" \
             lone_keys="$lone_keys" lone_seconds="$lone_seconds" rate="$rate" tail_seconds="$tail_seconds"
