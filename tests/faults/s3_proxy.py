@@ -8,6 +8,7 @@ import struct
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from http.client import HTTPConnection
@@ -108,7 +109,13 @@ class Proxy(ThreadingHTTPServer):
     def pause(self) -> None:
         """Refuses connections for OUTAGE_S. A socket that does not listen keeps the port."""
         self.shutdown()
+
+        # A process that another thread is starting shares the socket, so `close` alone may leave it
+        # listening. Only Linux can shut a listener down.
+        with suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RDWR)
         self.socket.close()
+
         self.socket = socket.socket()
         self.server_bind()
         threading.Thread(target=self.resume_later, daemon=True).start()
