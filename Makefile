@@ -1,5 +1,5 @@
 .PHONY: demo check test test-first-tier test-processes test-commands test-features test-simulator test-console
-.PHONY: test-clients test-manual test-life test-embedding python-client setup verify verify-all release accept fix
+.PHONY: test-clients test-manual test-life test-embedding python-client client-drivers setup verify verify-all release accept fix
 
 # No build may run beside tests that have deadlines.
 .NOTPARALLEL:
@@ -56,15 +56,13 @@ test-console:
 	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test
 
 # The clients for Python, TypeScript and Rust against real nodes, and the packages of the first two.
-test-clients: python-client
-	@scripts/setup.sh nginx npm
-	scripts/cargo.sh lean build --bin dynamokv --example conformance-driver
-	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && npm test
+test-clients: client-drivers
+	@scripts/setup.sh nginx
+	cd clients/typescript && npm run check && npm test
 	target/python/bin/python tests/clients/test_python.py target/debug/dynamokv
 	target/python/bin/python tests/clients/test_python_failures.py
 	target/python/bin/python tests/clients/test_reference.py
 	target/python/bin/python tests/clients/conformance.py target/debug/dynamokv
-	scripts/cargo.sh lean test --test commands -- --ignored pairs::
 	tests/clients/packages.py target/debug/dynamokv
 
 # The code blocks of README.md, docs/start and docs/guides, or only those of PAGES.
@@ -100,6 +98,12 @@ python-client:
 	@scripts/setup.sh python3
 	python3 -m venv target/python
 	target/python/bin/pip install --quiet --editable clients/python
+
+# The program, and the drivers through which tests use the three clients.
+client-drivers: python-client
+	@scripts/setup.sh npm
+	cd clients/typescript && npm ci --no-audit --no-fund && npx tsc
+	scripts/cargo.sh lean build --bin dynamokv --example conformance-driver
 
 # Installs what RocksDB's build needs, where it is missing. Uses sudo.
 setup:

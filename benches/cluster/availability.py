@@ -299,7 +299,7 @@ def main() -> None:
     parser.add_argument(
         "--rust-driver",
         default=str(ROOT / "target/debug/examples/conformance-driver"),
-        help="by default the one that `make test-clients` builds",
+        help="by default the one that `make client-drivers` builds",
     )
     options = parser.parse_args()
     isolate()

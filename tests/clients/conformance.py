@@ -251,6 +251,9 @@ def driver_commands(program: Path) -> dict[str, list[str]]:
 
 
 def is_chosen(case: Step, route: str, options: argparse.Namespace) -> bool:
+    if case.get("heavy") and not options.slow:
+        return False
+
     is_left_out = case.get("direct") or (case.get("slow") and not options.slow)
     return options.case in case["name"] and (route == DIRECT or not is_left_out)
 
@@ -261,7 +264,7 @@ def main() -> None:
     parser.add_argument("--client", action="append", help="by default all")
     parser.add_argument("--case", default="", help="a part of the names of cases")
     parser.add_argument("--route", action="append", choices=[DIRECT, *nginx.SETTINGS])
-    parser.add_argument("--slow", action="store_true", help="slow cases by nginx too")
+    parser.add_argument("--slow", action="store_true", help="slow and heavy cases too")
     options = parser.parse_args()
     program = Path(options.program).resolve()
     drivers = driver_commands(program)

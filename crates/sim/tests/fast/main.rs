@@ -77,6 +77,7 @@ fn check_that_seeds_repeat(seeds: RangeInclusive<u64>) {
 }
 
 #[test]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 fn every_fault_happens_and_work_is_done_under_it() {
     for &fault in Fault::value_variants() {
         for engine in [EngineKind::Memory, EngineKind::Log] {

@@ -76,7 +76,7 @@ async fn each_pair_works_or_is_refused_with_its_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "not checked: needs the clients that `make test-clients` builds"]
+#[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn each_pair_is_the_same_in_python_and_typescript() {
     let doors = Door::ALL.iter().filter(|door| door.needs_driver());
     check_all_pairs(&Vec::from_iter(doors.flat_map(|door| door.entrances()))).await;

@@ -160,6 +160,6 @@ impl Driver {
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .expect("`make test-clients` has built the driver")
+            .expect("`make client-drivers` has built the driver")
     }
 }
