@@ -67,7 +67,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ForwardedOnce, [1, 2, 5]),
     (Bug::EmptyStandInIgnored, [1, 5, 7]),
     (Bug::RemovedTotalsDropped, [1, 3, 6]),
-    (Bug::TotalsByNode, [20, 28, 32]),
+    (Bug::TotalsByNode, [21, 36, 38]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
     (Bug::PresentMemberSkipped, [1, 2, 4]),
     (Bug::WakeUpLost, [1, 2, 3]),
