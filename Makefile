@@ -65,7 +65,7 @@ test-clients: client-drivers
 	target/python/bin/python tests/clients/conformance.py target/debug/dynamokv
 	tests/clients/packages.py target/debug/dynamokv
 
-# The code blocks of README.md, docs/start and docs/guides, or only those of PAGES.
+# The code blocks of README.md, docs/start, docs/guides and the API reference, or only those of PAGES.
 test-manual: python-client
 	@scripts/setup.sh curl ip jq nginx npm openssl redis-server
 	@[ ! -e /etc/debian_version ] || scripts/setup.sh mmdebstrap

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the code blocks of README.md, docs/start and docs/guides, and compares their output.
+"""Runs the code blocks of the manual, and compares their output.
 
 tests/manual/README.md says how to write such blocks.
 """
@@ -19,7 +19,7 @@ from page import Command, Failure, NotRun, RustProgram, parse
 from places import ROOT
 from reader import Reader
 
-PAGES = ("README.md", "docs/start/*.md", "docs/guides/*.md")
+PAGES = ("README.md", "docs/start/*.md", "docs/guides/*.md", "docs/reference/api.md")
 # This page compiles for minutes, so it runs only when it is named.
 EMBEDDING = ROOT / "docs/guides/embedding.md"
 # The exit status of a test that this machine cannot run, as in tests/harness/common.sh.
