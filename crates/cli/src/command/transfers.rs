@@ -1,6 +1,7 @@
 //! Shows data transfers, once or until the change is finished.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::slice;
 use std::time::{Duration, Instant};
 
@@ -42,30 +43,50 @@ pub(super) async fn follow(
     look: impl AsyncFn(&Admin) -> Result<Outcome>,
 ) -> Result<Outcome> {
     let mut previous = Outcome::Pending;
+    let mut has_just_failed = false;
     let mut bars = Bars::new(screen);
     loop {
-        let members = admin.members().await?;
-        let mut live = members.clone();
-        live.retain(|member| member.live);
-        let transfers = query_transfers(connect, &live).await;
-        bars.show(&transfers);
+        let observed = observe(connect, admin, &mut bars, &look).await;
+        let has_failed_before = mem::replace(&mut has_just_failed, observed.is_err());
 
-        let ring = admin.ring(None).await?;
-        let has_late_transfers = transfers.running() && ring.open.is_none();
-
-        // A look takes several calls, and a change can end between them. So two must agree.
-        let outcome = match look(admin).await? {
-            Outcome::Finished if has_late_transfers => Outcome::Pending,
-            outcome => outcome,
-        };
-        if outcome != Outcome::Pending && outcome == previous {
-            return Ok(outcome);
+        match observed {
+            // A look takes several calls, and a change can end between them. So two must agree.
+            Ok(outcome) if outcome != Outcome::Pending && outcome == previous => {
+                return Ok(outcome);
+            }
+            Ok(outcome) => previous = outcome,
+            Err(error) if has_failed_before => return Err(error),
+            // A node that was paused closes its connections once.
+            Err(_) => {}
         }
-        previous = outcome;
-
-        bars.tell(&cause(&ring, &members));
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// Shows the present progress, and returns what `look` finds.
+async fn observe(
+    connect: &Connect,
+    admin: &Admin,
+    bars: &mut Bars,
+    look: &impl AsyncFn(&Admin) -> Result<Outcome>,
+) -> Result<Outcome> {
+    let members = admin.members().await?;
+    let mut live = members.clone();
+    live.retain(|member| member.live);
+    let transfers = query_transfers(connect, &live).await;
+    bars.show(&transfers);
+
+    let ring = admin.ring(None).await?;
+    let has_late_transfers = transfers.running() && ring.open.is_none();
+    let outcome = match look(admin).await? {
+        Outcome::Finished if has_late_transfers => Outcome::Pending,
+        outcome => outcome,
+    };
+
+    if outcome == Outcome::Pending {
+        bars.tell(&cause(&ring, &members));
+    }
+    Ok(outcome)
 }
 
 /// Says what the cluster waits for: the open change, or else the handovers and requests.

@@ -1,6 +1,9 @@
 //! What operators see and can do while a membership change waits for nodes that are down.
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use std::future::pending;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, ChildStderr, Command};
 
 use crate::program::{Dynamokv, exit};
@@ -149,6 +152,50 @@ async fn an_interrupted_wait_has_named_its_cause_and_says_that_the_order_stands(
 
     restart_the_two(&mut nodes).await;
     settle(&nodes[..4], 4).await;
+}
+
+/// Passes the next connection on to a node while `until` runs, and returns the client's socket too.
+async fn relay<T>(
+    listener: &TcpListener,
+    node: &str,
+    until: impl Future<Output = T>,
+) -> (Option<TcpStream>, T) {
+    let mut client = None;
+    let relaying = async {
+        let client = client.insert(listener.accept().await.unwrap().0);
+        let mut node = TcpStream::connect(node).await.unwrap();
+        let _ = copy_bidirectional(client, &mut node).await;
+        pending().await
+    };
+
+    let result = tokio::select! {
+        result = until => result,
+        never = relaying => never,
+    };
+    (client, result)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_outlasts_a_connection_that_its_node_closes() {
+    let (mut nodes, shell) = start_without_two().await;
+    shell.text(&["leave", "n5", "--yes"]).await;
+    await_blocker(&nodes[0], "0000000000000002").await;
+
+    let node = nodes[0].address().to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let shell = Dynamokv::through([listener.local_addr().unwrap().to_string().as_str()]);
+    let waiting = run_until(&shell, &["transfers", "--watch"], "n2, n3");
+    let (client, (mut child, _errors)) = relay(&listener, &node, waiting).await;
+
+    // As a node does after a pause, close the connection while a request waits in it.
+    client.unwrap().read_u8().await.unwrap();
+
+    let ending = async {
+        restart_the_two(&mut nodes).await;
+        tokio::time::timeout(PATIENCE, child.wait()).await
+    };
+    let (_, ended) = relay(&listener, &node, ending).await;
+    assert!(ended.unwrap().unwrap().success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
