@@ -70,9 +70,10 @@ impl Config {
         self.slow_after.saturating_mul(2).min(self.timeout)
     }
 
-    /// Returns the least timeout whose end counts against a silent node.
-    pub(crate) fn suspicion_timeout_min(&self) -> Duration {
-        self.copy_timeout_min() / 2
+    /// Returns the least timeout whose end counts against a silent node of this zone or another.
+    pub(crate) fn suspicion_timeout_min(&self, is_near: bool) -> Duration {
+        let factor = if is_near { 1 } else { Self::FAR_FACTOR };
+        self.slow_after.saturating_mul(factor).min(self.timeout / 2)
     }
 }
 

@@ -168,7 +168,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
             Err(ReplicaError::Unreachable(_)) => Instant::now() >= deadline,
             _ => false,
         };
-        if !may_be_timeout || deadline - asked >= self.config.suspicion_timeout_min() {
+        let had_time = || {
+            let is_near = self.membership.view().shares_zone(node);
+            deadline - asked >= self.config.suspicion_timeout_min(is_near)
+        };
+
+        if !may_be_timeout || had_time() {
             self.report(node, result);
         }
     }
@@ -232,7 +237,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// As [`report`](Self::report), for a request whose deadline a client has chosen. Silence does
     /// not count if the node had less than [`Config::slow_after`] and less than half of
-    /// [`Config::timeout`]: one impatient client would make it count as down for all.
+    /// [`Config::timeout`]: one impatient client would make it count as down for all. A node of
+    /// another zone gets three times `slow_after`.
     pub fn report_timed<R>(
         &self,
         node: NodeId,

@@ -77,11 +77,15 @@ impl FaultyPeers {
         Ok(())
     }
 
-    async fn travel(&self, to: NodeId) {
+    async fn travel(&self, to: NodeId, limit: Duration) -> Answer<()> {
         if self.network.has_sites && site_of(self.sender) != site_of(to) {
             let round_trip = self.network.round_trip.lock().unwrap_or(ROUND_TRIP);
-            sleep(round_trip).await;
+            sleep(round_trip.min(limit)).await;
+            if limit < round_trip {
+                return Err(ReplicaError::Lost("too far".to_owned()));
+            }
         }
+        Ok(())
     }
 
     /// Delays and counts a request or an answer of anti-entropy between sites.
@@ -128,7 +132,7 @@ fn fail_if(is_faulty: bool, reason: &str) -> Answer<()> {
 impl ReplicaTransport for FaultyPeers {
     async fn write(&self, to: NodeId, request: ReplicaWrite, limit: Duration) -> Answer<()> {
         self.pass_link(to, limit).await?;
-        self.travel(to).await;
+        self.travel(to, limit).await?;
         self.reach(to)?.write(to, request, limit).await
     }
 
@@ -139,7 +143,7 @@ impl ReplicaTransport for FaultyPeers {
         limit: Duration,
     ) -> Answer<ReplicaAnswer> {
         self.pass_link(to, limit).await?;
-        self.travel(to).await;
+        self.travel(to, limit).await?;
         self.network.reads.fetch_add(1, Relaxed);
         delay(&self.network.read_delays, to).await;
         self.reach(to)?.read(to, request, limit).await
@@ -164,7 +168,7 @@ impl ReplicaTransport for FaultyPeers {
     ) -> Answer<Result<PutReply, Error>> {
         *self.network.forwarded_terms.lock() = terms;
         self.pass_link(to, limit).await?;
-        self.travel(to).await;
+        self.travel(to, limit).await?;
         self.reach(to)?
             .forward_with(to, request, terms, limit)
             .await
@@ -300,7 +304,7 @@ impl HandoverTransport for FaultyPeers {
         limit: Duration,
     ) -> Answer<Vec<bool>> {
         self.pass_link(to, limit).await?;
-        self.travel(to).await;
+        self.travel(to, limit).await?;
         self.reach(to)?
             .collect_tombstones(to, fence, request, limit)
             .await
@@ -316,7 +320,7 @@ impl ListingTransport for FaultyPeers {
         limit: Duration,
     ) -> Answer<KeyStates> {
         self.pass_link(to, limit).await?;
-        self.travel(to).await;
+        self.travel(to, limit).await?;
         delay(&self.network.delays, to).await;
         self.reach(to)?.fetch_keys(to, fence, scan, limit).await
     }
@@ -332,7 +336,7 @@ impl ListingTransport for FaultyPeers {
         delay(&self.network.delays, to).await;
         let call = self.reach(to)?.fetch_items(to, fence, scan, limit);
         if !scan.repair {
-            self.travel(to).await;
+            self.travel(to, limit).await?;
             return call.await;
         }
 

@@ -363,3 +363,36 @@ async fn a_replica_that_is_merely_far_gets_no_hint_and_degrades_no_read() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_below_the_round_trip_makes_no_far_replica_avoided() {
+    let sites = Sites::of::<6>().await;
+    let [node, ..] = sites.roles("east", "default");
+    let operations: [Operation; 4] = [
+        Get::default().into(),
+        Range::default().into(),
+        ListKeys::default().into(),
+        Write::put("v").into(),
+    ];
+
+    let mut avoided = Vec::new();
+    for round_trip in [240, 410].map(Duration::from_millis) {
+        *sites.network.round_trip.lock() = Some(round_trip);
+        for operation in &operations {
+            let is_listing = matches!(operation, Operation::ListKeys(_));
+            let key = if is_listing { "" } else { KEY };
+            let mut request = Request::new("default", key, operation.clone());
+            request.mode = QuorumMode::Strict;
+            request.timeout = Some(round_trip - NEAR / 2);
+
+            let sent = node.service().send::<Response>(&Trusted, request).await;
+            let failure = sent.unwrap_err();
+            assert_ne!(failure.kind, ErrorKind::Invalid, "{failure}");
+            sleep(round_trip).await;
+            if sites.nodes.iter().any(|peer| node.avoids(peer.id())) {
+                avoided.push((round_trip, operation));
+            }
+        }
+    }
+    assert!(avoided.is_empty(), "{avoided:?}");
+}
