@@ -11,9 +11,9 @@ use crate::support::{Cluster, Fault, get, key, nothing_seen, put, texts};
 const TIMEOUT: Duration = Duration::from_millis(5);
 const HEALTHY: Fault = Fault::Delayed(Duration::from_millis(20));
 
-/// Returns a cluster of four nodes, the owners of the key `k`, and the other node.
+/// Returns a cluster of four nodes in one zone, the owners of the key `k`, and the other node.
 fn cluster(of_owners: Fault) -> (Cluster, Vec<NodeId>, NodeId) {
-    let cluster = Cluster::new(4, &Config::default());
+    let cluster = Cluster::new(4, &Config::default()).in_one_zone();
     let owners = cluster.ring.owners(key("k").token()).to_vec();
     let outside = (1..=4).map(NodeId).find(|id| !owners.contains(id)).unwrap();
     for owner in &owners {
@@ -63,6 +63,27 @@ async fn stalled_replicas_still_get_hints_and_are_reported() {
         assert!(cluster.misses_reported(owners[0]) > 0);
         assert!(has_hint(&cluster, owners[1]) && has_hint(&cluster, owners[2]));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_replica_of_another_zone_is_only_suspected_until_it_had_more_time() {
+    let config = Config::default();
+    let cluster = Cluster::new(4, &config);
+    let owners = cluster.ring.owners(key("k").token()).to_vec();
+    let through = cluster.coordinator(owners[0]);
+    cluster.fault(owners[1], Some(Fault::Stalled));
+
+    through.put(hasty_put(1)).await.unwrap();
+    sleep(3 * config.slow_after).await;
+    assert!(has_hint(&cluster, owners[1]));
+    assert!(cluster.suspects(owners[0], owners[1]));
+    assert_eq!(cluster.misses_reported(owners[0]), 0);
+
+    let mut patient = hasty_put(1);
+    patient.options.timeout = None;
+    through.put(patient).await.unwrap();
+    sleep(2 * config.timeout).await;
+    assert!(cluster.misses_reported(owners[0]) > 0);
 }
 
 #[tokio::test(start_paused = true)]

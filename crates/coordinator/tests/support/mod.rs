@@ -39,6 +39,8 @@ pub struct Seat {
     view: Mutex<Arc<View>>,
     /// Number of requests that were reported as not answered.
     misses: AtomicUsize,
+    /// The nodes that were left to a probe.
+    suspects: Mutex<Vec<NodeId>>,
     /// The fence that this node learns when it next gossips.
     news: Mutex<Option<Fence>>,
 }
@@ -50,6 +52,10 @@ impl Membership for Seat {
 
     fn report(&self, _: NodeId, reached: bool) {
         self.misses.fetch_add(usize::from(!reached), Relaxed);
+    }
+
+    fn suspect(&self, node: NodeId) {
+        self.suspects.lock().push(node);
     }
 
     async fn catch_up(&self, _: NodeId, seen: Fence) {
@@ -223,6 +229,7 @@ impl Cluster {
                 me,
                 view: Mutex::new(Arc::new(view)),
                 misses: AtomicUsize::new(0),
+                suspects: Mutex::default(),
                 news: Mutex::default(),
             });
             let options = StoreOptions {
@@ -247,8 +254,22 @@ impl Cluster {
         Self { net, ring, seats }
     }
 
+    /// Moves all nodes into one zone. Otherwise each has its own.
+    pub fn in_one_zone(mut self) -> Self {
+        let members = self.seats.keys().copied().map(Member::new);
+        self.ring = Arc::new(PartitionRing::new(8, 3, members).unwrap());
+        for seat in self.seats.values() {
+            *seat.view.lock() = Arc::new(View::fixed(seat.me, Arc::clone(&self.ring)));
+        }
+        self
+    }
+
     pub fn coordinator(&self, node: NodeId) -> TestCoordinator {
         self.net.coordinators.lock()[&node].clone()
+    }
+
+    pub fn suspects(&self, by: NodeId, node: NodeId) -> bool {
+        self.seats[&by].suspects.lock().contains(&node)
     }
 
     pub fn misses_reported(&self, by: NodeId) -> usize {
