@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::{Config, PutRequest};
+use dynamokv_coordinator::{Config, PutRequest, QuorumMode};
 use dynamokv_ring::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -79,10 +79,12 @@ async fn a_stalled_replica_of_another_zone_is_only_suspected_until_it_had_more_t
     assert!(cluster.suspects(owners[0], owners[1]));
     assert_eq!(cluster.misses_reported(owners[0]), 0);
 
-    let mut patient = hasty_put(1);
-    patient.options.timeout = None;
-    through.put(patient).await.unwrap();
-    sleep(2 * config.timeout).await;
+    // No stand-in can end a strict write before its timeout.
+    let mut patient = hasty_put(3);
+    patient.options.mode = QuorumMode::Strict;
+    patient.options.timeout = Some(3 * config.slow_after);
+    through.put(patient).await.unwrap_err();
+    sleep(config.timeout).await;
     assert!(cluster.misses_reported(owners[0]) > 0);
 }
 
