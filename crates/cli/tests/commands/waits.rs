@@ -129,7 +129,15 @@ async fn dead_joiners_can_be_removed_within_the_open_change_and_behind_it() {
 
     for node in &mut nodes[5..] {
         node.kill().await;
-        shell.text(&["remove", &node.config.name, "--yes"]).await;
+
+        // The removal has 2 s for its vote, and competes with the vote that aborts the join. On a
+        // busy machine its outcome can be unknown, and the error then advises a retry.
+        eventually("the removal is confirmed", async || {
+            let removed = shell.run(&["remove", &node.config.name, "--yes"]).await;
+            assert!(matches!(exit(&removed), 0 | 5), "{removed:?}");
+            removed.status.success()
+        })
+        .await;
     }
     restart_the_two(&mut nodes).await;
     settle(&nodes, 5).await;
