@@ -95,6 +95,21 @@ impl FreeSpaceGuard {
         self.check_claim(claim)
     }
 
+    /// Refuses a large batch that does not fit behind the `unwritten` bytes of earlier ones. It
+    /// would hold up all later batches. Even a delete can be large, since it writes the remaining
+    /// siblings again.
+    pub(super) fn check_fit(&self, batch: &Batch, bytes: usize, unwritten: usize) -> Result<()> {
+        if (bytes as u64) < CHECK_EVERY_BYTES {
+            return Ok(());
+        }
+
+        // The last write may reach into the reserve, so that the disk is then full for all sizes.
+        match batch.claim().max(Claim::Tombstone) {
+            Claim::Meta => Ok(()),
+            claim => self.check_above(claim.leaves(self.bytes_min), (unwritten + bytes) as u64),
+        }
+    }
+
     /// Checks the disk. Returns an error if free space is too low for `claim`.
     pub(super) fn check_claim(&self, claim: Claim) -> Result<()> {
         self.check_disk().or_else(|refused| match claim {

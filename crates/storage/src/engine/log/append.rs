@@ -66,18 +66,26 @@ impl Core {
         if batch.is_empty() {
             return Ok(());
         }
-        let bytes = batch.content_bytes() + batch.len() * STEP_BYTES_MAX;
+
+        let content_bytes = batch.content_bytes();
+        let bytes = content_bytes + batch.len() * STEP_BYTES_MAX;
         let limit = RECORD_BYTES_MAX;
         if bytes > limit {
             return Err(Error::ValueLength { bytes, limit });
         }
         self.free_space.check(batch, bytes)?;
+
         let mut head = self.head.lock();
         if head.pending.len() >= PENDING_BYTES_MAX {
             drop(head);
             waiting::run(|| self.flush().inspect(|()| self.catch_up_with_indexes()))?;
             head = self.head.lock();
         }
+
+        // The head is locked, so that two large batches do not count on the same room.
+        let unwritten = head.unwritten_bytes();
+        self.free_space.check_fit(batch, content_bytes, unwritten)?;
+
         head.has_format_8 |= !self.is_format_held.load(Ordering::Relaxed);
         let bytes = self.append(&mut head, batch.as_slice().iter().map(NewStep::from));
         drop(head);

@@ -110,6 +110,12 @@ impl Head {
         Position { segment, offset }
     }
 
+    /// Size of the records that are in no file yet.
+    pub(super) fn unwritten_bytes(&self) -> usize {
+        let leaving = self.leaving.as_ref();
+        self.pending.len() + leaving.map_or(0, |leaving| leaving.records.len())
+    }
+
     /// The first segment without an index file.
     pub(super) fn first_unindexed(&self) -> u32 {
         let complete = self.complete.first().map(|complete| &complete.segment);

@@ -382,6 +382,7 @@ impl Engine for RocksEngine {
     fn write(&self, batch: Batch) -> Result<()> {
         let bytes = batch.content_bytes();
         self.free_space.check(&batch, bytes)?;
+        self.free_space.check_fit(&batch, bytes, 0)?;
         let claim = batch.claim();
 
         let direct = match self.may_defer() {

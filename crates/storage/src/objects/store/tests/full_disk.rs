@@ -102,6 +102,40 @@ fn each_step_of_a_delete_leaves_room_for_the_next() {
 }
 
 #[test]
+fn the_siblings_that_a_delete_writes_again_leave_room_for_compaction() {
+    let World { disk, store, .. } = World::with_free(64);
+    let kept = "x".repeat(RESERVE as usize / 32);
+    let deletes = ["a", "b"].map(|name| {
+        blind(&store, name, &"x".repeat(1_000)).unwrap();
+        let of_first_sibling = delta(&store, name, Value::tombstone(HybridTime(2)));
+        blind(&store, name, &kept).unwrap();
+        (key(name), of_first_sibling)
+    });
+    store.engine().sync().unwrap();
+
+    // Only one of the two fits, and it is still in memory when the other arrives.
+    disk.set_room(disk.used() + RESERVE / 64 * 23);
+    let [first, second] = deletes.map(|(key, delta)| store.join(&key, &delta, |_| {}).map(drop));
+    assert!(first.is_ok(), "{first:?}");
+    assert!(matches!(second, Err(Error::DiskFull { .. })), "{second:?}");
+}
+
+#[test]
+fn a_batch_that_does_not_fit_holds_up_no_later_write() {
+    let store = World::with_free(33).store;
+    let put = delta(&store, "new", value(&"x".repeat(RESERVE as usize / 4)));
+    let keys = ["a", "b", "c", "d", "e"].map(key);
+    let refused = store.join_all(keys.iter().map(|key| (key, &put))).map(drop);
+    assert!(
+        matches!(refused, Err(Error::DiskFull { .. })),
+        "{refused:?}"
+    );
+
+    delete(&store, "large").unwrap();
+    store.engine().sync().unwrap();
+}
+
+#[test]
 fn deletes_that_arrive_among_refused_writes_are_carried_out() {
     let store = World::with_free(20).store;
     let new = key("new");
