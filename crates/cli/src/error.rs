@@ -59,12 +59,17 @@ pub(crate) enum Error {
 /// The result of a command.
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// Returns whether a node has answered that the outcome of a change is unknown.
+pub(crate) fn is_unconfirmed(status: &Status) -> bool {
+    status.code() == Code::Unknown && status.source().is_none()
+}
+
 impl Error {
     /// Converts the status of a change. Only a refusal by the node proves that nothing was changed;
     /// after a lost connection or a timeout, the change may have been applied. `hint` says how to
     /// find out.
     pub(crate) fn of_change(what: &str, status: &Status, hint: &'static str) -> Self {
-        if status.code() == Code::Unknown && status.source().is_none() {
+        if is_unconfirmed(status) {
             // The node says why.
             return Self::of_status(what, status).with_hint(hint);
         }
@@ -99,12 +104,13 @@ impl Error {
             Code::NotFound => Self::NotFound(message()),
             Code::FailedPrecondition | Code::AlreadyExists => Self::Refused(message()),
             Code::PermissionDenied | Code::Unauthenticated => Self::denied(message()),
-            Code::Unavailable
+            Code::Unknown if is_unconfirmed(status) => Self::Unknown(message()),
+            Code::Unknown
+            | Code::Unavailable
             | Code::ResourceExhausted
             | Code::DeadlineExceeded
             | Code::Cancelled
             | Code::Aborted => Self::NotDone(message()),
-            Code::Unknown => Self::Unknown(message()),
             Code::Unimplemented => Self::Failed(format!(
                 "{what} does not support this request: it is a gateway, a standalone node, or has an older release"
             ))

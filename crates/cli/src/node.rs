@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::future::Future;
 use std::sync::{Once, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use dynamokv_client::{ClientConfig, ClientSecurity};
@@ -25,7 +25,7 @@ use futures_util::future::join_all;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, is_unconfirmed};
 use crate::output::note;
 use crate::security::{CONNECTION_HEADING, SecurityArgs};
 
@@ -85,6 +85,8 @@ const DEFAULT_NODE: &str = "127.0.0.1:7070";
 const WAIT_MS: u32 = 5_000;
 /// Time for the answer to an admin command that has waited for all of `--wait-ms`.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// Wait before a request is repeated. A node that was paused closes new connections for 0.1 s.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 impl Connect {
     /// These nodes, with the default timeout.
@@ -283,16 +285,23 @@ impl Admin {
         )
     }
 
-    /// Sends a request that changes nothing or can be retried.
-    pub(crate) async fn query<Q, A, F>(
+    /// Sends a request that changes nothing or can be retried. Repeats it once if the connection
+    /// breaks, since a node closes its connections after it was paused.
+    pub(crate) async fn query<Q: Clone, A, F>(
         &self,
         request_body: Q,
-        call: impl FnOnce(Client, Request<Q>) -> F,
+        call: impl FnOnce(Client, Request<Q>) -> F + Clone,
     ) -> Result<A>
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let answer = self.call(request_body, call).await;
+        let answer = match self.call(request_body.clone(), call.clone()).await {
+            Err(status) if status.source().is_some() => {
+                tokio::time::sleep(RETRY_AFTER).await;
+                self.call(request_body, call).await
+            }
+            answer => answer,
+        };
         answer.map_err(|status| Error::of_status(&self.address, &status))
     }
 
@@ -309,6 +318,38 @@ impl Admin {
     {
         let answer = self.call(change, call).await;
         answer.map_err(|status| Error::of_change(&self.address, &status, hint))
+    }
+
+    /// As [`change`](Self::change), for one that is safe to repeat and cannot tell the node how
+    /// long to wait. Repeats it until the timeout while the node answers that it is not confirmed.
+    pub(crate) async fn change_until_confirmed<Q: Clone, A, F>(
+        &self,
+        change: Q,
+        call: impl FnOnce(Client, Request<Q>) -> F + Clone,
+        hint: &'static str,
+    ) -> Result<A>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let began = Instant::now();
+        let mut told = String::new();
+        loop {
+            let status = match self.call(change.clone(), call.clone()).await {
+                Ok(answer) => return Ok(answer),
+                Err(status) => status,
+            };
+
+            let has_time = self.timeout.is_none_or(|timeout| began.elapsed() < timeout);
+            if !is_unconfirmed(&status) || !has_time {
+                return Err(Error::of_change(&self.address, &status, hint));
+            }
+
+            if status.message() != told {
+                status.message().clone_into(&mut told);
+                note(&format!("retrying: {told}"));
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
     }
 
     /// Sends a request in the name of the caller, within the timeout.

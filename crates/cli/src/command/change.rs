@@ -102,7 +102,9 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
         node,
         without_majority: args.without_majority,
     };
-    admin.change(request, call, CHECK_RING).await?;
+    admin
+        .change_until_confirmed(request, call, CHECK_RING)
+        .await?;
 
     let look = async |admin: &Admin| outcome::of_removal(admin, &plan.subject.node).await;
     let observer = args.confirm.wait.then_some(&admin);

@@ -56,7 +56,7 @@ pub(super) async fn follow(
             }
             Ok(outcome) => previous = outcome,
             Err(error) if has_failed_before => return Err(error),
-            // A node that was paused closes its connections once.
+            // A pause of the node may outlast the timeout of one look.
             Err(_) => {}
         }
         tokio::time::sleep(POLL).await;

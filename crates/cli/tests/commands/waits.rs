@@ -129,17 +129,28 @@ async fn dead_joiners_can_be_removed_within_the_open_change_and_behind_it() {
 
     for node in &mut nodes[5..] {
         node.kill().await;
-
-        // The removal has 2 s for its vote, and competes with the vote that aborts the join. On a
-        // busy machine its outcome can be unknown, and the error then advises a retry.
-        eventually("the removal is confirmed", async || {
-            let removed = shell.run(&["remove", &node.config.name, "--yes"]).await;
-            assert!(matches!(exit(&removed), 0 | 5), "{removed:?}");
-            removed.status.success()
-        })
-        .await;
+        shell.text(&["remove", &node.config.name, "--yes"]).await;
     }
     restart_the_two(&mut nodes).await;
+    settle(&nodes, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removal_of_a_joiner_waits_for_a_majority_as_long_as_it_is_told() {
+    let (mut nodes, shell) = start_without_two().await;
+    add(&mut nodes, None).await;
+    await_blocker(&nodes[0], "0000000000000002").await;
+    nodes[3].kill().await;
+    nodes[5].kill().await;
+
+    let remove = |wait_ms| ["remove", "n6", "--yes", "--wait-ms", wait_ms];
+    assert_eq!(exit(&shell.run(&remove("3000")).await), 5);
+
+    let patience = PATIENCE.as_millis().to_string();
+    let (mut child, _errors) = run_until(&shell, &remove(&patience), "has waited for").await;
+    restart_the_two(&mut nodes).await;
+    nodes[3].restart().await.unwrap();
+    assert!(child.wait().await.unwrap().success());
     settle(&nodes, 5).await;
 }
 
@@ -181,6 +192,45 @@ async fn relay<T>(
         never = relaying => never,
     };
     (client, result)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_is_repeated_once_if_its_node_closes_the_connection() {
+    let (nodes, _) = start(3).await;
+    for (closed, code) in [(1, 0), (2, 4)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let shell = Dynamokv::through([listener.local_addr().unwrap().to_string().as_str()]);
+        let serving = async {
+            for _ in 0..closed {
+                await_request(&mut listener.accept().await.unwrap().0).await;
+            }
+            relay(&listener, nodes[0].address(), pending()).await.1
+        };
+
+        let output = tokio::select! {
+            output = shell.run(&["members"]) => output,
+            never = serving => never,
+        };
+        assert_eq!(exit(&output), code, "{output:?}");
+    }
+}
+
+/// Reads a new HTTP/2 connection up to the headers of its first request.
+async fn await_request(client: &mut TcpStream) {
+    const PREFACE_BYTES: usize = 24;
+    const HEADERS: u32 = 1;
+
+    client.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
+    loop {
+        let length_and_type = client.read_u32().await.unwrap();
+        if length_and_type & 0xff == HEADERS {
+            return;
+        }
+
+        // The flags and the stream id come before the payload.
+        let mut rest = vec![0; 5 + (length_and_type >> 8) as usize];
+        client.read_exact(&mut rest).await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
