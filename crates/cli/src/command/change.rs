@@ -67,7 +67,8 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
         let name = &subject.name;
         let command = if subject.in_ring { "leave" } else { "cancel" };
         note(&format!(
-            "warning: {name} is live; use `dynamokv {command} {name}`, so that it transfers its data first"
+            "warning: {name} still counts as live; if it runs, use `dynamokv {command} {name}`, so \
+             that it transfers its data first"
         ));
     }
 

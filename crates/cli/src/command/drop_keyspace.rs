@@ -25,6 +25,8 @@ pub(super) async fn drop_keyspace(
     }
 
     let size = size(&admin, &args.name, COUNT_MAX).await?;
+    warn_if_full(&admin).await;
+
     let known = admin.settings(true).await?;
     if late_keys::of(&known, &args.name).is_some_and(|late| late.keys != Some(0)) {
         note("warning: its late keys are deleted too; `dynamokv export --late-keys` saves them");
@@ -103,4 +105,21 @@ async fn is_finished(admin: &Admin, keyspace: &str, number: u64) -> Result<bool>
     }
     let lost = "the cluster settings were changed at the same time, and the drop was not applied";
     Err(Error::NotDone(lost.to_owned()).with_hint("retry the command"))
+}
+
+/// Warns if the node that has estimated the size refuses writes, and so may lack many keys.
+async fn warn_if_full(admin: &Admin) {
+    // This is only advice, so its failure must not prevent the command.
+    let Ok(status) = admin.status().await else {
+        return;
+    };
+
+    let mut kinds = status.problems.iter().map(|problem| problem.kind.as_str());
+    if kinds.any(|kind| matches!(kind, "disk-full" | "memory-full")) {
+        note(&format!(
+            "warning: the keyspace may be much larger than shown, since the size comes from {}, \
+             which is full; compare with another --node",
+            status.name
+        ));
+    }
 }

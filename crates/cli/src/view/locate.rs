@@ -186,6 +186,19 @@ fn agreed(copies: &[Copy]) -> bool {
     }
 }
 
+/// Returns whether a node holds a hint whose state no replica has.
+fn has_undelivered_hint(copies: &[Copy]) -> bool {
+    let held_by = |is_owner: bool| {
+        let places = copies
+            .iter()
+            .filter(move |place| (place.role == Role::Owner) == is_owner);
+        places.filter_map(|place| place.copy.as_ref())
+    };
+
+    let mut hints = held_by(false).filter(|held| held.held_for_another);
+    hints.any(|hint| held_by(true).all(|owned| owned.state_hash != hint.state_hash))
+}
+
 impl View for Located {
     fn human(&self, ink: Ink) -> String {
         let mut text = format!("key hash {}, partition {}\n\n", self.token, self.partition);
@@ -226,10 +239,17 @@ impl View for Located {
             ink.paint(
                 Tone::Warn,
                 "the replicas differ, or not all answered; anti-entropy repairs differences \
-                 within seconds once all are live",
+                 within seconds once all are live and accept writes",
             )
         });
         text.push('\n');
+
+        if has_undelivered_hint(&self.copies) {
+            let warning = "warning: a stand-in holds a different copy, which reads can miss until \
+                           it is delivered; `dynamokv status --all` shows what delays that";
+            text.push_str(&ink.paint(Tone::Warn, warning));
+            text.push('\n');
+        }
 
         let mut held = self.copies.iter().filter_map(|place| place.copy.as_ref());
         if held.all(|held| held.state_hash.is_none()) {

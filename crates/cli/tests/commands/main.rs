@@ -15,6 +15,7 @@ mod first_steps;
 #[cfg(target_os = "linux")]
 mod floods;
 mod frozen;
+mod full_disks;
 mod inputs;
 mod items;
 mod keyspaces;

@@ -117,7 +117,8 @@ kinds! {
          the node fail"
         => "replace the certificate files; the node reloads them without a restart"
     DiskFull "disk-full" Degraded after 0:
-        "the disk is full: this node refuses writes other than deletes until there is room"
+        "the disk is full: this node refuses writes other than deletes until there is room. If \
+         several nodes are full, reads and deletes can miss the writes that wait on stand-ins"
         => "clear a keyspace, delete large values or snapshots, or enlarge the disk; no restart \
          is needed. Deleting small values frees no space until their tombstones are removed"
     MemoryFull "memory-full" Degraded after 0:

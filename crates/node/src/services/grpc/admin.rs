@@ -347,7 +347,8 @@ impl AdminService for Services {
         {
             Err(error) if !request.without_majority => {
                 return Err(AdminError::Unknown(format!(
-                    "{error}; start these members, or remove them first"
+                    "{error}; wait for these members or start them, and remove only those that \
+                     are lost for good"
                 )));
             }
             voted => voted.unwrap_or(false),
