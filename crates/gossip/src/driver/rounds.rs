@@ -11,16 +11,22 @@ use super::handle::{GossipHandle, now};
 use super::transport::{GossipTransport, TransportError};
 use crate::{Contact, Gossip, Message, Outgoing};
 
-/// The gossip loop. Each exchange is a task of its own; at most one runs for each address.
+/// The gossip loop. Each exchange is a task of its own; usually one runs for each address.
 pub(super) struct Rounds<T> {
     handle: GossipHandle,
     transport: Arc<T>,
     exchanges: JoinSet<()>,
-    /// The receivers of the running exchanges.
-    busy: BTreeMap<Id, (String, Option<NodeId>)>,
+    busy: BTreeMap<Id, Running>,
     /// Busy nodes that missed an urgent exchange. Each is contacted again when its running exchange
     /// has ended.
     passed_over: BTreeSet<NodeId>,
+}
+
+/// The receiver of a running exchange, and when that began.
+struct Running {
+    to: String,
+    to_node: Option<NodeId>,
+    began: Instant,
 }
 
 impl<T: GossipTransport> Rounds<T> {
@@ -86,15 +92,24 @@ impl<T: GossipTransport> Rounds<T> {
             // Only a `Syn` waits for a running exchange: probes must not, since that exchange may
             // hang.
             let waits = matches!(outgoing.message, Message::Syn(_));
-            if waits && self.busy.values().any(|(busy, _)| *busy == to) {
+            if waits && self.is_busy(&to, to_node) {
                 passed_over.extend(to_node);
                 continue;
             }
             let exchange = exchange(self.handle.clone(), self.transport.clone(), outgoing);
             let id = self.exchanges.spawn(exchange).id();
-            self.busy.insert(id, (to, to_node));
+            let began = Instant::now();
+            self.busy.insert(id, Running { to, to_node, began });
         }
         passed_over
+    }
+
+    /// Returns whether a running exchange holds up the next one. A node that is down gets no
+    /// probes, so an exchange that a partition has swallowed must not hide its return for long.
+    fn is_busy(&self, to: &str, to_node: Option<NodeId>) -> bool {
+        let is_down = |node| !self.handle.with(|gossip| gossip.is_live(node));
+        let mut running = self.busy.values().filter(|running| running.to == to);
+        running.any(|it| it.began.elapsed() < RETRY_DOWN_AFTER || !to_node.is_some_and(is_down))
     }
 
     fn ended(&mut self, ended: Result<Id, tokio::task::JoinError>) {
@@ -102,7 +117,7 @@ impl<T: GossipTransport> Rounds<T> {
             Ok(id) => *id,
             Err(panicked) => panicked.id(),
         };
-        let Some((to, to_node)) = self.busy.remove(&id) else {
+        let Some(Running { to, to_node, .. }) = self.busy.remove(&id) else {
             return;
         };
         if let Err(panicked) = ended {
@@ -213,5 +228,6 @@ async fn send<T: GossipTransport>(
 }
 
 const EXCHANGE_MAX: Duration = Duration::from_secs(5);
+const RETRY_DOWN_AFTER: Duration = Duration::from_secs(2);
 const STOP_ANNOUNCEMENT_MAX: Duration = Duration::from_secs(1);
 const STOP_ANNOUNCEMENT_RETRY: Duration = Duration::from_millis(50);

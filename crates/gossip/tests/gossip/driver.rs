@@ -187,6 +187,20 @@ async fn timeouts_from_a_partition_do_not_convict_a_node_that_has_answered_since
 }
 
 #[tokio::test(start_paused = true)]
+async fn exchanges_that_a_partition_has_swallowed_do_not_hide_its_end() {
+    for halves in 0..12 {
+        let (network, nodes) = cluster(2).await;
+        *network.partitioned.lock() = true;
+        until(60 * SECOND, || all_see(&nodes, 1)).await;
+        sleep(halves * SECOND / 2).await;
+
+        *network.partitioned.lock() = false;
+        let interval = nodes[0].0.with(|gossip| gossip.config().interval);
+        until(2 * SECOND + interval * 3 / 2, || all_see(&nodes, 2)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_panicking_transport_does_not_end_the_loop() {
     let (network, nodes) = cluster(2).await;
     *network.panics.lock() = true;
