@@ -332,7 +332,7 @@ impl Admin {
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let began = Instant::now();
-        let mut told = String::new();
+        let mut has_told = false;
         loop {
             let status = match self.call(change.clone(), call.clone()).await {
                 Ok(answer) => return Ok(answer),
@@ -344,9 +344,9 @@ impl Admin {
                 return Err(Error::of_change(&self.address, &status, hint));
             }
 
-            if status.message() != told {
-                status.message().clone_into(&mut told);
-                note(&format!("retrying: {told}"));
+            if !has_told {
+                note(&format!("retrying: {}", status.message()));
+                has_told = true;
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }
