@@ -43,7 +43,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::UndecidedValueRead, [11, 31, 33]),
     (Bug::DigestIgnored, [1, 2, 3]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
-    (Bug::StartTrusted, [10, 152, 225]),
+    (Bug::StartTrusted, [79, 123, 125]),
     (Bug::RegisterCopied, [1, 3, 4]),
     (Bug::LeaseEndedByClock, [1, 2, 3]),
     (Bug::SettlementNotKept, [1, 2, 3]),
