@@ -54,7 +54,7 @@ class Installed:
 
     def for_older_nodes(self) -> list[str]:
         """Returns the lines that connect, and the example of siblings: older nodes have no maps."""
-        connect, *examples = code_blocks(REFERENCE, self.language)
+        connect, *examples = code_blocks(EXAMPLES, self.language)
         [siblings] = [example for example in examples if "client.update(" in example]
         return [connect, siblings]
 

@@ -9,30 +9,30 @@ use dynamokv::api::crdt::Kind;
 axis! {
     /// What a key holds.
     enum Data {
-        /// A plain value with [siblings](data-model.md#siblings).
-        Siblings = "Siblings",
-        /// A value in a [last-writer-wins](data-model.md#last-writer-wins) keyspace.
-        LastWriter = "Last writer",
-        /// A value in a [linearizable](data-model.md#linearizable-keyspaces) keyspace.
-        Linearizable = "Linearizable",
-        /// A linearizable number, written by [increments](data-model.md#atomic-increments).
-        Increments = "Increments",
-        /// The [items](data-model.md#items) of one key.
-        Items = "Items",
-        /// A [CRDT](data-model.md#crdts) counter.
-        Counter = "Counter",
+        /// A plain value with siblings.
+        Siblings = "Siblings" in "data-model.md#siblings",
+        /// A value in a last-writer-wins keyspace.
+        LastWriter = "Last writer" in "data-model.md#last-writer-wins",
+        /// A value in a linearizable keyspace.
+        Linearizable = "Linearizable" in "data-model.md#linearizable-keyspaces",
+        /// A linearizable number, written by increments.
+        Increments = "Increments" in "data-model.md#atomic-increments",
+        /// The items of one key.
+        Items = "Items" in "data-model.md#items",
+        /// A CRDT counter.
+        Counter = "Counter" in "data-model.md#crdts",
         /// A CRDT set.
-        Set = "Set",
+        Set = "Set" in "data-model.md#crdts",
         /// A CRDT map whose fields are set to values.
-        MapOfBytes = "Map of bytes",
+        MapOfBytes = "Map of bytes" in "data-model.md#crdts",
         /// A CRDT map whose fields are added to, like a cart.
-        MapOfNumbers = "Map of numbers",
-        /// A [Redis](../guides/redis.md) hash in a linearizable keyspace. Sets, sorted sets and lists are
-        /// stored in the same way, as one encoded value.
-        Collection = "Redis collection",
+        MapOfNumbers = "Map of numbers" in "data-model.md#crdts",
+        /// A Redis hash in a linearizable keyspace. Sets, sorted sets and lists are stored in the
+        /// same way, as one encoded value.
+        Collection = "Redis collection" in "../guides/redis.md#databases-and-keyspaces",
         /// A Redis string in a keyspace with siblings. Other interfaces list, expire and delete it
         /// as a counter.
-        RedisString = "Redis string",
+        RedisString = "Redis string" in "../guides/redis.md#strings-with-siblings",
     }
 }
 

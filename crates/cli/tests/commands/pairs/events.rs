@@ -10,49 +10,49 @@ axis! {
     /// What happens to a key.
     enum Event {
         /// A write is stored.
-        Write = "Write",
+        Write = "Write" in "data-model.md#contexts",
         /// A read returns what was written.
-        Read = "Read",
-        /// A write that is [sent again](../guides/retries.md) counts once, and undoes no later write.
-        Retry = "Retry",
+        Read = "Read" in "data-model.md#replicas-and-quorums",
+        /// A write that is sent again counts once, and undoes no later write.
+        Retry = "Retry" in "../guides/retries.md",
         /// `delete_all`, or `DEL` in Redis, removes everything. The key can be written again.
-        DeleteKey = "Delete the key",
+        DeleteKey = "Delete the key" in "data-model.md#whole-keys",
         /// The calls of its own type remove one item, member or field, and then the rest.
-        Remove = "Delete by type",
+        Remove = "Delete by type" in "data-model.md#crdts",
         /// A plain `delete` removes it.
-        DeleteValue = "Plain delete",
+        DeleteValue = "Plain delete" in "data-model.md#deletes",
         /// After `touch` or `expire`, the whole key expires. It can be written again.
-        Expire = "Expire the key",
+        Expire = "Expire the key" in "data-model.md#ttl-and-expiry",
         /// A watch reports a write and a delete.
-        Watch = "Watch",
+        Watch = "Watch" in "../guides/watching.md",
         /// A listing shows the key with its type, until it is deleted.
-        List = "List",
+        List = "List" in "api.md#listing-keys",
         /// An export as JSON Lines or CSV brings it back, even if it is imported twice.
-        ExportAndImport = "Export, import",
+        ExportAndImport = "Export, import" in "../guides/backup.md#export-a-keyspace",
         /// A restore brings it back after its keyspace was dropped.
-        Restore = "Restore",
+        Restore = "Restore" in "../guides/backup.md#restore-a-backup",
         /// A restore keeps later writes, and counts nothing twice after an import or an overwrite.
-        Merge = "Restore `--merge`",
+        Merge = "Restore `--merge`" in "../guides/backup.md#restore-modes",
         /// A restore undoes later writes and deletes. Like a later key, a later item stays.
-        Overwrite = "Restore `--overwrite`",
+        Overwrite = "Restore `--overwrite`" in "../guides/backup.md#restore-modes",
         /// `keyspace clear` removes it. The key can be written again.
-        Clear = "Clear",
+        Clear = "Clear" in "keyspaces.md#dropping-or-clearing-a-keyspace",
         /// A full keyspace refuses a new key, and still serves reads and deletes.
-        Quota = "Quota",
+        Quota = "Quota" in "keyspaces.md#quotas",
         /// The keyspace gets `--ttl`. What is written afterwards expires.
-        SetTtl = "Set `--ttl`",
+        SetTtl = "Set `--ttl`" in "keyspaces.md#settings",
         /// The keyspace gets `--crdt-ttl`. After its next write, a counter, set or map expires as a
         /// whole. Other data stays.
-        SetCrdtTtl = "Set `--crdt-ttl`",
+        SetCrdtTtl = "Set `--crdt-ttl`" in "keyspaces.md#settings",
         /// The keyspace gets `--last-writer`, and loses it again. The data stays readable.
-        SetLastWriter = "Set `--last-writer`",
+        SetLastWriter = "Set `--last-writer`" in "keyspaces.md#settings",
         /// The keyspace gets `local` and `each-zone`. The data can still be read, written and deleted.
-        SetQuorumNames = "Quorums by name",
+        SetQuorumNames = "Quorums by name" in "keyspaces.md#quorums-by-name",
         /// The keyspace gets `--non-exclusive-nx`. The data can still be read and written.
-        SetNonExclusiveNx = "Set `--non-exclusive-nx`",
+        SetNonExclusiveNx = "Set `--non-exclusive-nx`" in "../guides/redis.md#eventually-consistent-keyspaces",
         /// The keyspace gets its other settings, with limits that the data fits. The data can still
         /// be read and written.
-        SetOthers = "Other settings",
+        SetOthers = "Other settings" in "keyspaces.md#settings",
     }
 }
 

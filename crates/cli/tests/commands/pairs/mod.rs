@@ -7,15 +7,16 @@
 //! [`coverage`] fails for a type, operation or setting that has no cells. Once it has a variant
 //! here, the compiler asks for its scenario, its calls and its refusals.
 
-/// Declares an enum whose `ALL` cannot lack a variant. The page shows its titles and doc comments.
+/// Declares an enum whose `ALL` cannot lack a variant. Each variant has a title, and the page of
+/// the manual that explains it.
 macro_rules! axis {
     ($(#[$doc:meta])* enum $name:ident {
-        $($(#[doc = $line:literal])+ $variant:ident = $title:literal,)+
+        $($(#[$meaning:meta])+ $variant:ident = $title:literal in $page:literal,)+
     }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum $name {
-            $($(#[doc = $line])+ $variant,)+
+            $($(#[$meaning])+ $variant,)+
         }
 
         impl $name {
@@ -27,9 +28,9 @@ macro_rules! axis {
                 }
             }
 
-            pub(crate) fn meaning(self) -> &'static str {
+            pub(crate) fn link(self) -> &'static str {
                 match self {
-                    $(Self::$variant => concat!($($line),+).trim(),)+
+                    $(Self::$variant => concat!("[", $title, "](", $page, ")"),)+
                 }
             }
         }

@@ -11,9 +11,17 @@ use super::refusals::{self, Refusal};
 const INTRODUCTION: &str = "\
 # Features by kind of data
 
-This table shows what works with each kind of data. The test in `crates/cli/tests/commands/pairs`
-checks each cell on three nodes, through each [interface](#interfaces), and generates this page.
-A number refers to the reason below the table. What is refused changes nothing.
+This table shows what works with each kind of data. A number refers to the reason below the table.
+What is refused changes nothing.
+
+A *Redis collection* is a hash, set, sorted set or list in a linearizable keyspace, and a *Redis
+string* is a string in a keyspace with siblings. To *delete by type* is to remove an item, member,
+field or counter by the calls of its own type.
+";
+
+const METHOD: &str = "\
+The test in `crates/cli/tests/commands/pairs` generates this page. It checks each cell on three
+nodes, through each of these interfaces:
 ";
 
 #[test]
@@ -34,27 +42,24 @@ fn page() -> String {
     let mut notes = Vec::new();
     let mut table = row(
         "Feature",
-        Data::ALL.iter().map(|data| data.title().to_owned()),
+        Data::ALL.iter().map(|data| data.link().to_owned()),
     );
     table += &row("---", Data::ALL.iter().map(|_| "---".to_owned()));
     for &event in Event::ALL {
         let cells = Data::ALL.iter().map(|&data| cell(data, event, &mut notes));
-        table += &row(event.title(), cells);
+        table += &row(event.link(), cells);
     }
 
     let notes = (1..)
         .zip(notes)
         .map(|(number, note)| format!("{number}. {}\n", note.reason));
-    let events = Event::ALL.iter().map(|of| (of.title(), of.meaning()));
-    let data = Data::ALL.iter().map(|of| (of.title(), of.meaning()));
-    let doors = Door::ALL.iter().map(|of| (of.title(), of.meaning()));
+    let doors = String::from_iter(Door::ALL.iter().map(|door| format!("- {}\n", door.link())));
     [
-        INTRODUCTION.to_owned(),
-        table,
-        notes.collect(),
-        legend("Features", "What \"yes\" means", events),
-        legend("Kinds of data", "What the key holds", data),
-        legend("Interfaces", "What is tested", doors),
+        INTRODUCTION,
+        &table,
+        &String::from_iter(notes),
+        METHOD,
+        &doors,
     ]
     .join("\n")
 }
@@ -86,15 +91,6 @@ fn cell(data: Data, event: Event, notes: &mut Vec<Refusal>) -> String {
         ([only], _) => format!("only {only} ({numbers})"),
         _ => format!("yes, except {} ({numbers})", refusing.join(", ")),
     }
-}
-
-fn legend<'a>(
-    heading: &str,
-    column: &str,
-    entries: impl Iterator<Item = (&'a str, &'a str)>,
-) -> String {
-    let rows = String::from_iter(entries.map(|(title, meaning)| row(title, [meaning.to_owned()])));
-    format!("## {heading}\n\n| Name | {column} |\n|---|---|\n{rows}")
 }
 
 fn row(first: &str, others: impl IntoIterator<Item = String>) -> String {

@@ -22,18 +22,18 @@ axis! {
     /// An interface of the store.
     enum Door {
         /// The Rust client, and so gRPC, at the nodes and at a gateway.
-        Rust = "Rust",
+        Rust = "Rust" in "clients.md",
         /// The routes of a node and of a gateway.
-        Http = "HTTP",
+        Http = "HTTP" in "api.md",
         /// The Redis port of a node and of a gateway.
-        Redis = "Redis",
+        Redis = "Redis" in "../guides/redis.md",
         /// The program `dynamokv`. It alone exports, imports, restores, clears and changes
         /// settings. Each interface that can use the data then checks the result.
-        CommandLine = "Command line",
+        CommandLine = "Command line" in "cli.md",
         /// The blocking Python client.
-        Python = "Python",
+        Python = "Python" in "clients.md",
         /// The TypeScript client.
-        TypeScript = "TypeScript",
+        TypeScript = "TypeScript" in "clients.md",
     }
 }
 
