@@ -31,7 +31,8 @@ pub struct Config {
     /// node behind a bad link and cost messages in proportion. 0 to 64.
     pub probe_helpers: usize,
     /// How long a node counts as live that others reported but that has sent no heartbeat yet, 10 s
-    /// by default. At least one interval.
+    /// by default. If the reported heartbeat is older than that, the node counts as down until it
+    /// is heard from. At least one interval.
     pub grace: Duration,
     /// Estimated limit for the digests and deltas in one message, 64 KiB by default. What does not
     /// fit follows in later rounds, starting with what is furthest behind. Cluster facts count

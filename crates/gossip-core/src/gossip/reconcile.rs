@@ -132,8 +132,11 @@ impl Gossip {
                     kv: kv.into_iter().collect(),
                 };
                 state.drop_collected();
+
+                // A node that has been silent for the whole grace time gets no second one here.
                 let now = self.timestamp();
                 let made = made_at(now, delta.age, unit);
+                let made = made.filter(|made| now.since(*made) <= self.config.grace);
                 let mut liveness = PeerLiveness::new(now, delta.heartbeat, made);
                 liveness.alive_at = liveness.alive_at.min(now.minus(silence));
                 self.add_node(state, liveness);

@@ -73,6 +73,27 @@ fn a_dead_node_is_forgotten_after_a_day() {
 }
 
 #[test]
+fn a_newcomer_takes_no_long_silent_node_for_live() {
+    for silence in [11, 20, 30, 40] {
+        let mut now = Instant::now();
+        let mut one = machine(1, &[], now);
+        let mut two = machine(2, &[1, 3], now);
+        exchange(&mut two, &mut one, now);
+        alone(&mut one, &mut now, silence * SECOND);
+
+        let mut newcomer = machine(3, &[1], now);
+        exchange(&mut newcomer, &mut one, now);
+        assert!(newcomer.member(NodeId(2)).is_some());
+        assert!(!events(&mut newcomer).contains(&Event::Up(NodeId(2))));
+        alone(&mut newcomer, &mut now, 2 * SECOND);
+        assert!(!newcomer.is_live(NodeId(2)), "after {silence} s");
+
+        exchange(&mut two, &mut newcomer, now);
+        assert!(newcomer.is_live(NodeId(2)));
+    }
+}
+
+#[test]
 fn a_live_node_takes_the_place_of_a_dead_one_in_a_full_table() {
     let mut now = Instant::now();
     let mut small = config();
