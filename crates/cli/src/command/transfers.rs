@@ -115,12 +115,17 @@ fn cause(ring: &RingResponse, members: &[Member]) -> String {
         causes.push("no change is open yet".to_owned());
     }
 
-    let down = members.iter().filter(|member| !member.live);
-    let down: Vec<&str> = down.map(|member| member.name.as_str()).collect();
-    if !down.is_empty() {
-        causes.push(format!("down: {}", down.join(", ")));
-    }
+    let is_full = |member: &Member| member.problems.iter().any(|kind| kind == "disk-full");
+    causes.extend(listed("disk full", members, is_full));
+    causes.extend(listed("down", members, |member| !member.live));
     causes.join("; ")
+}
+
+/// Names the members that are in a state, if there are any.
+fn listed(state: &str, members: &[Member], is_in: impl Fn(&Member) -> bool) -> Option<String> {
+    let chosen = members.iter().filter(|member| is_in(member));
+    let names: Vec<&str> = chosen.map(|member| member.name.as_str()).collect();
+    (!names.is_empty()).then(|| format!("{state}: {}", names.join(", ")))
 }
 
 async fn query_transfers(connect: &Connect, members: &[Member]) -> Transfers {
@@ -209,3 +214,26 @@ fn advance(bar: &ProgressBar, node: &Transfer) {
 
 const TEMPLATE: &str = "{prefix:>12} [{bar:40}] {pos}/{len} partitions, {msg}";
 pub(super) const POLL: Duration = Duration::from_millis(300);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_names_full_members_beside_those_that_are_down() {
+        let member = |name: &str, live, problem: &str| Member {
+            name: name.to_owned(),
+            live,
+            problems: vec![problem.to_owned()],
+            ..Member::default()
+        };
+        let members = [
+            member("n1", true, "hints"),
+            member("n2", false, ""),
+            member("n3", true, "disk-full"),
+        ];
+
+        let told = cause(&RingResponse::default(), &members);
+        assert!(told.ends_with("; disk full: n3; down: n2"), "{told}");
+    }
+}

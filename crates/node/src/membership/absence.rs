@@ -2,11 +2,11 @@
 //!
 //! A member that is down and has not announced the open change is absent at once. Any other node
 //! gets a grace time: it may only restart, and would lose its transfer. So does a member that is
-//! live but avoided.
+//! live but avoided, or too full to catch up with its registers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{ClusterSettings, Gossip, KEY_SETTINGS};
 use dynamokv_ring::NodeId;
 use parking_lot::Mutex;
@@ -15,11 +15,14 @@ use tokio::time::Instant;
 use crate::base::Base;
 use crate::cluster::settings::added::ABSENT_MEMBERS;
 use crate::cluster::settings::names::ON;
+use crate::local::problems::Kind;
+use crate::local::problems::gossiped::reports;
+use crate::membership::gains;
 
 /// The grace time, in gossip intervals.
 pub(super) const GRACE_INTERVALS: u32 = 15;
 
-/// Since when each node has been down or avoided.
+/// Since when each node has been down, avoided or too full.
 #[derive(Default)]
 pub(super) struct Absences(Mutex<BTreeMap<NodeId, Instant>>);
 
@@ -27,6 +30,7 @@ impl Absences {
     /// Tells gossip which nodes are absent now. O(members).
     pub(super) fn review(&self, base: &Base) {
         let grace = base.config.gossip_interval() * GRACE_INTERVALS;
+        let view = base.cluster.view();
         let mut failing_since = self.0.lock();
         let before = std::mem::take(&mut *failing_since);
 
@@ -41,7 +45,8 @@ impl Absences {
                 // A node that joins may be avoided for the load of its transfer.
                 let is_member = facts.current.contains(id);
                 let is_down = !gossip.is_live(id);
-                if !(is_down || is_member && base.cluster.is_avoided(id)) {
+                let is_stuck = || base.cluster.is_avoided(id) || is_too_full(gossip, &view, id);
+                if !(is_down || is_member && is_stuck()) {
                     continue;
                 }
 
@@ -54,6 +59,15 @@ impl Absences {
             gossip.set_absent(absent);
         });
     }
+}
+
+/// Returns whether a node gains no data, but lacks the room to catch up with the registers that it
+/// keeps. Waiting for it would block the join that relieves it. A full receiver is waited for, so
+/// that the operator can still cancel the change.
+fn is_too_full(gossip: &Gossip, view: &View, id: NodeId) -> bool {
+    reports(gossip, id, Kind::DiskFull)
+        && reports(gossip, id, Kind::Transfers)
+        && !gains::is_receiver(view, id)
 }
 
 /// Returns whether a change is open, and some node has the switch `absent-members` on.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
-use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::ClusterFacts;
 use dynamokv_handoff::{GainedPartition, Position, Positions, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
@@ -29,6 +29,14 @@ impl Unreadable {
             absent: base.cluster.gossip().with(|gossip| gossip.absent()),
         }
     }
+}
+
+/// Returns whether a node gains any partition by the open change. O(partitions).
+pub(crate) fn is_receiver(view: &View, id: NodeId) -> bool {
+    view.next.as_ref().is_some_and(|next| {
+        let is_gained = |partition| next.owns(id, partition) && !view.current.owns(id, partition);
+        next.partition_ids().any(is_gained)
+    })
 }
 
 /// Returns the partitions that this node gains by the open change, with their sources, near ones

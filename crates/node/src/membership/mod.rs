@@ -21,7 +21,7 @@ pub(crate) mod cancel;
 pub(crate) mod change_executor;
 mod choice;
 pub(crate) mod first_seed; // whether this node is the one that creates the cluster
-mod gains;
+pub(crate) mod gains;
 pub(crate) mod gossip_events;
 pub(crate) mod inheritance;
 pub(crate) mod keyspace_creation;

@@ -16,7 +16,7 @@ use super::electorate::sorted_owners;
 use super::survey::{Quorum, for_each_group, groups};
 use super::{Registers, founding, has_registers, lost_votes, promotion, salvage};
 use crate::base::workers::{Ended, Worker};
-use crate::local::problems::Kind;
+use crate::local::problems::{Kind, Problems};
 
 const RETRY: Duration = Duration::from_millis(500);
 /// A node with a full disk tries seldom, since each attempt also writes on the other owners.
@@ -132,6 +132,7 @@ pub(crate) fn unusable(registers: &Registers, view: &View) -> Vec<PartitionId> {
 /// succeeds. A majority of the next ring then has all their registers. Owners that stay do this
 /// too, since a change that only removes owners has no new one to do it.
 pub(crate) async fn with_next_ring(registers: &Registers) {
+    let failure = Failure(&registers.problems);
     let mut attempts = Attempts::new(Claim::Meta);
     while registers.keyspaces.has_linearizable() {
         let view = registers.cluster.view();
@@ -154,12 +155,25 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
             // and nothing is to move. This node may have done its part of the creation under the
             // current ring, so it becomes a voter in the partitions that it gains here.
             Err(_) if founding::run(registers, (*view.live).clone()).await == Ok(true) => break,
-            Err(error) => registers.problems.set(Kind::Transfers, SUBJECT, error),
+            Err(error) => failure.report(error),
         }
         tokio::time::sleep(RETRY).await;
     }
+}
 
-    registers.problems.clear(Kind::Transfers, SUBJECT);
+/// The problem of a failing catch-up. It also ends if the change does, and drops the catch-up.
+struct Failure<'a>(&'a Problems);
+
+impl Failure<'_> {
+    fn report(&self, error: ReplicaError) {
+        self.0.set(Kind::Transfers, SUBJECT, error);
+    }
+}
+
+impl Drop for Failure<'_> {
+    fn drop(&mut self) {
+        self.0.clear(Kind::Transfers, SUBJECT);
+    }
 }
 
 /// The attempts of one caller to catch up.

@@ -13,7 +13,7 @@ use dynamokv_client::Client;
 use futures_util::stream::{self, StreamExt};
 use tonic::Code;
 
-use crate::support::{TestNode, cluster_with, eventually, network, set_keyspace};
+use crate::support::{TestNode, cluster_with, config, eventually, network, set_keyspace, settle};
 
 const RESERVE_BYTES: u64 = 512 << 10;
 const KEYSPACE: &str = "data";
@@ -102,6 +102,22 @@ impl World {
         let client = self.client().await;
         let delete = async |key: &String| client.delete(key.clone()).await.is_ok();
         self.for_all_keys("a key is deleted", delete).await;
+    }
+
+    /// Starts three nodes and a joiner. The last member is full, and has missed linearizable writes.
+    async fn joining_beside_a_full_member() -> Self {
+        let mut world = Self::filled(3, "linearizable", LARGE, RESERVE_BYTES).await;
+        let full = &world.disks[2];
+        full.set_room(full.used() + RESERVE_BYTES * 9 / 16);
+
+        let client = world.client().await;
+        let put = async |key: &String| client.put(format!("new {key}"), "tea").await.is_ok();
+        world.for_all_keys("a majority takes a write", put).await;
+
+        let mut joiner = config("n4");
+        joiner.seeds = vec![world.nodes[0].address().to_owned()];
+        world.nodes.push(TestNode::start(joiner).await);
+        world
     }
 
     async fn recovers(&self) {
@@ -196,6 +212,24 @@ async fn a_linearizable_write_is_refused_like_any_other() {
     };
     let refused = world.nodes[0].client().put_request(request).await;
     assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_member_that_receives_no_data_does_not_block_a_join() {
+    let world = World::joining_beside_a_full_member().await;
+    settle(&world.nodes, 4).await;
+
+    let client = world.client().await;
+    let is_kept = async |key: &String| {
+        let read = client.get(format!("new {key}")).await;
+        read.is_ok_and(|read| read.values.len() == 1)
+    };
+    world.for_all_keys("a write is kept", is_kept).await;
+
+    eventually("no transfer is reported", async || {
+        !world.nodes[2].client().has_problem("transfers").await
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! The problems of this node: what does not work, since when, and what helps.
 
 pub(crate) mod bisection;
+pub(crate) mod gossiped;
 #[cfg(test)]
 mod page;
 pub(crate) mod redaction;
@@ -194,7 +195,7 @@ kinds! {
         => "check the disk; stop the node, and run `dynamokv verify` to find damaged data"
     Transfers "transfers" Degraded after 3:
         "partitions that are moving to this node cannot be transferred"
-        => "run `dynamokv status --all` to find problems on the sending nodes, and \
+        => "run `dynamokv status --all` to find problems on this node or the senders, and \
          `dynamokv transfers` to see the progress"
     Strays "strays" Degraded after 3:
         "this node cannot hand over data that now belongs on other nodes"

@@ -14,10 +14,11 @@ use dynamokv_rpc::{AdminError, pb};
 use super::admin_fields::object_key;
 use crate::cluster::settings::names::TOKEN;
 use crate::local::problems::Problem;
+use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::membership::advice;
 use crate::membership::rebalance::stream_in::StreamInStatus;
 use crate::services::activity::orders;
-use crate::services::health::{KEY_PROBLEMS, changes};
+use crate::services::health::changes;
 
 /// Returns the open membership change as this node sees it.
 pub(super) fn open_change(

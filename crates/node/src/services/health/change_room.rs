@@ -4,8 +4,9 @@ use dynamokv_coordinator::View;
 use dynamokv_ring::NodeId;
 
 use super::HealthChecks;
-use super::changes::reports;
 use crate::local::problems::Kind;
+use crate::local::problems::gossiped::reports;
+use crate::membership::gains;
 
 pub(super) fn check(health: &HealthChecks, view: &View) {
     let full = full_receivers(health, view).into_iter();
@@ -24,7 +25,6 @@ fn full_receivers(health: &HealthChecks, view: &View) -> Vec<NodeId> {
     let gossip = health.cluster.gossip();
     gossip.with(|gossip| full.retain(|id| reports(gossip, *id, Kind::DiskFull)));
 
-    let gains = |id, partition| next.owns(id, partition) && !view.current.owns(id, partition);
-    full.retain(|id| next.partition_ids().any(|partition| gains(*id, partition)));
+    full.retain(|id| gains::is_receiver(view, *id));
     full
 }

@@ -7,8 +7,8 @@ use dynamokv_coordinator::View;
 use dynamokv_gossip::{Contact, Gossip, MembershipRequest, PendingRequest, WaitReason};
 use dynamokv_ring::NodeId;
 
-use super::KEY_PROBLEMS;
 use crate::local::problems::Kind;
+use crate::local::problems::gossiped::{KEY_PROBLEMS, reports};
 use crate::membership::advice;
 
 /// Returns the nodes that the open change waits for: to reach a stage, or to send data.
@@ -49,11 +49,6 @@ fn lacking_sources(gossip: &Gossip, view: &View, needed: &BTreeSet<NodeId>) -> B
         }
     }
     sources
-}
-
-pub(super) fn reports(gossip: &Gossip, id: NodeId, kind: Kind) -> bool {
-    let problems = gossip.kv(id, KEY_PROBLEMS).unwrap_or_default();
-    problems.split(',').any(|name| name == kind.name())
 }
 
 /// Returns the nodes that block the open change: those that are down or report problems.

@@ -41,6 +41,7 @@ use crate::cluster::settings::rules::KEYSPACES_MAX;
 use crate::cluster::settings::tokens::TOKENS_MAX;
 use crate::cluster::settings::{Metadata, majority_loss};
 use crate::local::memory::MemoryLimit;
+use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::local::problems::{Effect, Kind, Problem};
 use crate::membership::bootstrap::Bootstrap;
 use crate::recovery::quarantine::Quarantine;
@@ -50,8 +51,6 @@ use crate::requests::refusals::Refusals;
 
 /// Interval between checks.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Gossip key for the problems of a node: names of kinds, separated by commas.
-pub(crate) const KEY_PROBLEMS: &str = "problems";
 /// Gossip intervals within which a node that was refused for its id asks again, if it still runs.
 const CONFLICT_WINDOW: u32 = 40;
 /// Gossip intervals for which the growth of a counter is reported.
