@@ -286,7 +286,6 @@ async fn delete_all(
 ) -> Result<Response, Problem> {
     let unused = [
         ("sort", path.sort.is_some()),
-        ("age_ms", options.age_ms.is_some()),
         (
             context::CONTEXT_HEADER,
             headers.contains_key(context::CONTEXT_HEADER),
@@ -300,7 +299,8 @@ async fn delete_all(
 
     let mut delete = DeleteKey::default();
     delete.from = cursor::next_name(options.cursor.as_deref().unwrap_or_default())?;
-    delete.attempt = repeat::attempt(repeat::idempotency_key(headers)?, options.repeated)?;
+    let idempotency_key = repeat::idempotency_key(headers)?;
+    delete.attempt = repeat::attempt(idempotency_key, options.repeated, options.age_ms)?;
     let mut request = options.request(path, delete);
     repeat::limit_removal(&mut request, headers)?;
 

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use bytes::Bytes;
+use dynamokv_api::{Failure, Reason};
 
 use crate::problem::Problem;
 
@@ -9,15 +10,19 @@ use crate::problem::Problem;
 pub(crate) fn with_description(answer: &[u8]) -> Option<Bytes> {
     let status = answer.strip_prefix(b"HTTP/1.1 ")?.first_chunk::<3>()?;
     let status = StatusCode::from_bytes(status).ok()?;
-    let detail = match status {
-        StatusCode::BAD_REQUEST => "the request is not valid HTTP/1.1",
-        StatusCode::URI_TOO_LONG => PATH_TOO_LONG,
-        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => HEAD_TOO_LARGE,
+    let problem = match status {
+        StatusCode::BAD_REQUEST => Problem::new(status, "the request is not valid HTTP/1.1"),
+        StatusCode::URI_TOO_LONG => {
+            let failure = Failure::beyond(Reason::Length, PATH_BYTES_MAX, PATH_TOO_LONG);
+            Problem::of(status, failure)
+        }
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => Problem::new(status, HEAD_TOO_LARGE),
         _ => return None,
     };
+
     // Responses of the routes have a body.
     let is_bare = answer.ends_with(b"\r\n\r\n") && has_no_body(answer);
-    is_bare.then(|| refusal(status, detail))
+    is_bare.then(|| refusal(status, &problem))
 }
 
 fn has_no_body(head: &[u8]) -> bool {
@@ -25,8 +30,8 @@ fn has_no_body(head: &[u8]) -> bool {
     lines.any(|line| line.eq_ignore_ascii_case(b"content-length: 0\r"))
 }
 
-fn refusal(status: StatusCode, detail: &str) -> Bytes {
-    let body = Problem::new(status, detail).to_json();
+fn refusal(status: StatusCode, problem: &Problem) -> Bytes {
+    let body = problem.to_json();
     let head = format!(
         "HTTP/1.1 {status}\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\n\
          cache-control: no-store\r\nconnection: close\r\n\r\n",
@@ -36,5 +41,6 @@ fn refusal(status: StatusCode, detail: &str) -> Bytes {
 }
 
 /// Limits of hyper, which cannot be changed.
+const PATH_BYTES_MAX: u64 = 65_534;
 const PATH_TOO_LONG: &str = "path and query: longer than 65,534 bytes; use gRPC for keys whose percent-encoded form is longer";
 const HEAD_TOO_LARGE: &str = "head: more than 100 headers, or more than 417,792 bytes";

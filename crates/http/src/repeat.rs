@@ -28,8 +28,13 @@ pub(crate) fn identify(
     Ok(mutation)
 }
 
-/// Returns the attempt of a write that has no receipt, and so no age.
-pub(crate) fn attempt(idempotency_key: Bytes, repeated: bool) -> Result<Attempt, Failure> {
+/// Returns the attempt of a write that has no receipt. Its age only tells that it is a retry.
+pub(crate) fn attempt(
+    idempotency_key: Bytes,
+    repeated: bool,
+    age_ms: Option<u64>,
+) -> Result<Attempt, Failure> {
+    let repeated = repeated || age_ms.is_some();
     if repeated && idempotency_key.is_empty() {
         return Err(Failure::malformed(
             "idempotency-key: missing; a retry needs the idempotency key of its first attempt",

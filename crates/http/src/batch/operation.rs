@@ -198,7 +198,7 @@ impl Fields {
     fn check_unused(&self) -> Result<(), Failure> {
         let [get, put, delete, touch] =
             [Op::Get, Op::Put, Op::Delete, Op::Touch].map(|op| self.op == op);
-        let [increment, settle] = [Op::Increment, Op::Settle].map(|op| self.op == op);
+        let increment = self.op == Op::Increment;
         let takes_item = get || put || delete || touch;
         let mutates = put || delete || touch || increment;
         let fields = [
@@ -216,7 +216,7 @@ impl Fields {
             ("if_none_match", self.if_none_match.is_some(), mutates),
             ("idempotency_key", self.idempotency_key.is_some(), !get),
             ("repeated", self.repeated.is_some(), !get),
-            ("age_ms", self.age_ms.is_some(), mutates || settle),
+            ("age_ms", self.age_ms.is_some(), !get),
             ("by", self.by.is_some(), increment),
             ("min", self.min.is_some(), increment),
             ("max", self.max.is_some(), increment),
@@ -248,7 +248,7 @@ impl Fields {
             Op::DeleteAll => {
                 let mut delete = DeleteKey::default();
                 delete.from = cursor::next_name(&self.cursor.unwrap_or_default())?;
-                delete.attempt = repeat::attempt(idempotency_key, repeated)?;
+                delete.attempt = repeat::attempt(idempotency_key, repeated, self.age_ms)?;
                 return Ok(delete.into());
             }
             Op::Put => {

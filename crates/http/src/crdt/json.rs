@@ -75,7 +75,10 @@ pub(crate) async fn serve(
     body: Body,
 ) -> Result<Response, Problem> {
     let received = Instant::now();
-    path::check_parameters(&uri, &["r", "w", "mode", "timeout_ms", "repeated"])?;
+    path::check_parameters(
+        &uri,
+        &["r", "w", "mode", "timeout_ms", "repeated", "age_ms"],
+    )?;
     let options = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
     batch::check_origin(&headers)?;

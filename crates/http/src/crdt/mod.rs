@@ -59,6 +59,7 @@ struct Options {
     timeout_ms: Option<u32>,
     #[serde(default, deserialize_with = "crate::flag::parse")]
     repeated: bool,
+    age_ms: Option<u64>,
 }
 
 /// A request whose fields are decoded, but not yet checked against its `op`.
@@ -85,7 +86,8 @@ impl Call {
     ) -> Result<Response, Problem> {
         self.check_unused(headers)?;
         let mut crdt = Crdt::new(self.kind, self.take_action()?);
-        crdt.attempt = repeat::attempt(repeat::idempotency_key(headers)?, options.repeated)?;
+        let idempotency_key = repeat::idempotency_key(headers)?;
+        crdt.attempt = repeat::attempt(idempotency_key, options.repeated, options.age_ms)?;
         crdt.check()?;
 
         let quorum = match crdt.action.method().is_write() {

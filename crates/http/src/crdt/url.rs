@@ -23,7 +23,7 @@ use crate::{batch, body, post};
 struct Route(Option<Kind>, MethodFilter, &'static [&'static str]);
 
 const COMMON: &[&str] = &["key", "mode", "timeout_ms"];
-const EXPIRY: &[&str] = &["ttl_ms", "persist", "repeated", "w"];
+const EXPIRY: &[&str] = &["ttl_ms", "persist", "repeated", "age_ms", "w"];
 
 /// An addition is a `POST`, since proxies and libraries repeat the other methods.
 #[rustfmt::skip]
@@ -32,16 +32,16 @@ const ROUTES: &[Route] = &[
     Route(Some(Kind::Counter), MethodFilter::GET, &["r"]),
     Route(Some(Kind::Counter), MethodFilter::POST, &["add", "w"]),
     Route(Some(Kind::Counter), MethodFilter::PATCH, EXPIRY),
-    Route(Some(Kind::Counter), MethodFilter::DELETE, &["repeated", "w"]),
+    Route(Some(Kind::Counter), MethodFilter::DELETE, &["repeated", "age_ms", "w"]),
     Route(Some(Kind::Set), MethodFilter::GET, &["member", "size", "from", "cursor", "limit", "r"]),
-    Route(Some(Kind::Set), MethodFilter::PUT, &["member", "ttl_ms", "repeated", "w"]),
+    Route(Some(Kind::Set), MethodFilter::PUT, &["member", "ttl_ms", "repeated", "age_ms", "w"]),
     Route(Some(Kind::Set), MethodFilter::PATCH, EXPIRY),
-    Route(Some(Kind::Set), MethodFilter::DELETE, &["member", "all", "cursor", "repeated", "w"]),
+    Route(Some(Kind::Set), MethodFilter::DELETE, &["member", "all", "cursor", "repeated", "age_ms", "w"]),
     Route(Some(Kind::Map), MethodFilter::GET, &["field", "size", "from", "cursor", "limit", "r"]),
-    Route(Some(Kind::Map), MethodFilter::PUT, &["field", "ttl_ms", "repeated", "w"]),
+    Route(Some(Kind::Map), MethodFilter::PUT, &["field", "ttl_ms", "repeated", "age_ms", "w"]),
     Route(Some(Kind::Map), MethodFilter::POST, &["field", "add", "w"]),
     Route(Some(Kind::Map), MethodFilter::PATCH, EXPIRY),
-    Route(Some(Kind::Map), MethodFilter::DELETE, &["field", "all", "cursor", "repeated", "w"]),
+    Route(Some(Kind::Map), MethodFilter::DELETE, &["field", "all", "cursor", "repeated", "age_ms", "w"]),
 ];
 
 /// The parameters that are not bytes. `openapi.json` explains them.

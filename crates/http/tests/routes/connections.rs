@@ -150,6 +150,7 @@ async fn errors_for_invalid_heads_name_the_limit() {
     let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(101));
     let table = [
         (put.as_str(), 9_000_000, "414", "65,534"),
+        (&put, 9_000_000, "414", r#""reason":"length","limit":65534"#),
         (&many, 0, "431", "100 headers"),
         ("Milk?\r\n\r\n", 0, "400", "not valid HTTP/1.1"),
     ];

@@ -117,6 +117,26 @@ async fn a_write_has_its_quorum_and_its_attempt() {
 }
 
 #[tokio::test]
+async fn a_retry_can_tell_its_age_as_that_of_a_value_does() {
+    let store = Fixed::new(Elements::default());
+    for line in [
+        "DELETE counters/a?age_ms=2100",
+        "PATCH counters/a?persist&age_ms=2100",
+        "PUT sets/a?member=m&age_ms=2100",
+        "DELETE sets/a?member=m&age_ms=2100",
+        "PUT maps/a?field=f&age_ms=2100",
+        "DELETE maps/a?all&age_ms=2100",
+    ] {
+        store.ask(line, &[("idempotency-key", "7f")]).await;
+
+        let Operation::Crdt(Crdt { attempt, .. }) = store.take().expect(line).operation else {
+            panic!("another operation");
+        };
+        assert!(attempt.repeated, "{line}");
+    }
+}
+
+#[tokio::test]
 async fn a_page_has_any_bytes_and_all_digits() {
     let mut field = Element::default();
     field.name = Bytes::from_static(b"\xff");

@@ -24,11 +24,27 @@ async fn the_delete_of_all_goes_on_at_its_cursor() {
 }
 
 #[tokio::test]
+async fn an_age_marks_the_delete_of_all_as_a_retry() {
+    let store = Fixed::new(Deleted::new(0, None));
+    let line = "DELETE keys/a?all&age_ms=1";
+    assert_eq!(store.ask(line, &[]).await.status, 400);
+
+    let mut retry = DeleteKey::default();
+    retry.attempt.idempotency_key = "7f".into();
+    retry.attempt.repeated = true;
+    let batch = r#"POST batch {"operations": [
+        {"op": "delete_all", "key": "a", "idempotency_key": "7f", "age_ms": 1}]}"#;
+    for (line, headers) in [(line, &[("idempotency-key", "7f")][..]), (batch, &[])] {
+        assert_eq!(store.ask(line, headers).await.status, 200);
+        assert_eq!(store.take().unwrap().operation, retry.clone().into());
+    }
+}
+
+#[tokio::test]
 async fn what_would_be_ignored_beside_all_is_refused() {
     let store = Fixed::new(Deleted::new(0, None));
     for line in [
         "DELETE keys/a?all&sort=s",
-        "DELETE keys/a?all&age_ms=1",
         "DELETE keys/a?replace=true&cursor=PmI",
         "PUT keys/a?all",
         "PATCH keys/a?all",
