@@ -82,6 +82,20 @@ impl<P: Placement> NamedRing<P> {
     /// # Ok::<(), dynamokv_ring::Error>(())
     /// ```
     ///
+    /// This also restores a ring that `next` made, from its members, table and fingerprint:
+    ///
+    /// ```
+    /// # use dynamokv_ring::{NamedRing, PartitionRing, Placement};
+    /// let ring = NamedRing::new(64, 1, ["ash"])?.next(1, ["ash", "birch"])?;
+    /// let table = ring.placement().to_table();
+    /// let fingerprint = ring.placement().fingerprint();
+    ///
+    /// let saved = |all| PartitionRing::from_table(64, 1, all, &table, fingerprint);
+    /// let restored = NamedRing::with_placement(ring.members(), saved)?;
+    /// assert_eq!(restored.placement().to_table(), table);
+    /// # Ok::<(), dynamokv_ring::Error>(())
+    /// ```
+    ///
     /// # Errors
     /// [`Error::DuplicateName`], [`Error::NameCollision`], [`Error::ZeroWeight`], or the error of
     /// `place`.

@@ -47,7 +47,8 @@ use core::borrow::Borrow;
 /// type Device = u64;
 /// type Note = Siblings<String, Device>;
 ///
-/// /// Replaces all values that this copy of the note holds.
+/// /// Replaces all values that this copy of the note holds. If a state can arrive while the user
+/// /// is editing, pass the context from when the text was shown, so that no unseen edit is lost.
 /// fn write(note: &mut Note, device: Device, text: &str) {
 ///     let dot = Dot::new(device, note.context().highest(&device) + 1);
 ///     note.join(Siblings::delta(dot, text.to_owned(), note.context()));
