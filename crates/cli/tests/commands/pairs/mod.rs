@@ -22,16 +22,18 @@ macro_rules! axis {
         impl $name {
             pub(crate) const ALL: &[Self] = &[$(Self::$variant),+];
 
-            pub(crate) fn title(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $title,)+
-                }
-            }
-
             pub(crate) fn link(self) -> &'static str {
                 match self {
                     $(Self::$variant => concat!("[", $title, "](", $page, ")"),)+
                 }
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                formatter.write_str(match self {
+                    $(Self::$variant => $title,)+
+                })
             }
         }
     };

@@ -71,14 +71,14 @@ fn cell(data: Data, event: Event, notes: &mut Vec<Refusal>) -> String {
     let mut numbers = Vec::new();
     for &door in Door::ALL {
         let Some(refusal) = refusals::of(data, event, door) else {
-            working.push(door.title());
+            working.push(door.to_string());
             continue;
         };
 
         if !notes.contains(&refusal) {
             notes.push(refusal);
         }
-        refusing.push(door.title());
+        refusing.push(door.to_string());
         numbers.extend(notes.iter().position(|note| *note == refusal));
     }
 
