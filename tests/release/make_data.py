@@ -81,6 +81,14 @@ WRITES = {
         map set offers coupon spring --ttl 3650d
         counter add counter-late 1; set add set-late kept removed
         map set map-late kept old; map add map-late removed 1""",
+    "cancel": """
+        keyspace create sites --non-exclusive-nx --read-quorum local --write-quorum local
+        keyspace create baskets --crdt-ttl 3650d; map add -k baskets ada milk 3
+        set add lasting a; set expire lasting --ttl 3650d
+        counter add persisted 1; counter expire persisted --ttl 1d; counter persist persisted
+        counter add ended 1; counter expire ended --ttl 1ms
+        set add whole a; put whole value; delete whole --all
+        counter add persisted-late 1; counter expire persisted-late --ttl 3650d""",
 }
 # The writes that n2 misses, by the command that shows each. Each leaves one hint.
 LATE_WRITES = {
@@ -93,10 +101,14 @@ LATE_WRITES = {
         "set members set-late": "set remove set-late removed",
         "map fields map-late": "map remove map-late removed",
     },
+    "cancel": {"counter ttl persisted-late": "counter persist persisted-late"},
 }
 # The answers to these end with the longest ttl, of 3650 days.
 EXPIRING = "token list; get expiring; get -k sessions user; get -k locks lease"
 EXPIRING_CRDTS = "set members online; map fields offers"
+EXPIRING_KEYS = """
+    map fields -k baskets ada; set members lasting; set ttl lasting
+    counter ttl persisted-late"""
 READS = {
     "get": """
         get plain; get schlüssel/鍵; get -k carts cart
@@ -112,6 +124,9 @@ READS = {
         set members tags; set members emptied; map fields order
         counter get counter-late; set members set-late; map fields map-late
         {EXPIRING_CRDTS}""",
+    "cancel": f"""
+        counter get persisted; counter ttl persisted; counter get ended
+        get whole; set members whole; {EXPIRING_KEYS.strip()}""",
 }
 REDIS_WRITES = """
     SET string text; HSET hash name Ada age 36; SADD set b a 7; RPUSH list x y x
@@ -126,10 +141,27 @@ DATABASE_WRITES = {
     15: "SET string last; RPUSH list a b",
 }
 DATABASE_READS = "GET string; LRANGE list 0 -1; DBSIZE"
+# Strings with siblings came in the same release as `cancel`.
+STRING_WRITES = """
+    SET text ключ; SET replaced old EX 1000; SET replaced new; SET deleted old; DEL deleted
+    SET number 10; INCR number; SET session ada EX 315360000; PERSIST session"""
+STRING_READS = "MGET text replaced deleted number session; PTTL replaced; PTTL session"
 
 
 def commands(text: str) -> list[str]:
     return [line.strip() for line in text.strip().replace(";", "\n").splitlines()]
+
+
+def has_command(program: str, name: str) -> bool:
+    done = subprocess.run([program, name, "--help"], capture_output=True, check=False)
+    return done.returncode == 0
+
+
+def lasting_fields(found: dict[str, Any]) -> dict[str, Any]:
+    """Drops the volatile fields. A TTL counts down, so `true` stands for any number."""
+    if found.get("ttl_ms"):
+        found["ttl_ms"] = True
+    return {name: field for name, field in found.items() if name not in VOLATILE}
 
 
 def ask(nodes: Cluster, line: str) -> Any:
@@ -140,13 +172,10 @@ def ask(nodes: Cluster, line: str) -> Any:
         return None
 
     assert done.returncode == 0, done
-    return json.loads(
-        done.stdout,
-        object_hook=lambda found: {k: v for k, v in found.items() if k not in VOLATILE},
-    )
+    return json.loads(done.stdout, object_hook=lasting_fields)
 
 
-def redis(line: str, database: int = 0) -> str:
+def redis(line: str, database: int | str = 0) -> str:
     """Returns the reply to a command, with spaces for its line ends."""
     select = f"SELECT {database}\r\n"
     with socket.create_connection(("127.0.0.1", REDIS_PORT)) as connection:
@@ -164,16 +193,13 @@ def write(nodes: Cluster, line: str) -> None:
     await_that(line, lambda: subprocess.call(command, stdout=subprocess.DEVNULL) == 0)
 
 
-def fill_databases() -> dict[str, str]:
-    """Returns the replies to pipelines, each of which ends in database 0 again."""
-    replies = {}
-    for database, writes in DATABASE_WRITES.items():
-        for line in commands(writes):
-            redis(line, database)
+def fill_database(database: int | str, writes: str, reads: str) -> dict[str, str]:
+    """Returns the reply to a pipeline, which ends in database 0 again."""
+    for line in commands(writes):
+        redis(line, database)
 
-        read = "; ".join(redis(line, database) for line in commands(DATABASE_READS))
-        replies[f"SELECT {database}; {DATABASE_READS}; SELECT 0"] = f"+OK; {read}; +OK"
-    return replies
+    read = "; ".join(redis(line, database) for line in commands(reads))
+    return {f"SELECT {database}; {reads}; SELECT 0": f"+OK; {read}; +OK"}
 
 
 def change_place(nodes: Cluster) -> dict[str, Any]:
@@ -190,7 +216,7 @@ def fill(nodes: Cluster, kinds: list[str]) -> dict[str, Any]:
     """Stores the data, and stops the nodes. Returns the content of `answers.json`."""
     backup = f"backup create --to {nodes.folder}/backups --tokens"
     answers: dict[str, Any] = {
-        "expiring": commands(f"{EXPIRING}; {EXPIRING_CRDTS}"),
+        "expiring": commands(f"{EXPIRING}; {EXPIRING_CRDTS}; {EXPIRING_KEYS.strip()}"),
         "expiry_s": int(time.time()) + 3649 * 86400,
         "redis": {},
     }
@@ -203,8 +229,11 @@ def fill(nodes: Cluster, kinds: list[str]) -> dict[str, Any]:
             redis(line)
         answers["redis"] = {line: redis(line) for line in commands(REDIS_READS)}
         if "counter" in kinds:
-            answers["redis"] |= fill_databases()
+            for database, writes in DATABASE_WRITES.items():
+                answers["redis"] |= fill_database(database, writes, DATABASE_READS)
             answers["ring"] = change_place(nodes)
+        if "cancel" in kinds:
+            answers["redis"] |= fill_database("sites", STRING_WRITES, STRING_READS)
         nodes.run(backup)
 
     reads = commands("".join(READS[kind] for kind in kinds))
@@ -235,8 +264,7 @@ def main() -> None:
     isolate()
     socket.sethostname("localhost")
 
-    usage = subprocess.check_output([program, "--help"], text=True)
-    kinds = [kind for kind in WRITES if f"\n  {kind} " in usage]
+    kinds = [kind for kind in WRITES if has_command(program, kind)]
     if "backup" in kinds:
         PLACES[0].options = f"--redis-listen 127.0.0.1:{REDIS_PORT}"
 

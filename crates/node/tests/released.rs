@@ -21,3 +21,7 @@ mod release_ab770d1;
 #[rustfmt::skip]
 #[path = "../../../tests/compatibility/1502b5c/programs/mod.rs"]
 mod release_1502b5c;
+
+#[rustfmt::skip]
+#[path = "../../../tests/compatibility/a428ad8/programs/mod.rs"]
+mod release_a428ad8;

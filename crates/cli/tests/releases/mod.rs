@@ -222,6 +222,8 @@ fn contains(answer: &Value, released: &Value, ignored: &[&str]) -> bool {
         (Value::Array(new), Value::Array(old)) if new.len() == old.len() => {
             std::iter::zip(new, old).all(|(new, old)| contains(new, old, ignored))
         }
+        // `true` stands for a TTL, which has counted down since.
+        (Value::Number(_), Value::Bool(true)) => true,
         _ => answer == released,
     }
 }
