@@ -74,6 +74,8 @@ class Call:
         other = copy(self)
         other.fields = {name: self.fields[name] for name in ("key", "idempotency_key")}
         other.fields["op"] = "settle"
+        # Only the write frees its slot. Freed twice, a slot would give two writes the same name.
+        other._slot = None
         return other
 
     def answered(self, reply: Reply, attempt_ends: float) -> None:
