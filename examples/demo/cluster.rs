@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dynamokv::EngineKind;
+use dynamokv::cuttable_network::{CutOff, Plug};
 use dynamokv::rpc::pb;
 use dynamokv_testkit::{TestNode, loopback, make_patient, memory, reserved_address};
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::network::{CutOff, Plug};
 use crate::stage::Failure;
 
 /// All nodes that were ever started, including killed ones. Dropping it kills the rest and deletes

@@ -5,8 +5,6 @@
 
 mod client;
 mod cluster;
-#[path = "../../crates/cli/src/command/playground/network.rs"]
-mod network;
 mod scenes;
 mod stage;
 

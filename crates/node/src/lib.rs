@@ -23,6 +23,9 @@ mod services; // answers other nodes, operators and monitoring
 
 mod process; // assembles, starts and stops a node
 
+#[doc(hidden)]
+pub mod cuttable_network; // the network of the demo and the playground
+
 mod deprecated; // former names of public items
 
 pub use dynamokv_antientropy as antientropy;

@@ -1,7 +1,6 @@
 //! A cluster to play with: five nodes in this process, and a console with buttons that break it.
 
 mod load;
-mod network;
 mod nodes;
 mod ports;
 mod running;

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv::cuttable_network::{CutOff, Plug};
 use dynamokv::rpc::Peers;
 use dynamokv::storage::{Error as StorageError, ObjectKey};
 use dynamokv::{EngineKind, NodeConfig, Service};
@@ -13,7 +14,6 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::network::{CutOff, Plug};
 use super::ports;
 use super::running::Running;
 use crate::command::console::failed;

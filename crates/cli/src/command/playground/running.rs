@@ -6,10 +6,9 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::routing::get;
 use dynamokv::api::{Probe, Response, Store, Trusted};
+use dynamokv::cuttable_network::Plug;
 use dynamokv::{Error, Node, NodeConfig};
 use dynamokv_http::{Limits, Server, key_routes};
-
-use super::network::Plug;
 
 /// Dropping it kills the node, and closes its ports.
 pub(super) struct Running {

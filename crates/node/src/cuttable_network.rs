@@ -1,4 +1,4 @@
-//! TCP on loopback, which can be cut in two. The demo uses this file too.
+//! TCP on loopback, which can be cut in two. The demo and the playground show partitions with it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -6,20 +6,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use dynamokv::Network;
-use dynamokv::rpc::Connector;
+use dynamokv_rpc::Connector;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::base::transport::Network;
+
 /// The addresses of the nodes that are cut off from the others.
-pub(super) type CutOff = Arc<Mutex<BTreeSet<String>>>;
+pub type CutOff = Arc<Mutex<BTreeSet<String>>>;
 
 /// The network of one node. Clients do not use it, and so reach both sides.
 #[derive(Clone)]
-pub(super) struct Plug {
-    pub(super) own: String,
-    pub(super) cut_off: CutOff,
+pub struct Plug {
+    /// The address of this node.
+    pub own: String,
+    /// The cut, which all nodes of the cluster share.
+    pub cut_off: CutOff,
 }
 
 impl Plug {
@@ -54,7 +57,7 @@ impl Connector for Plug {
 }
 
 /// A connection that fails once it crosses the cut.
-pub(super) struct Link {
+pub struct Link {
     stream: TcpStream,
     plug: Plug,
     to: String,
