@@ -10,4 +10,4 @@ cd "$(dirname "$0")/../.."
 
 [ $# -gt 1 ] || set -- "${1:-check}" benches/instructions/accepted.toml
 scripts/setup.sh valgrind
-cargo run --quiet --release -p dynamokv-instructions --features mimalloc -- "$@"
+cargo run --quiet --release -p dynamokv-instructions --example instructions --features mimalloc -- "$@"

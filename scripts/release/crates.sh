@@ -14,7 +14,7 @@ fail() { echo "FAILED: $*; correct include or exclude in its manifest"; exit 1; 
 belongs='^(src|tests|benches|examples|assets|proptest-regressions)/|^(Cargo\.|LICENSE-|README\.md|\.cargo_vcs_info)'
 needless='node_modules/|__pycache__/|\.png$'
 
-cargo package --workspace --exclude dynamokv-instructions --no-verify --allow-dirty --target-dir "$work" 2>"$work/log" || { cat "$work/log"; exit 1; }
+cargo package --workspace --no-verify --allow-dirty --target-dir "$work" 2>"$work/log" || { cat "$work/log"; exit 1; }
 for package in "$work"/package/*.crate; do
     name=$(basename "$package" .crate)
     if grep -qx 'publish = false' <(tar xzOf "$package" "$name/Cargo.toml"); then continue; fi
