@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the files for containers, Kubernetes and systemd without running them, each where its tool can be had.
+# Checks the files for containers, Kubernetes, systemd and GitHub without running them, each where its tool can be had.
 #
 #   tests/release/deploy.sh [PROGRAM]
 #
@@ -63,4 +63,13 @@ if command -v systemd-analyze >/dev/null; then
     echo "deploy/systemd: passed"
 else
     unchecked deploy/systemd systemd-analyze
+fi
+
+PATH=$PATH:$work/conda/bin
+if command -v actionlint >/dev/null ||
+    micromamba create --yes --quiet --prefix "$work/conda" --channel conda-forge actionlint >/dev/null 2>&1; then
+    actionlint .github/workflows/*.yml
+    echo ".github/workflows: passed"
+else
+    unchecked .github/workflows actionlint
 fi
