@@ -86,13 +86,10 @@ class Machine:
 
 
 @contextmanager
-def dropped(
-    senders: Iterable[Machine], receivers: Iterable[Machine], port: int | None = None
-) -> Iterator[None]:
-    """Drops packets in silence. With a `port`, calls in the other direction still work."""
-    only = f"dport {port}" if port else ""
+def dropped(senders: Iterable[Machine], receivers: Iterable[Machine]) -> Iterator[None]:
+    """Drops packets in silence."""
     rules = [
-        f"from {sender.host} to {receiver.host} {only} blackhole"
+        f"from {sender.host} to {receiver.host} blackhole"
         for sender, receiver in product(senders, receivers)
     ]
     _ip(f"rule add {rule}" for rule in rules)
