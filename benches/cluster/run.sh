@@ -4,53 +4,39 @@
 #
 #   benches/cluster/run.sh [--quick] [--bin FILE] [--commit NAME]
 #
-# Measures both engines, Redis and etcd in turn, and writes that part of docs/reference/benchmarks.md. Takes
-# up to 10 minutes after the build, and needs `redis-server` and `etcd`. To write the page again:
+# Measures both engines, Redis and etcd in turn, and writes that part of
+# docs/reference/benchmarks.md. Takes up to 10 minutes after the build, and needs `redis-server` and
+# `etcd`. To write the page again:
 # `benches/cluster/cluster_page.py write target/benchmarks/RUN docs/reference`.
-#
-# These options measure something else, on 100,000 keys, and print a table:
-#
-#   --nodes 3,5,9    clusters of these sizes at equal load
-#   --instructions   with --nodes: the instructions that a request adds, by callgrind
-#   --memory         the memory of an idle node, and of a key
-#   --tls            pipelined puts and lone gets, with TLS and without
-#   --linearizable   a linearizable keyspace beside an eventually consistent one; --beside adds etcd
-#   --redis          the port for Redis clients beside gRPC, and its counter beside that of Redis
-#
-# Settings:
 #
 #   --quick     a short trial. Its page goes beside its results, and the program may lack RocksDB
 #   --bin       a built `dynamokv`; without it the release build is made. The load tool for other
 #               stores is `examples/peers` beside it, and is built if it is not there
 #   --commit    the commit of that program, for the page (that of this checkout)
-#   --seconds   measured time of a run (2; for a table 5)
-#   --times     repetitions (5; for a table 3)
-#   --rate      requests a second, for the tails (2000) and with --nodes (1000)
-#   --engine    storage engine, for a table (rocksdb)
+#   --seconds   measured time of a run (2)
+#   --times     repetitions (5)
+#   --rate      requests a second, for the tails (2000)
+#   --memory    only prints the memory of each node, without keys and with a million; needs `curl`
+#   --engine    storage engine, with --memory (rocksdb)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/harness/common.sh
 
 what=page
 quick=
-seconds=
-times=
+seconds=2
+times=5
 nodes=3
-sizes=
-rate=
+rate=2000
 engine=rocksdb
-beside=
-resp=()
 bin=
 commit=
 while [ $# -gt 0 ]; do
     case "$1" in
         --quick) quick=yes; shift; continue ;;
-        --beside) beside=yes; shift; continue ;;
-        --instructions | --memory | --tls | --linearizable | --redis) what=${1#--}; shift; continue ;;
+        --memory) what=memory; shift; continue ;;
         --times) times=$2 ;;
         --seconds) seconds=$2 ;;
-        --nodes) sizes=${2//,/ }; [ "$what" = instructions ] || what=scale ;;
         --rate) rate=$2 ;;
         --engine) engine=$2 ;;
         --bin) bin=$(cd "$OLDPWD" && realpath -e "$2") ;;
@@ -62,7 +48,6 @@ done
 
 # As docs/reference/deployment.md has it for nodes that share cores.
 batch=()
-under=()
 if command -v chrt >/dev/null; then batch=(chrt --batch 0); fi
 
 value=1024
@@ -71,16 +56,11 @@ lone_keys=200
 lone_seconds=1
 tail_seconds=60
 memory_keys=1000000
-rest=5
-idling=15
-if [ "$what" = page ]; then
-    keys=10000 warm_up=1 seconds=${seconds:-2} times=${times:-5} rate=${rate:-2000}
-else
-    keys=100000 warm_up=2 seconds=${seconds:-5} times=${times:-3} rate=${rate:-1000}
-fi
+keys=10000
+warm_up=1
 if [ -n "$quick" ]; then
     seconds=0.5 lone_seconds=0.3 tail_seconds=2 warm_up=0.2 times=1
-    keys=2000 memory_keys=10000 rest=1 idling=2
+    keys=2000 memory_keys=10000
 fi
 
 work=$(mktemp -d)
@@ -114,9 +94,9 @@ ask() { "$bin" --output json "$@"; }
 
 launch_node() { # DURABILITY ARGUMENT...
     local node=$work/node${#pids[@]}
-    TOKIO_WORKER_THREADS=$threads "${batch[@]}" "${under[@]}" "$bin" serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --engine "$engine" \
+    TOKIO_WORKER_THREADS=$threads "${batch[@]}" "$bin" serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --engine "$engine" \
         --durability "$1" --data-dir "$node.data" \
-        --name "n${#pids[@]}" ${secured:+--tls-cert "$work/certs/node.crt"} "${resp[@]}" "${@:2}" >"$node.out" 2>"$node.err" &
+        --name "n${#pids[@]}" "${@:2}" >"$node.out" 2>"$node.err" &
     pids+=($!)
 }
 
@@ -132,7 +112,10 @@ start_node() { # DURABILITY ARGUMENT...
 is_settled() {
     local address
     for address in "${addresses[@]}"; do
-        ask ring --node "$address" | python3 benches/cluster_table.py settled "$nodes" || return 1
+        ask ring --node "$address" | python3 -c 'import json, sys
+ring = json.load(sys.stdin)
+live = [member["live"] for member in ring["members"]]
+sys.exit(live != [True] * int(sys.argv[1]) or ring["open"] is not None)' "$nodes" || return 1
     done
 }
 
@@ -195,7 +178,7 @@ start_etcd() {
     await_that 30 "etcd has a leader" grep -q 'ready to serve client requests' "$work"/node{0,1,2}.out
 }
 
-load() { # LOAD NAME
+load() { # STORE NAME
     "$peers" "$1" "$(joined "${addresses[@]}")" "$(joined "${pids[@]}")" "$seconds" "$keys" "$in_flight" >"$results/$2.json"
 }
 
@@ -253,124 +236,28 @@ measure_tails() {
     done
 }
 
-# -- Measuring nodes
+# -- Measuring memory, for docs/guides/sizing.md
 
-# CPU and memory of the nodes while nobody asks them anything.
-idle() { # NAME
-    python3 benches/cluster_table.py idle "$seconds" "$(joined "${pids[@]}")" "$(joined "${admins[@]}")" >"$results/$1.json"
-}
-
-measure_scale() { # TIME
-    for nodes in $sizes; do
-        say "time $1 of $times, $nodes nodes"
-        start_cluster sync
-        idle "idle-$nodes-$1"
-        seconds=1 bench "fill-$nodes" get --mode pipelined
-        bench "scale-$nodes-$1" put,get,a --rate "$rate"
-        stop_cluster
-    done
-}
-
-# Instructions of all nodes since they were counted last.
-counted() {
-    local pid files=()
-    dumps=$((dumps + 1))
-    for pid in "${pids[@]}"; do
-        callgrind_control --dump "$pid" >/dev/null
-        files+=("$work/callgrind.$pid.$dumps")
-        await_that 30 "instructions are counted" grep -s '^totals:' "${files[-1]}"
-    done
-    awk '/^totals:/ { all += $2 } END { printf "%d\n", all }' "${files[@]}"
-}
-
-# Two rates, so that what the nodes do anyhow, and what the load tool asks before it begins, cancels out.
-measure_instructions() {
-    local workload
-    strip --strip-debug -o "$work/dynamokv" "$bin" # valgrind would read it for minutes
-    for nodes in $sizes; do
-        say "$nodes nodes under callgrind"
-        under=(valgrind --tool=callgrind "--callgrind-out-file=$work/callgrind.%p")
-        bin=$work/dynamokv start_cluster sync
-        seconds=1 bench "fill-$nodes" get --mode pipelined
-        dumps=0
-        for workload in put get a; do
-            for rate in 50 250; do
-                counted >/dev/null
-                bench "instructions-$nodes-$workload-$rate" "$workload" --rate "$rate"
-                counted >"$results/counted-$nodes-$workload-$rate"
-            done
-        done
-        stop_cluster
+# Prints a row for each node. The rest is the process itself, the record cache and the Merkle trees.
+print_memory() { # KEYS
+    local node
+    sleep 5 # until the threads of the start or of the load have released their memory
+    for node in "${!pids[@]}"; do
+        curl -fsS "http://${admins[node]}/metrics" | awk -v node="n$node" -v keys="$1" '
+            /^VmRSS:/ { all = $2 / 2^10 }
+            /^dynamokv_storage_memory_bytes/ { engine += $NF / 2^20 }
+            END { printf "| %s | %d | %.1f | %.1f | %.1f |\n", node, keys, all, engine, all - engine }
+        ' - "/proc/${pids[node]}/status"
     done
 }
 
 # Keys of 20 bytes with values of 10.
-measure_memory() { # TIME
-    say "time $1 of $times, memory"
+measure_memory() {
     start_cluster os
-    idle "memory-0-$1"
+    printf '| node | keys | resident, MiB | engine, MiB | rest, MiB |\n|---|--:|--:|--:|--:|\n'
+    print_memory 0
     keys=$memory_keys value=10 seconds=1 bench fill-memory get --mode pipelined
-    idle "memory-$memory_keys-$1"
-    stop_cluster
-}
-
-measure_tls() { # TIME
-    local secured
-    for secured in "" yes; do
-        say "time $1 of $times, TLS: ${secured:-no}"
-        unset DYNAMOKV_TLS_CERT
-        [ -z "$secured" ] || export DYNAMOKV_TLS_CERT=$work/certs/admin.crt
-        start_cluster sync
-        seconds=1 bench "fill-tls" get --mode pipelined
-        bench "tls-${secured:-no}-put-$1" put --mode pipelined --in-flight 64
-        bench "tls-${secured:-no}-get-$1" get --mode unary --in-flight 1
-        stop_cluster
-    done
-}
-
-measure_linearizable() { # TIME
-    local kind
-    for kind in ordinary linearizable; do
-        say "time $1 of $times, $kind"
-        start_cluster sync
-        await_that 60 "the keyspace is created" ask keyspace create bench --kind "$kind" --node "${addresses[0]}"
-        bench "$kind-$1" put,get --keyspace bench --mode unary --in-flight 1,64
-        sleep "$rest" # for the repairs and compactions that the load has left
-        seconds=$idling idle "idle-$kind-$1"
-        if [ "$kind" = linearizable ]; then
-            load counter "counter-$1"
-            load lease "lease-$1"
-        fi
-        stop_cluster
-    done
-    [ -n "$beside" ] || return 0
-    say "time $1 of $times, etcd"
-    start_etcd
-    load etcd "etcd-$1"
-    load etcd-counter "etcd_counter-$1"
-    stop_cluster
-}
-
-measure_redis() { # TIME
-    local ports
-    say "time $1 of $times, both protocols"
-    local keys=10000
-    resp=(--redis-listen 127.0.0.1:0 --redis-databases "0=bench")
-    start_cluster sync
-    await_that 60 "the keyspace is created" ask keyspace create bench --kind linearizable --node "${addresses[0]}"
-    bench "linearizable-$1" put,get --keyspace bench --mode unary --in-flight "$in_flight"
-    load counter "counter-$1"
-    load grpc "grpc-$1"
-    load grpc-counter "grpc_counter-$1"
-    mapfile -t ports < <(sed -n 's/^Redis clients connect to //p' "$work"/node*.out)
-    addresses=("${ports[@]}")
-    load resp "resp-$1"
-    load resp-counter "resp_counter-$1"
-    stop_cluster
-    say "time $1 of $times, Redis"
-    start_redis
-    load redis-counter "redis_counter-$1"
-    stop_cluster
+    print_memory "$memory_keys"
 }
 
 # -- The run
@@ -385,9 +272,12 @@ find_peers() {
 
 need() { command -v "$1" >/dev/null || refuse "$1 is not on the PATH: install it"; }
 
-[ "$what" != instructions ] || [ -n "$sizes" ] || refuse "--instructions needs --nodes"
-if [ "$what" = page ] || [ "$what" = redis ]; then need redis-server; fi
-if [ "$what" = page ] || [ -n "$beside" ]; then need etcd; fi
+if [ "$what" = page ]; then
+    need redis-server
+    need etcd
+else
+    need curl
+fi
 given=$bin
 if [ -z "$bin" ]; then
     cargo build --release -p dynamokv-cli
@@ -395,42 +285,22 @@ if [ -z "$bin" ]; then
 fi
 [ "$what" != page ] || choose_engines
 mkdir -p "$results"
-case "$what" in
-    page)
-        find_peers
-        benches/cluster/cluster_page.py describe "$results" "$work" commit="$commit" trial="$quick" engines="$engines" \
-            times="$times" value="$value" keys="$keys" seconds="$seconds" in_flight="$in_flight" \
-            lone_keys="$lone_keys" lone_seconds="$lone_seconds" rate="$rate" tail_seconds="$tail_seconds"
-        ;;
-    instructions)
-        scripts/setup.sh valgrind
-        times=1 keys=200 warm_up=0 seconds=15
-        ;;
-    linearizable | redis) find_peers ;;
-    tls)
-        "$bin" certs create --dir "$work/certs" >/dev/null
-        "$bin" certs node node --dir "$work/certs" >/dev/null
-        ;;
-esac
-
-for time in $(seq "$times"); do
-    case "$what" in
-        page) measure_stores "$time" ;;
-        scale) measure_scale "$time" ;;
-        instructions) measure_instructions ;;
-        memory) measure_memory "$time" ;;
-        tls) measure_tls "$time" ;;
-        linearizable) measure_linearizable "$time" ;;
-        redis) measure_redis "$time" ;;
-    esac
-done
-if [ "$what" = page ]; then
-    measure_tails
-    folder=docs/reference
-    [ -z "$quick" ] || folder=$results
-    benches/cluster/cluster_page.py write "$results" "$folder"
-    say "wrote $folder/benchmarks.md"
-else
-    python3 benches/cluster_table.py print "$what" "$results"
+if [ "$what" = memory ]; then
+    measure_memory
+    exit
 fi
+
+find_peers
+benches/cluster/cluster_page.py describe "$results" "$work" commit="$commit" trial="$quick" engines="$engines" \
+    times="$times" value="$value" keys="$keys" seconds="$seconds" in_flight="$in_flight" \
+    lone_keys="$lone_keys" lone_seconds="$lone_seconds" rate="$rate" tail_seconds="$tail_seconds"
+for time in $(seq "$times"); do
+    measure_stores "$time"
+done
+measure_tails
+
+folder=docs/reference
+[ -z "$quick" ] || folder=$results
+benches/cluster/cluster_page.py write "$results" "$folder"
+say "wrote $folder/benchmarks.md"
 say "the results are in $results"

@@ -13,7 +13,6 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::counter::Counter;
 use crate::failed;
 
 /// One connection to each member, used in turn.
@@ -75,82 +74,6 @@ struct RangeResponse {
 
 #[derive(Clone, PartialEq, Message)]
 struct Done {}
-
-#[derive(Clone, PartialEq, Message)]
-struct KeyValue {
-    #[prost(int64, tag = "3")]
-    mod_revision: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
-}
-
-/// Holds if the target equals the given value.
-#[derive(Clone, PartialEq, Message)]
-struct Compare {
-    #[prost(int32, tag = "2")]
-    target: i32,
-    #[prost(bytes = "bytes", tag = "3")]
-    key: Bytes,
-    #[prost(int64, optional, tag = "6")]
-    mod_revision: Option<i64>,
-}
-
-const TARGET_MOD_REVISION: i32 = 2;
-
-#[derive(Clone, PartialEq, Message)]
-struct RequestOp {
-    #[prost(message, optional, tag = "2")]
-    put: Option<PutRequest>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TxnRequest {
-    #[prost(message, repeated, tag = "1")]
-    compare: Vec<Compare>,
-    #[prost(message, repeated, tag = "2")]
-    success: Vec<RequestOp>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TxnResponse {
-    #[prost(bool, tag = "2")]
-    succeeded: bool,
-}
-
-impl Counter for Etcd {
-    /// Reads, and writes if the key is unchanged, until that succeeds.
-    async fn add(&self, key: Bytes, by: i64) -> Result<i64, Failure> {
-        loop {
-            let read = KeyRequest { key: key.clone() };
-            let found: RangeResponse = self.ask("/etcdserverpb.KV/Range", read).await?;
-            let (revision, number) = match found.kvs.first() {
-                None => (0, by),
-                Some(bytes) => {
-                    let present = KeyValue::decode(&bytes[..]).map_err(failed)?;
-                    let number = String::from_utf8_lossy(&present.value).parse::<i64>();
-                    (present.mod_revision, number.map_err(failed)? + by)
-                }
-            };
-            let write = TxnRequest {
-                compare: vec![Compare {
-                    target: TARGET_MOD_REVISION,
-                    key: key.clone(),
-                    mod_revision: Some(revision),
-                }],
-                success: vec![RequestOp {
-                    put: Some(PutRequest {
-                        key: key.clone(),
-                        value: number.to_string().into(),
-                    }),
-                }],
-            };
-            let done: TxnResponse = self.ask("/etcdserverpb.KV/Txn", write).await?;
-            if done.succeeded {
-                return Ok(number);
-            }
-        }
-    }
-}
 
 impl Target for Etcd {
     type Context = ();

@@ -1,4 +1,4 @@
-//! Redis, or the port for its clients, over plain connections, each with one request at a time.
+//! Redis over plain connections, each with one request at a time.
 
 use std::io;
 use std::sync::Arc;
@@ -9,39 +9,24 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::TcpStream;
 
-use crate::counter::Counter;
 use crate::failed;
 
 #[derive(Clone)]
 pub(crate) struct Redis {
-    /// The connections go to each in turn.
-    addresses: Arc<Mutex<Vec<String>>>,
-    /// Whether a write must ask to wait for a replica.
-    waits: bool,
+    primary: String,
     idle: Arc<Mutex<Vec<BufStream<TcpStream>>>>,
 }
 
 impl Redis {
-    pub(crate) fn new(addresses: &[&str], waits: bool) -> Self {
-        let addresses = addresses.iter().map(ToString::to_string).collect();
+    pub(crate) fn new(primary: &str) -> Self {
         Self {
-            addresses: Arc::new(Mutex::new(addresses)),
-            waits,
+            primary: primary.to_owned(),
             idle: Arc::default(),
         }
     }
 
-    fn next_address(&self) -> String {
-        let mut addresses = self.addresses.lock();
-        addresses.rotate_left(1);
-        addresses[0].clone()
-    }
-
     /// Returns the number in the answer, once two servers have the write.
     async fn change(&self, command: &[&[u8]]) -> Result<i64, Failure> {
-        if !self.waits {
-            return Ok(self.ask([command]).await.map_err(failed)?[0]);
-        }
         match self
             .ask([command, &[b"WAIT", b"1", b"0"]])
             .await
@@ -59,7 +44,7 @@ impl Redis {
         let mut connection = match idle {
             Some(connection) => connection,
             None => {
-                let stream = TcpStream::connect(self.next_address()).await?;
+                let stream = TcpStream::connect(self.primary.as_str()).await?;
                 stream.set_nodelay(true)?;
                 BufStream::new(stream)
             }
@@ -119,12 +104,5 @@ impl Target for Redis {
 
     async fn delete(&self, key: Bytes, (): ()) -> Result<(), Failure> {
         self.change(&[b"DEL", &key]).await.map(drop)
-    }
-}
-
-impl Counter for Redis {
-    async fn add(&self, key: Bytes, by: i64) -> Result<i64, Failure> {
-        self.change(&[b"INCRBY", &key, by.to_string().as_bytes()])
-            .await
     }
 }
