@@ -1,5 +1,6 @@
-//! Writes the table as a page of the reference.
+//! Writes the refused cells as a page of the reference, with one row for each reason.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
@@ -11,17 +12,25 @@ use super::refusals::{self, Refusal};
 const INTRODUCTION: &str = "\
 # Features by kind of data
 
-This table shows what works with each kind of data. A number refers to the reason below the table.
+Every feature works with every kind of data and through every interface, except in the cases below.
 What is refused changes nothing.
 
 A *Redis collection* is a hash, set, sorted set or list in a linearizable keyspace, and a *Redis
 string* is a string in a keyspace with siblings. To *delete by type* is to remove an item, member,
 field or counter by the calls of its own type.
+
+## What does not work
+
+| Kind of data | Feature | Interface | Reason |
+|---|---|---|---|
 ";
 
-const METHOD: &str = "\
-The test in `crates/cli/tests/commands/pairs` generates this page. It checks each cell on three
-nodes, through each of these interfaces:
+const METHOD: &str = "
+## What is tested
+
+The test in `crates/cli/tests/commands/pairs` generates this page. It checks every combination of
+the following on three nodes:
+
 ";
 
 #[test]
@@ -38,61 +47,90 @@ fn the_reference_shows_the_table() {
     );
 }
 
+/// A cell that does not work.
+struct Refused {
+    data: Data,
+    event: Event,
+    door: Door,
+    refusal: Refusal,
+}
+
 fn page() -> String {
-    let mut notes = Vec::new();
-    let mut table = row(
-        "Feature",
-        Data::ALL.iter().map(|data| data.link().to_owned()),
-    );
-    table += &row("---", Data::ALL.iter().map(|_| "---".to_owned()));
+    let refused = refused_cells();
+    let mut page = INTRODUCTION.to_owned();
+    for refusal in distinct(refused.iter().map(|cell| cell.refusal)) {
+        page += &row(refusal, &refused);
+    }
+
+    page += METHOD;
+    page += &list("Kinds of data", Data::ALL.iter().map(|data| data.link()));
+    page += &list("Features", Event::ALL.iter().map(|event| event.link()));
+    page += &list("Interfaces", Door::ALL.iter().map(|door| door.link()));
+    page
+}
+
+fn refused_cells() -> Vec<Refused> {
+    let mut refused = Vec::new();
     for &event in Event::ALL {
-        let cells = Data::ALL.iter().map(|&data| cell(data, event, &mut notes));
-        table += &row(event.link(), cells);
-    }
-
-    let notes = (1..)
-        .zip(notes)
-        .map(|(number, note)| format!("{number}. {}\n", note.reason));
-    let doors = String::from_iter(Door::ALL.iter().map(|door| format!("- {}\n", door.link())));
-    [
-        INTRODUCTION,
-        &table,
-        &String::from_iter(notes),
-        METHOD,
-        &doors,
-    ]
-    .join("\n")
-}
-
-/// Sums up all doors, and adds the reasons that are new to `notes`.
-fn cell(data: Data, event: Event, notes: &mut Vec<Refusal>) -> String {
-    let mut working = Vec::new();
-    let mut refusing = Vec::new();
-    let mut numbers = Vec::new();
-    for &door in Door::ALL {
-        let Some(refusal) = refusals::of(data, event, door) else {
-            working.push(door.to_string());
-            continue;
-        };
-
-        if !notes.contains(&refusal) {
-            notes.push(refusal);
+        for &data in Data::ALL {
+            for &door in Door::ALL {
+                refused.extend(refusals::of(data, event, door).map(|refusal| Refused {
+                    data,
+                    event,
+                    door,
+                    refusal,
+                }));
+            }
         }
-        refusing.push(door.to_string());
-        numbers.extend(notes.iter().position(|note| *note == refusal));
     }
+    refused
+}
 
-    numbers.sort_unstable();
-    numbers.dedup();
-    let numbers = Vec::from_iter(numbers.iter().map(|at| (at + 1).to_string())).join(", ");
-    match (working.as_slice(), refusing.as_slice()) {
-        (_, []) => "yes".to_owned(),
-        ([], _) => format!("**no** ({numbers})"),
-        ([only], _) => format!("only {only} ({numbers})"),
-        _ => format!("yes, except {} ({numbers})", refusing.join(", ")),
+/// Sums up the cells that have this refusal.
+fn row(refusal: Refusal, refused: &[Refused]) -> String {
+    let cells = Vec::from_iter(refused.iter().filter(|cell| cell.refusal == refusal));
+    let data = distinct(cells.iter().map(|cell| cell.data));
+    let events = distinct(cells.iter().map(|cell| cell.event));
+    let doors = distinct(cells.iter().map(|cell| cell.door));
+
+    // A reader takes the row for every combination of its three lists.
+    assert_eq!(
+        cells.len(),
+        data.len() * events.len() * doors.len(),
+        "the row of {refusal:?} would name cells that lack it; split the refusal"
+    );
+
+    format!(
+        "| {} | {} | {} | {} |\n",
+        titles(&data, Data::ALL),
+        titles(&events, Event::ALL),
+        titles(&doors, Door::ALL),
+        refusal.reason
+    )
+}
+
+/// Returns each value once, in the order of their first appearance.
+fn distinct<T: PartialEq>(values: impl Iterator<Item = T>) -> Vec<T> {
+    let mut found = Vec::new();
+    for value in values {
+        if !found.contains(&value) {
+            found.push(value);
+        }
+    }
+    found
+}
+
+fn titles<T: Display + PartialEq>(chosen: &[T], all: &[T]) -> String {
+    let others = Vec::from_iter(all.iter().filter(|&each| !chosen.contains(each)));
+    match others.as_slice() {
+        [] => "all".to_owned(),
+        [other] => format!("all but {other}"),
+        _ => Vec::from_iter(chosen.iter().map(ToString::to_string)).join(", "),
     }
 }
 
-fn row(first: &str, others: impl IntoIterator<Item = String>) -> String {
-    format!("| {first} | {} |\n", Vec::from_iter(others).join(" | "))
+/// Returns an item of a Markdown list, whose links each have a line.
+fn list(title: &str, links: impl Iterator<Item = &'static str>) -> String {
+    let links = Vec::from_iter(links).join(",\n  ");
+    format!("- **{title}:**\n  {links}\n")
 }
