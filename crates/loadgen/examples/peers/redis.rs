@@ -37,8 +37,8 @@ impl Redis {
         }
     }
 
-    /// Sends commands together, and returns the number in each answer: the length of a string, or -1
-    /// for none.
+    /// Sends commands together, and returns the number in each answer: the length of a string, or
+    /// -1 for none.
     async fn ask<const N: usize>(&self, commands: [&[&[u8]]; N]) -> io::Result<[i64; N]> {
         let idle = self.idle.lock().pop();
         let mut connection = match idle {
