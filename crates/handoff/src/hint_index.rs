@@ -60,7 +60,7 @@ impl HintIndex {
         for found in snapshot.range(&Family::HINTS, EVERYTHING)? {
             let (stored, value) = found?;
             let Some(target) = marker::target(&stored) else {
-                tracing::error!(marker = ?stored, "unreadable hint marker");
+                tracing::error!(marker = ?stored, "unreadable hint");
                 continue;
             };
             let entry = targets.entry(target).or_default();

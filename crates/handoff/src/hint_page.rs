@@ -159,7 +159,7 @@ impl HintLog {
                 Some(Marked::Key(key)) => key,
                 Some(Marked::Slice(_)) => continue,
                 None => {
-                    tracing::error!(%target, marker = ?stored, "unreadable hint marker");
+                    tracing::error!(%target, marker = ?stored, "unreadable hint");
                     pending.damaged += 1;
                     continue;
                 }

@@ -75,7 +75,7 @@ impl fmt::Display for Answer {
             AnswerKind::Holder { stands_for } => {
                 write!(f, "{} answered in place of {stands_for}", self.node)
             }
-            AnswerKind::Fallback => write!(f, "{} answered as a fallback", self.node),
+            AnswerKind::Fallback => write!(f, "{} answered as a stand-in", self.node),
             AnswerKind::Failed(reason) => write!(f, "{} failed: {reason}", self.node),
             AnswerKind::Empty => write!(f, "{} stood in without a copy", self.node),
             AnswerKind::Down => write!(f, "{} is down", self.node),

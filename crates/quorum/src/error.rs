@@ -58,7 +58,7 @@ pub enum QuorumError {
         answers: Vec<Answer>,
     },
     /// Fewer than R replicas answered. Retry, or use a smaller r.
-    #[error("not readable: {needed} answers are needed ({}); retry when more owners of the key can be reached", list(.answers))]
+    #[error("not readable: {needed} answers are needed ({}); retry when more replicas of the key can be reached", list(.answers))]
     Unreadable {
         /// R.
         needed: usize,

@@ -185,7 +185,7 @@ pub enum Error {
     #[error("this node has no copy of the cluster's catalog yet; retry later or on another node")]
     NoCatalog,
     /// No majority of the owners of a linearizable key has voted. **Not applied**; retry later.
-    #[error("not applied: a majority of the key's owners must vote ({}); retry later", list(.answers))]
+    #[error("not applied: a majority of the key's replicas must vote ({}); retry later", list(.answers))]
     NoMajority {
         /// The answers of the nodes.
         answers: Vec<Answer>,
@@ -255,7 +255,9 @@ pub enum Error {
         field: &'static str,
     },
     /// The owner of the key has an earlier release. Nothing was done. Upgrade all members first.
-    #[error("not applied: the key's owner does not know this kind of write; upgrade all members")]
+    #[error(
+        "not applied: a replica of the key does not know this kind of write; upgrade all members"
+    )]
     FunctionUnknown,
     /// As [`NotFound`](Self::NotFound), for a linearizable key. It holds for all attempts.
     #[error("{}", Self::NotFound)]
@@ -279,10 +281,10 @@ pub enum Error {
     /// still wanted.
     #[error("not applied: the write was settled, and will never be applied")]
     Settled,
-    /// The key has forgotten writes as young as this one. **Unknown** for good; repeat sooner, and
+    /// The key has forgotten writes as young as this one. **Unknown** for good; retry sooner, and
     /// use slots.
     #[error(
-        "unknown: the key no longer has the answers to writes of this age; repeat sooner, and use slots for keys with many writes"
+        "unknown: the key no longer has the answers to writes of this age; retry sooner, and use slots for keys with many writes"
     )]
     Forgotten,
     /// By the clock the value has expired, but the time is in doubt. Nothing was done; retry later.

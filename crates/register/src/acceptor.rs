@@ -417,7 +417,7 @@ impl Acceptor {
 
             // Delete damaged records, and list the page again.
             if let Some((index, span)) = damaged {
-                tracing::warn!(partition = %ids[index], "damaged register");
+                tracing::warn!(partition = %ids[index], "damaged linearizable key");
                 self.demote(ids[index], Some(span))?;
                 continue;
             }
@@ -554,7 +554,7 @@ impl Acceptor {
                 return Err(error);
             }
             Err(Error::Damaged { reason, .. }) => {
-                tracing::warn!(%key, %reason, "damaged register");
+                tracing::warn!(%key, %reason, "damaged linearizable key");
                 self.lose(ERA_AFTER_LOSS, partition, |batch| {
                     self.store.delete_register(key, batch)
                 })?;

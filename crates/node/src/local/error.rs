@@ -76,10 +76,10 @@ pub enum Error {
     Peer(#[from] ReplicaError),
     /// A response in an exchange is invalid: the peer runs another release, or is faulty. The
     /// exchange is retried.
-    #[error("exchange: {0}")]
+    #[error("anti-entropy: {0}")]
     Exchange(#[from] dynamokv_antientropy::Error),
     /// The cluster has changed since an exchange began. It is started again.
-    #[error("the cluster has changed since the exchange with {peer} began")]
+    #[error("the cluster has changed since the comparison with {peer} began")]
     ExchangeOver {
         /// The other node.
         peer: NodeId,

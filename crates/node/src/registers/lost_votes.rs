@@ -31,8 +31,8 @@ use crate::base::{Base, saved_state};
 use crate::cluster::settings::majority_loss;
 use crate::local::problems::Kind;
 
-const UNDECIDED: &str = "it has lost its disk, and has not heard enough other owners yet";
-const UNACCEPTED: &str = "most owners have lost their disks; `dynamokv settings \
+const UNDECIDED: &str = "it has lost its disk, and has not heard enough other replicas yet";
+const UNACCEPTED: &str = "most replicas have lost their disks; `dynamokv settings \
                           linearizable-loss=accepted` goes on with what is left";
 const NO_CATALOG: &str = "without the catalog no key waits, and only a restart ends this report";
 

@@ -315,7 +315,7 @@ impl<'a> Proposer<'a> {
         }
 
         // Clients must not queue behind a repair that waits for a silent owner.
-        tracing::debug!("slow register repair yields");
+        tracing::debug!("slow linearizable repair yields");
         drop(promise);
         rounds.await.map(drop)
     }
@@ -598,5 +598,5 @@ impl<'a> Proposer<'a> {
     }
 }
 
-const LEARNER: &str = "it has not caught up with the other owners yet";
+const LEARNER: &str = "it has not caught up with the other replicas yet";
 const OUTBID: &str = "another request for the key came in between";

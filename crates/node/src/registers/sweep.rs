@@ -77,7 +77,9 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
             match sweep(registers, &view, &group, worker).await {
                 Ok(()) => {}
                 Err(ReplicaError::Refused(Refusal::StaleRing { .. })) => break,
-                Err(error) => worker.failed(format_args!("registers not compared: {error}")),
+                Err(error) => {
+                    worker.failed(format_args!("linearizable keys not compared: {error}"))
+                }
             }
             done += group.len();
             worker.progress(done, total, "partitions");
@@ -171,7 +173,7 @@ async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
     let read = Command::new(Read::default().call());
     if let Err(error) = forward::submit(registers, &key, read, Instant::now() + TIMEOUT).await {
         worker.failed(format_args!(
-            "register not expired: {}: {error}",
+            "linearizable key not expired: {}: {error}",
             KeyName(&key)
         ));
     }
@@ -202,7 +204,7 @@ async fn repair(
         let due = differing.into_iter().map(|(key, _)| key.clone());
         let due = due.filter(|key| !is_fresh(electorate, key)).collect();
         if let Err(error) = survey.rewrite(due).await {
-            worker.failed(format_args!("register not repaired: {error}"));
+            worker.failed(format_args!("linearizable key not repaired: {error}"));
         }
 
         after = page.next;

@@ -41,7 +41,7 @@ fn more_partitions_than_a_message_lists_are_refilled() {
 #[test]
 fn a_read_does_not_wait_for_a_slow_repair() {
     let faults = [Fault::Registers, Fault::Loss];
-    reach("slow register repair yields", 1, |seed| {
+    reach("slow linearizable repair yields", 1, |seed| {
         plan_with(seed, &faults)
     });
 }

@@ -152,7 +152,11 @@ impl<'a> Proposer<'a> {
                 match entry.includes(command, before.version + 1) {
                     Some(true) => return Ok(before.clone()),
                     Some(false) => {}
-                    None => return Err(unknown("too many other orders have come in between")),
+                    None => {
+                        return Err(unknown(
+                            "too many other admin commands have come in between",
+                        ));
+                    }
                 }
             }
 
@@ -379,6 +383,6 @@ impl Drop for Proposer<'_> {
 
 fn unknown(reason: &str) -> AdminError {
     AdminError::Unknown(format!(
-        "the order is not confirmed, and may still take effect: {reason}"
+        "the command is not confirmed, and may still take effect: {reason}"
     ))
 }

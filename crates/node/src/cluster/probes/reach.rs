@@ -81,7 +81,7 @@ pub(crate) fn check_keyspace(
         return Ok(());
     }
     let names = base.cluster.names(missing);
-    Err(format!("no key has enough owners without {names}"))
+    Err(format!("no key has enough replicas without {names}"))
 }
 
 /// Checks that this node reaches a majority of the owners of its keys wherever other nodes do.

@@ -216,7 +216,8 @@ impl RecordService for Services {
         let raised = join_all(view.live.iter().map(raise)).await;
         let raised: BTreeSet<_> = raised.into_iter().flatten().collect();
         if !has_most_owners(&view, &raised) {
-            let reason = "most owners of a partition do not answer; start the nodes that are down";
+            let reason =
+                "most replicas of a partition do not answer; start the nodes that are down";
             return Err(AdminError::Unavailable(reason.to_owned()));
         }
         Ok(pb::RaiseVersionsResponse {})
