@@ -116,7 +116,9 @@ fn unpack(bytes: &[u8], line: &str) -> Result<Bytes, String> {
             .next()
             .unwrap_or_default();
         let found = String::from_utf8_lossy(&found[..found.len().min(200)]);
-        return Err(format!("is from another place: it begins with {found:?}"));
+        return Err(format!(
+            "is from another location: it begins with {found:?}"
+        ));
     }
     content.advance(line.len());
     Ok(content)

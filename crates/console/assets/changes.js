@@ -37,7 +37,7 @@ function moves(cluster, { moves, bytes, keys, nodes, ...survival }, window) {
 /** @type {(cluster: Cluster, change: Change) => string} */
 function summary(cluster, { joining, leaving, removing, altered }) {
   /** @type {[string[], string, string][]} */
-  const parts = [[joining, "joins", "join"], [leaving, "leaves", "leave"], [removing, "is removed", "are removed"], [altered, "changes its place", "change their places"]];
+  const parts = [[joining, "joins", "join"], [leaving, "leaves", "leave"], [removing, "is removed", "are removed"], [altered, "changes its weight or zone", "change their weights or zones"]];
   const said = parts.filter(([ids]) => ids.length > 0).map(([ids, one, many]) => `${names(cluster, ids)} ${ids.length === 1 ? one : many}`);
   return said.join("; ") || "The number of replicas changes";
 }

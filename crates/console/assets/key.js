@@ -65,7 +65,7 @@ function replicas(cluster, { token, partition, copies }, showsValues) {
   return h(
     "div.split",
     {},
-    card("Place on the ring", null, picture, h("p.note.centre", {}, `hash ${token}`)),
+    card("Position on the ring", null, picture, h("p.note.centre", {}, `hash ${token}`)),
     showsValues
       ? card("Copies", note("as each node has it"), table("Copies", ["Node", "Role", "State", "Values"], copies.map(row)))
       : card("Replicas", null, table("Replicas", ["Node", "Role"], copies.map((copy) => row(copy).slice(0, 2)))),

@@ -107,7 +107,8 @@ pub(super) fn choose(
         } else if usage.contains_key(keyspace) && !manifest.has(keyspace) && !may_be_empty {
             return Err(Error::Lacking {
                 reason: format!("backup {name} has no key of keyspace {keyspace:?}"),
-                advice: "no earlier backup in this place has any; name another place".to_owned(),
+                advice: "no earlier backup in this location has any; name another location"
+                    .to_owned(),
             });
         } else if let Some(advice) =
             earlier.with_keys_of(keyspace, |other| has_shrunk(keyspace, other, &manifest))
@@ -152,7 +153,8 @@ fn tell_of_later(
             reason: format!(
                 "the unfinished restore is of backup {name}, which {place} does not have"
             ),
-            advice: "name the place that has it, or begin another restore with --anew".to_owned(),
+            advice: "name the location that has it, or begin another restore with --anew"
+                .to_owned(),
         });
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct CreateBackupArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
     /// Where to store backups: a local folder, or s3://BUCKET/PATH. Each backup gets a subfolder
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     pub(crate) to: String,
     /// Back up only these keyspaces, separated by commas [default: all]
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = keyspace)]
@@ -89,7 +89,7 @@ impl Owners {
 #[derive(Debug, Args)]
 pub(crate) struct BackupPlace {
     /// The folder or s3://BUCKET/PATH that contains the backups
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     pub(crate) from: String,
 }
 

@@ -156,7 +156,7 @@ pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()
         ..PreviewChangeRequest::default()
     };
     let plan = Plan {
-        order: "new place",
+        order: Ordered::SET_PLACE,
         room: RoomCheck::refusing(&args.connect, &args.room),
         admin: &admin,
         members: &members,

@@ -147,10 +147,16 @@ pub(crate) struct Ordered {
 }
 
 impl Ordered {
+    /// The `order` of `dynamokv set-place` in JSON.
+    pub(crate) const SET_PLACE: &str = "new place";
+
     /// Returns what was ordered, as text.
     pub(crate) fn subject(&self) -> String {
         match self.replicas {
             Some(replicas) => format!("{replicas} replicas of each key"),
+            None if self.order == Self::SET_PLACE => {
+                format!("new weight or zone of {} ({})", self.name, self.node)
+            }
             None => format!("{} of {} ({})", self.order, self.name, self.node),
         }
     }

@@ -53,7 +53,7 @@ pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
         gossip.with(|gossip| gossip.set_place(place.weight, place.zone))?;
     } else {
         let help = "set `zone` and `weight`, or run `dynamokv set-place`";
-        tracing::warn!(%dead, help, "place of replaced member unknown");
+        tracing::warn!(%dead, help, "zone of replaced member unknown");
     }
 
     gossip.with(|gossip| gossip.set_kv(KEY_REPLACES, dead.to_string()))?;
