@@ -54,7 +54,7 @@ export class Entry implements Written {
   get value(): Value | undefined {
     const count = this.values.length;
     if (count <= 1) return this.values[0];
-    const remedy = "merge `values`, or use a resolver or a keyspace with `--last-writer`";
+    const remedy = "merge `values`, or use a resolver or a last-writer-wins keyspace";
     throw new SiblingsError(`the key has ${count} values: ${remedy}`);
   }
 }

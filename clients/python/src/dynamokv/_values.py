@@ -102,7 +102,7 @@ class Entry:
         """The only value, or None. Raises `SiblingsError` if there are several."""
         if len(self.values) > 1:
             count = len(self.values)
-            remedy = "merge `values`, or use a resolver or a keyspace with `--last-writer`"
+            remedy = "merge `values`, or use a resolver or a last-writer-wins keyspace"
             raise SiblingsError(f"the key has {count} values: {remedy}")
         return self.values[0] if self.values else None
 

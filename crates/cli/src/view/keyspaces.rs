@@ -198,7 +198,7 @@ impl View for Keyspaces {
             "R",
             "W",
             "STAND-INS",
-            "VALUES",
+            "KIND",
             "MAX VALUE",
         ];
         if self.has_sizes {
@@ -225,12 +225,12 @@ impl View for Keyspaces {
             } else {
                 "yes"
             };
-            let values = if keyspace.linearizable {
+            let kind = if keyspace.linearizable {
                 "linearizable"
             } else if keyspace.last_writer {
-                "last"
+                "last-writer"
             } else {
-                "all"
+                "siblings"
             };
 
             let mut row = vec![
@@ -242,7 +242,7 @@ impl View for Keyspaces {
                 quorum(keyspace.read_quorum, keyspace.read_quorum_name),
                 quorum(keyspace.write_quorum, keyspace.write_quorum_name),
                 ink.cell(Tone::Plain, stand_ins),
-                ink.cell(Tone::Plain, values),
+                ink.cell(Tone::Plain, kind),
                 set(keyspace.value_bytes_max.map(bytes)),
             ];
             if self.has_sizes {

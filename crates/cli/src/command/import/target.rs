@@ -51,7 +51,7 @@ impl Target {
             let message = format!("keyspace {keyspace:?} was not created");
             return Err(Error::Usage(message).with_hint(format!(
                 "run `dynamokv keyspace create {keyspace}` for counters, sets and maps; add \
-                 `--kind linearizable` for all types of Redis, or `--last-writer` for a cache"
+                 `--kind linearizable` for all types of Redis, or `--kind last-writer` for a cache"
             )));
         }
         check_reads_notes(nodes).await?;

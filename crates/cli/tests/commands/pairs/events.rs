@@ -45,7 +45,7 @@ axis! {
         /// whole. Other data stays.
         SetCrdtTtl = "Set `--crdt-ttl`" in "keyspaces.md#settings",
         /// The keyspace gets `--last-writer`, and loses it again. The data stays readable.
-        SetLastWriter = "Set `--last-writer`" in "keyspaces.md#settings",
+        SetLastWriter = "Set `--kind last-writer`" in "keyspaces.md#settings",
         /// The keyspace gets `local` and `each-zone`. The data can still be read, written and deleted.
         SetQuorumNames = "Quorums by name" in "keyspaces.md#quorums-by-name",
         /// The keyspace gets `--non-exclusive-nx`. The data can still be read and written.

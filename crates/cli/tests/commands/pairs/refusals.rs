@@ -129,8 +129,8 @@ const NO_CRDTS: Refusal = Refusal {
     reason: "This kind of keyspace has no counters, sets or maps. Use `--ttl`.",
 };
 const LAST_WRITER_STRANDS: Refusal = Refusal {
-    words: &["with --last-writer"],
-    reason: "`--last-writer` would hide this data, so the command asks first.",
+    words: &["with --kind last-writer"],
+    reason: "`--kind last-writer` would hide this data, so the command asks first.",
 };
 const ALWAYS_MAJORITY: Refusal = Refusal {
     words: &["always needs a majority"],

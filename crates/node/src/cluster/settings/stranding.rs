@@ -78,12 +78,12 @@ impl Obstacle {
                  `items=on`"
             }
             Self::LastWriter => {
-                "has counters, sets or maps, which cannot be read or written with --last-writer; \
-                 use a separate keyspace for last-writer values"
+                "has counters, sets or maps, which cannot be read or written with \
+                 --kind last-writer; use a separate keyspace for last-writer values"
             }
             Self::OneValue => {
-                "has keys with siblings; with --last-writer, reads return only the latest, and the \
-                 next write deletes the others; merge them first"
+                "has keys with siblings; with --kind last-writer, reads return only the latest, \
+                 and the next write deletes the others; merge them first"
             }
             Self::Ttl => {
                 "has counters or maps with numbers, and --ttl refuses every addition to them; use \
