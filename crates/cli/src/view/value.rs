@@ -7,7 +7,7 @@ use dynamokv::api::NodeNames;
 use dynamokv_client::{Context, DataType, Value, Versions, Written};
 use serde::Serialize;
 
-use super::{counted, span};
+use super::{counted, span, utc};
 use crate::args::Key;
 use crate::content::{Content, to_base64};
 use crate::output::{Destination, Ink, Tone, View};
@@ -43,6 +43,16 @@ pub(super) struct Shown {
     clock: String,
     /// When the value expires; `None` if it does not.
     expires_ms: Option<u64>,
+}
+
+impl Shown {
+    /// Says when the value was written, and through which node.
+    fn origin(&self, names: &NodeNames) -> String {
+        // The clock of a value begins with the id of its coordinator.
+        let node = self.clock.split('.').next().unwrap_or_default();
+        let node = names.in_text(node);
+        format!("(written {}, coordinated by {node})", utc(self.time_ms))
+    }
 }
 
 impl From<Value> for Shown {
@@ -130,19 +140,9 @@ impl View for Read {
         let line = format!("{many}, written concurrently; the next put replaces all of them");
         let mut text = ink.paint(Tone::Warn, &line) + "\n";
         for (number, shown) in (1..).zip(&self.values) {
-            let _ = writeln!(
-                text,
-                "{number}  {}  {}",
-                shown.value.on_one_line(),
-                ink.paint(
-                    Tone::Dim,
-                    &format!(
-                        "({}, at {} ms)",
-                        self.names.in_text(&shown.clock),
-                        shown.time_ms
-                    )
-                )
-            );
+            let value = shown.value.on_one_line();
+            let origin = ink.paint(Tone::Dim, &shown.origin(&self.names));
+            let _ = writeln!(text, "{number}  {value}  {origin}");
         }
         if self.more {
             let line = format!("more values: use --after {}", self.context);
