@@ -6,10 +6,17 @@ import { h, reload, valueOf } from "./dom.js";
 import { count, span, time } from "./format.js";
 import { Window, badge, card, commands, empty, memberField, note, table, when } from "./parts.js";
 
+/** As `dynamokv workers` shows them. */
+const TITLES = new Map([
+  ["hash trees", "Merkle trees"],
+  ["register catch-up", "linearizable catch-up"],
+  ["register sweep", "linearizable repair"],
+]);
+
 /** @param {Worker} worker */
 function workerRow({ name, state, done, total, unit, errors, last_error, last_error_ms_ago }) {
   return [
-    name,
+    TITLES.get(name) ?? name,
     badge(state === "backoff" || state === "suspended" ? "warn" : "plain", state),
     unit && (total === null ? `${count(done)} ${unit}` : `${count(done)} of ${count(total)} ${unit}`),
     count(errors),

@@ -250,3 +250,13 @@ pub fn root_cause(error: &dyn std::error::Error) -> String {
     }
     innermost.to_string()
 }
+
+/// Returns what operators are shown for the name of a worker. Programs read the name itself.
+pub fn worker_title(name: &str) -> &str {
+    match name {
+        "hash trees" => "Merkle trees",
+        "register catch-up" => "linearizable catch-up",
+        "register sweep" => "linearizable repair",
+        other => other,
+    }
+}

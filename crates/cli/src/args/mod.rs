@@ -172,7 +172,7 @@ pub(crate) enum Command {
     Top(TopArgs),
     /// Lists recent starts, failures, problems and admin commands
     ///
-    /// Each node keeps its last 1,000 events. Admin commands have the kind `order`.
+    /// Each node keeps its last 1,000 events. In JSON, admin commands have the kind `order`.
     Events(EventsArgs),
     /// Opens the web console of a cluster in your browser
     Console(ConsoleArgs),

@@ -160,9 +160,13 @@ impl View for ShownEvents {
             let by = event.by.as_ref().map(|by| format!(", by {by}"));
             let what = event.text.replace(char::is_control, " ") + &by.unwrap_or_default();
             let tone = Tone::warn_if(["down", "problem"].contains(&event.kind.as_str()));
+            let kind = match event.kind.as_str() {
+                "order" => "admin",
+                kind => kind,
+            };
             table.add_row([
                 ink.cell(Tone::Plain, utc(event.time_ms)),
-                ink.cell(tone, &event.kind),
+                ink.cell(tone, kind),
                 ink.cell(Tone::Plain, what),
                 ink.cell(Tone::Dim, event.seen_by.join(",")),
             ]);

@@ -1,5 +1,6 @@
 //! `dynamokv workers`
 
+use dynamokv_rpc::operator::worker_title;
 use dynamokv_rpc::pb::{Member, WorkerStatus};
 use serde::Serialize;
 
@@ -64,6 +65,7 @@ impl View for Workers {
         let mut errors = String::new();
         for Node { name, workers, .. } in &self.nodes {
             for worker in workers {
+                let title = worker_title(&worker.name);
                 let progress = match worker.total {
                     _ if worker.unit.is_empty() => "-".to_owned(),
                     Some(total) => format!("{}/{total} {}", worker.done, worker.unit),
@@ -71,17 +73,16 @@ impl View for Workers {
                 };
                 table.add_row([
                     ink.cell(Tone::Plain, name),
-                    ink.cell(Tone::Plain, &worker.name),
+                    ink.cell(Tone::Plain, title),
                     ink.cell(Tone::warn_if(worker.state == "backoff"), &worker.state),
                     ink.cell(Tone::Plain, worker.rounds),
                     ink.cell(Tone::Plain, progress),
                     ink.cell(Tone::warn_if(worker.errors > 0), worker.errors),
                 ]);
                 if let (Some(error), Some(ms)) = (&worker.last_error, worker.last_error_ms_ago) {
-                    let worker = &worker.name;
                     let ago = span(ms);
                     let error = escape::line(error);
-                    errors += &format!("last error of {worker} on {name}, {ago} ago: {error}\n");
+                    errors += &format!("last error of {title} on {name}, {ago} ago: {error}\n");
                 }
             }
         }

@@ -12,6 +12,7 @@ use std::fmt;
 use std::time::Duration;
 
 use dynamokv_api::NodeNames;
+use dynamokv_rpc::operator::worker_title;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -469,10 +470,15 @@ impl Problems {
 
     fn show(&self, key: &(Kind, String), known: &Known) -> Problem {
         let (kind, subject) = key;
+        let label = match kind {
+            Kind::Worker => worker_title(subject).to_owned(),
+            _ => self.named(subject),
+        };
+
         Problem {
             kind: *kind,
             subject: subject.clone(),
-            label: self.named(subject),
+            label,
             reason: self.named(&redaction::redact(&known.reason)),
             lasts: known.since.elapsed(),
         }
@@ -507,6 +513,16 @@ mod tests {
         problems.set(Kind::Hints, "n2", "");
         problems.clear(Kind::Writes, "");
         assert!(reported(&problems).is_empty(), "it began anew");
+    }
+
+    #[test]
+    fn a_worker_has_its_title_in_the_text_and_its_name_in_the_subject() {
+        let problems = Problems::new(Duration::ZERO);
+        problems.set(Kind::Worker, "register sweep", "no room");
+
+        let expected = "a background worker fails repeatedly (linearizable repair: no room)";
+        assert_eq!(reported(&problems), [expected]);
+        assert_eq!(problems.all()[0].subject, "register sweep");
     }
 
     #[test]
