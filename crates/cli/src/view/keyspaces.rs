@@ -8,10 +8,8 @@ use dynamokv::gossip::{KEY_USAGE, KeyspaceSettings, UsageReport};
 use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
 
-use super::{bytes, counted, names_of, span};
+use super::{bytes, counted, exact_span, names_of};
 use crate::output::{Ink, Tone, View, lines};
-
-const DAY_S: u64 = 86_400;
 
 /// Keyspaces, ascending by name.
 #[derive(Debug, Serialize)]
@@ -172,13 +170,9 @@ impl Keyspace {
                 )
             }),
             self.ttl_max_s
-                .map(|ttl_s| format!("values expire within {}", span(ttl_s * 1_000))),
+                .map(|ttl_s| format!("values expire within {}", exact_span(ttl_s))),
             self.crdt_ttl_s.map(|ttl_s| {
-                // Weeks would round the usual 30 days down.
-                let ttl = match ttl_s % DAY_S {
-                    0 => counted(ttl_s / DAY_S, "day", "days"),
-                    _ => span(ttl_s * 1_000),
-                };
+                let ttl = exact_span(ttl_s);
                 format!("counters, sets and maps expire {ttl} after their last write")
             }),
             self.non_atomic
@@ -236,7 +230,7 @@ impl View for Keyspaces {
             let mut row = vec![
                 ink.cell(Tone::Plain, &keyspace.name),
                 match keyspace.ttl_s.or(keyspace.ttl_max_s) {
-                    Some(ttl_s) => ink.cell(Tone::Plain, span(ttl_s * 1_000)),
+                    Some(ttl_s) => ink.cell(Tone::Plain, exact_span(ttl_s)),
                     None => ink.cell(Tone::Dim, "never"),
                 },
                 quorum(keyspace.read_quorum, keyspace.read_quorum_name),

@@ -154,11 +154,33 @@ fn bytes(count: u64) -> String {
     BinaryBytes(count).to_string()
 }
 
+const DAY_S: u64 = 86_400;
+
+/// Shows a measured time, rounded.
 pub(crate) fn span(ms: u64) -> String {
+    const DAY_MS: u64 = DAY_S * 1_000;
     if ms < 1_000 {
         return format!("{ms} ms");
     }
+
+    // Weeks and years would hide several days, and no flag takes them.
+    if ms >= 2 * DAY_MS {
+        return format!("{} days", ms.saturating_add(DAY_MS / 2) / DAY_MS);
+    }
     HumanDuration(Duration::from_millis(ms)).to_string()
+}
+
+/// Shows the time of a setting, in the greatest unit that needs no rounding.
+fn exact_span(seconds: u64) -> String {
+    if seconds.is_multiple_of(DAY_S) {
+        counted(seconds / DAY_S, "day", "days")
+    } else if seconds.is_multiple_of(3_600) {
+        counted(seconds / 3_600, "hour", "hours")
+    } else if seconds.is_multiple_of(60) {
+        counted(seconds / 60, "minute", "minutes")
+    } else {
+        counted(seconds, "second", "seconds")
+    }
 }
 
 /// Shows milliseconds since the Unix epoch.

@@ -668,3 +668,18 @@ fn colours_do_not_change_the_text() {
     }
     assert_eq!(Ink::NONE.paint(Tone::Bad, "x"), "x");
 }
+
+#[test]
+fn a_setting_is_not_rounded_and_no_time_is_shown_in_weeks() {
+    for (seconds, expected) in [
+        (30 * 86_400, "30 days"),
+        (86_400, "1 day"),
+        (36 * 3_600, "36 hours"),
+        (90 * 60, "90 minutes"),
+        (90, "90 seconds"),
+    ] {
+        assert_eq!(super::exact_span(seconds), expected);
+    }
+
+    assert_eq!(super::span(30 * 86_400_000 - 50), "30 days");
+}
