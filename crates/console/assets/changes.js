@@ -125,7 +125,7 @@ export function changes() {
           change && note(`change ${count(change.number)}`),
           change ? progress(cluster, change, windows.nodes) : !requests && empty("The members are not changing."),
           windows.pending.show(pending, (some) => some.map(wish)),
-          replicas_asked && h("p", {}, `${count(replicas_asked)} replicas of each key are requested.`),
+          replicas_asked && h("p", {}, `${counted(replicas_asked, "replica")} of each key ${replicas_asked === 1 ? "is" : "are"} requested.`),
           canceller.view(requests),
           change && pending.length === 0 && h("div", { "data-key": "moves" }, when(loaded.open, (preview) => moves(cluster, { ...preview, warnings: [] }, windows.open))),
         ),

@@ -100,9 +100,10 @@ impl Findings<'_> {
         } else {
             let members = self.members;
             let replicas = self.replicas;
+            let noun = if replicas == 1 { "replica" } else { "replicas" };
             (
                 "good",
-                format!("All {members} nodes are up, and each key has {replicas} replicas."),
+                format!("All {members} nodes are up, and each key has {replicas} {noun}."),
                 None,
             )
         };
@@ -204,6 +205,17 @@ mod tests {
             assert_eq!((health.level, health.sentence.as_str()), (level, sentence));
             assert_eq!(health.help.is_some(), level != "good");
         }
+    }
+
+    #[test]
+    fn one_replica_is_singular() {
+        let findings = Findings {
+            members: 2,
+            replicas: 1,
+            ..Findings::default()
+        };
+        let expected = "All 2 nodes are up, and each key has 1 replica.";
+        assert_eq!(findings.health().sentence, expected);
     }
 
     #[test]

@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use crate::{Answer, Refusal};
 
+/// Returns `1 copy is` or `2 copies are`, for example.
+pub(crate) fn counted(count: usize, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
 pub(crate) fn list(answers: &[Answer]) -> String {
     if answers.is_empty() {
         return "no node was asked".to_owned();
@@ -38,7 +43,9 @@ pub enum QuorumError {
         limit: Duration,
     },
     /// Too few nodes are reachable. **Not applied**; retry later.
-    #[error("not applied: {needed} copies are needed, but only {reachable} nodes can take one ({}); retry later", list(.answers))]
+    #[error("not applied: {} needed, but only {} can take one ({}); retry later",
+        counted(*needed, "copy is", "copies are"), counted(*reachable, "node", "nodes"),
+        list(.answers))]
     Unavailable {
         /// W.
         needed: usize,
@@ -49,8 +56,9 @@ pub enum QuorumError {
     },
     /// Fewer than W copies are known. **Unknown**: some replicas may have the write, and then all
     /// will get it. A value that merges can be written again.
-    #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); \
-        retry it if merging it twice is harmless", list(.answers))]
+    #[error("unknown: some replicas may have the write, but {} needed ({}); \
+        retry it if merging it twice is harmless",
+        counted(*needed, "copy is", "copies are"), list(.answers))]
     Unknown {
         /// W.
         needed: usize,
@@ -58,7 +66,8 @@ pub enum QuorumError {
         answers: Vec<Answer>,
     },
     /// Fewer than R replicas answered. Retry, or use a smaller r.
-    #[error("not readable: {needed} answers are needed ({}); retry when more replicas of the key can be reached", list(.answers))]
+    #[error("not readable: {} needed ({}); retry when more replicas of the key can be reached",
+        counted(*needed, "answer is", "answers are"), list(.answers))]
     Unreadable {
         /// R.
         needed: usize,
@@ -132,5 +141,26 @@ impl QuorumError {
             Self::Unknown { .. } => ErrorKind::Unknown,
             Self::Overloaded { .. } => ErrorKind::Overloaded,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_of_one_is_singular() {
+        let message = |needed, reachable| {
+            let answers = Vec::new();
+            QuorumError::Unavailable {
+                needed,
+                reachable,
+                answers,
+            }
+            .to_string()
+        };
+
+        assert!(message(1, 0).contains("1 copy is needed, but only 0 nodes can"));
+        assert!(message(2, 1).contains("2 copies are needed, but only 1 node can"));
     }
 }

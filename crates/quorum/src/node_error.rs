@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
-use crate::error::list;
+use crate::error::{counted, list};
 use crate::present_version::PRESENT;
 use crate::{Answer, ErrorKind, QuorumError, Refusal};
 
@@ -79,7 +79,8 @@ pub enum Error {
     },
     /// See [`QuorumError::Unknown`]. Retry with the same idempotency key. Without one, the retry is
     /// a second write, and may become a sibling of the first.
-    #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); repeat it, with its idempotency key if it has one", list(.answers))]
+    #[error("unknown: some replicas may have the write, but {} needed ({}); repeat it, with its idempotency key if it has one",
+        counted(*needed, "copy is", "copies are"), list(.answers))]
     Unknown {
         /// W.
         needed: usize,

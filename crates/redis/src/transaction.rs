@@ -347,6 +347,7 @@ impl Client<'_> {
             };
             let reply = reply.map_err(|fault| match done {
                 0 => fault,
+                1 => fault.after("the first command has run"),
                 _ => fault.after(&format!("the first {done} commands have run")),
             })?;
             heavy::append(&mut out, &reply).await;

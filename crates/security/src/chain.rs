@@ -116,7 +116,8 @@ impl Chain {
         Some(match left(link).as_secs() / 3_600 {
             0 if left(link).is_zero() => format!("{name} has expired"),
             0 => format!("{name} expires within the hour"),
-            hours @ 1..48 => format!("{name} expires in {hours} hours"),
+            1 => format!("{name} expires in 1 hour"),
+            hours @ 2..48 => format!("{name} expires in {hours} hours"),
             hours => format!("{name} expires in {} days", hours / 24),
         })
     }

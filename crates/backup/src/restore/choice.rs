@@ -113,13 +113,18 @@ pub(super) fn choose(
         } else if let Some(advice) =
             earlier.with_keys_of(keyspace, |other| has_shrunk(keyspace, other, &manifest))
         {
-            cluster.tell(&format!("warning: this backup has only {keys} keys of {keyspace:?}, and may be from after the loss; {advice}"));
+            let noun = if keys == 1 { "key" } else { "keys" };
+            cluster.tell(&format!("warning: this backup has only {keys} {noun} of {keyspace:?}, and may be from after the loss; {advice}"));
         }
     }
 
     if let lost @ 1.. = manifest.lost() {
-        let mut reason =
-            format!("backup {name} lacks {lost} keys that were damaged in the cluster");
+        let noun = if lost == 1 {
+            "key that was"
+        } else {
+            "keys that were"
+        };
+        let mut reason = format!("backup {name} lacks {lost} {noun} damaged in the cluster");
         if let Some(whole) = earlier.whole_in_series_of(&manifest) {
             reason += &format!("; the earlier backup {whole} lacks none");
         }

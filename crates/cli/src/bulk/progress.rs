@@ -44,7 +44,10 @@ impl Progress {
         let line = || {
             let percent = share.map(|share| format!("{:.0} %", share * 100.0));
             let records = Some(self.records.get()).filter(|records| *records > 0);
-            let records = records.map(|records| format!("{} records", HumanCount(records)));
+            let records = records.map(|records| match records {
+                1 => "1 record".to_owned(),
+                _ => format!("{} records", HumanCount(records)),
+            });
             let parts: Vec<String> = percent.into_iter().chain(records).collect();
             format!("{}: {}", self.doing, parts.join(", "))
         };

@@ -20,7 +20,7 @@ use super::{client, order, printed};
 use crate::args::{BENCH_KEYSPACE, BenchArgs, Mode};
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
-use crate::view::Load;
+use crate::view::{Load, counted};
 
 pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
     let plans = args.plans()?;
@@ -42,7 +42,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
 
     if !args.no_fill {
         let fill = session.fill(args.value, args.fill_in_flight(), args.seed);
-        let name = format!("writing {} records", args.records);
+        let name = format!("writing {}", counted(args.records, "record", "records"));
         let filled = with_progress(screen, &name, args.records, session.progress(), fill).await;
         filled.map_err(|error| Error::NotDone(error.to_string()))?;
     }

@@ -23,7 +23,7 @@ use crate::bulk::{Nodes, Pace, Pages, Progress, check_empty_keyspace};
 use crate::element;
 use crate::error::{Error, Result};
 use crate::output::{Destination, Screen, note};
-use crate::view::Exported;
+use crate::view::{Exported, counted};
 
 pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
     let path = args.to.as_deref().filter(|path| *path != Path::new("-"));
@@ -133,7 +133,8 @@ impl Lacking {
             );
         }
         if damaged_keys > 0 {
-            let message = format!("{damaged_keys} keys are damaged, and missing in the export");
+            let keys = counted(damaged_keys as u64, "key is", "keys are");
+            let message = format!("{keys} damaged, and missing in the export");
             return Err(Error::Failed(message).with_hint(
                 "write or delete the keys that the warnings name, or restore them from a backup",
             ));

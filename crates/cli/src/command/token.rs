@@ -11,6 +11,7 @@ use crate::args::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect};
 use crate::output::{Ink, Screen, Tone, View, lines, note};
+use crate::view::counted;
 
 pub(super) async fn token(command: &TokenCommand, screen: &Screen) -> Result<()> {
     match command {
@@ -243,6 +244,6 @@ pub(super) fn days(seconds: u64) -> String {
     match seconds {
         172_800.. => format!("{} days", seconds / 86_400),
         7_200.. => format!("{} hours", seconds / 3_600),
-        _ => format!("{} minutes", seconds.div_ceil(60)),
+        _ => counted(seconds.div_ceil(60), "minute", "minutes"),
     }
 }

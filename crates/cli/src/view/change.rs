@@ -153,7 +153,7 @@ impl Ordered {
     /// Returns what was ordered, as text.
     pub(crate) fn subject(&self) -> String {
         match self.replicas {
-            Some(replicas) => format!("{replicas} replicas of each key"),
+            Some(replicas) => counted(replicas.into(), "replica", "replicas") + " of each key",
             None if self.order == Self::SET_PLACE => {
                 format!("new weight or zone of {} ({})", self.name, self.node)
             }

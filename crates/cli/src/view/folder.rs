@@ -230,7 +230,8 @@ impl View for Verified {
         }
         let unlisted = self.damaged_records - self.damaged.len() as u64;
         if unlisted > 0 {
-            let _ = writeln!(text, "  and {unlisted} more records");
+            let more = counted(unlisted, "more record", "more records");
+            let _ = writeln!(text, "  and {more}");
         }
 
         for name in &self.damaged_entries {
@@ -248,7 +249,8 @@ impl View for Verified {
         }
         let listed = self.lost.iter().filter(|lost| lost.key.is_some()).count();
         if self.lost_entries > listed {
-            let _ = writeln!(text, "  and {} more are lost", self.lost_entries - listed);
+            let more = counted((self.lost_entries - listed) as u64, "more is", "more are");
+            let _ = writeln!(text, "  and {more} lost");
         }
 
         if self.keys_unknown {

@@ -7,7 +7,7 @@ use dynamokv_rpc::pb::{Member, OpenChange, RingResponse, SurvivalResponse};
 use serde::Serialize;
 
 use super::survival::Survival;
-use super::{by_name, name_of, names_of, percent};
+use super::{by_name, counted, name_of, names_of, percent};
 use crate::output::{Ink, Tone, View, lines};
 
 /// The shares of the nodes, their balance, and the open change.
@@ -165,9 +165,12 @@ impl From<OpenChange> for Open {
 impl View for Ring {
     fn human(&self, ink: Ink) -> String {
         let mut text = format!(
-            "{} partitions with {} replicas each; change {}, fingerprint {}; balance {:.3} (1 is \
-             perfect)\n\n",
-            self.partitions, self.replicas, self.change, self.fingerprint, self.balance
+            "{} with {} each; change {}, fingerprint {}; balance {:.3} (1 is perfect)\n\n",
+            counted(self.partitions.into(), "partition", "partitions"),
+            counted(self.replicas.into(), "replica", "replicas"),
+            self.change,
+            self.fingerprint,
+            self.balance
         );
 
         let mut table = ink.table(&[

@@ -86,7 +86,7 @@ pub enum Error {
     },
     /// Some owners did not accept objects, since their rings differ for a moment. It is retried.
     #[error(
-        "partition {partition}: {refused} objects were not accepted by every replica; will retry"
+        "partition {partition}: not every replica has accepted {refused} of the objects; will retry"
     )]
     HandoverRefused {
         /// The partition.

@@ -6,6 +6,7 @@ pub(crate) mod config; // settings of a node
 pub(crate) mod metrics; // names of the metrics, and counters of requests
 pub(crate) mod problems; // what does not work, and items that are retried
 pub(crate) mod seed; // the seed of all randomness
+pub(crate) mod words; // numbers with their nouns, for messages
 
 pub(crate) mod clock; // the time of day, corrected by the other members
 mod disk; // the free space for the data directory

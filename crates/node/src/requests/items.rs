@@ -28,6 +28,7 @@ use crate::base::merged_page::MergedPage;
 use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::local::problems::redaction::KeyName;
+use crate::local::words::counted;
 use crate::repair::{anti_entropy, expiry};
 use crate::requests::data_path::DataPath;
 
@@ -289,7 +290,9 @@ pub(crate) fn scan(
     }
     let lost = lost_items(core, scan);
     if !lost::has_only_copies(view) || (lost.len() as u64) < damaged {
-        let message = format!("{damaged} items of {} are damaged here", KeyName(key));
+        let items = counted(damaged, "item", "items");
+        let verb = if damaged == 1 { "is" } else { "are" };
+        let message = format!("{items} of {} {verb} damaged here", KeyName(key));
         return Err(ReplicaError::Failed(message));
     }
     // Listed without a state, so that the coordinator reads each, and learns that it is lost.

@@ -317,7 +317,7 @@ async fn a_command_on_several_keys_says_how_far_it_has_come() {
     redis
         .check("MGET a b; RENAME a b", "-NOTAPPLIED…; -NOTAPPLIED…")
         .await;
-    let queued = "+OK; +QUEUED; +QUEUED; +QUEUED; -PARTIAL the first 1 commands…; $-1";
+    let queued = "+OK; +QUEUED; +QUEUED; +QUEUED; -PARTIAL the first command has run…; $-1";
     redis
         .check("MULTI; INCR a; INCR b; INCR c; EXEC; GET c", queued)
         .await;

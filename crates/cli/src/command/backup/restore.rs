@@ -9,7 +9,7 @@ use crate::bulk::{Nodes, Pace, Pages};
 use crate::command::printed;
 use crate::error::{Error, Result};
 use crate::output::{Format, Screen, ask, note};
-use crate::view::{Abandoned, Restoration};
+use crate::view::{Abandoned, Restoration, counted};
 
 pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result<()> {
     let (repository, backup) = open_chosen(&args.chosen).await?;
@@ -139,8 +139,11 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
         .with_hint("do not retry; write what the gaps lack again from another source"),
         0 => Error::Failed("the records listed as lost could not be restored".to_owned())
             .with_hint("an earlier backup may have them: restore it with --backup NAME --keyspaces OLD=NEW, and copy them"),
-        count => Error::Refused(format!("the cluster has refused {count} records"))
-            .with_hint("remove the cause that the warnings name, and retry the command"),
+        count => {
+            let records = counted(count, "record", "records");
+            Error::Refused(format!("the cluster has refused {records}"))
+                .with_hint("remove the cause that the warnings name, and retry the command")
+        }
     })
 }
 

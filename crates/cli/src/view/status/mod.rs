@@ -8,7 +8,7 @@ use dynamokv_console::diagnosis::{Answer, Diagnosis, Report};
 use dynamokv_rpc::pb::{self, Member, NodeStatus, StatusResponse};
 use serde::Serialize;
 
-use super::{Unreachable, by_name, span, split_answers, status_name, status_tone};
+use super::{Unreachable, by_name, counted, span, split_answers, status_name, status_tone};
 use crate::output::{Ink, Tone, View, lines};
 
 const PARTITIONED: &str = "both nodes are running, so the network is partitioned: repair the link, and do not remove \
@@ -215,7 +215,11 @@ impl Status {
                     Tone::Good
                 },
             ),
-            ("hints", format!("{} objects", self.hints), Tone::Plain),
+            (
+                "hints",
+                counted(self.hints, "object", "objects"),
+                Tone::Plain,
+            ),
         ];
 
         let mut table = ink.grid();

@@ -2,6 +2,8 @@
 
 use dynamokv_rpc::AdminError;
 
+use crate::local::words::counted;
+
 /// Why a command failed.
 #[derive(Debug)]
 pub(crate) enum CommandError {
@@ -20,10 +22,8 @@ impl CommandError {
             return self;
         }
         let error = AdminError::from(self);
-        AdminError::Unknown(format!(
-            "{name}: {error}; {done} other changes are confirmed"
-        ))
-        .into()
+        let done = counted(done, "other change is", "other changes are");
+        AdminError::Unknown(format!("{name}: {error}; {done} confirmed")).into()
     }
 }
 

@@ -53,6 +53,7 @@ use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::settings::Metadata;
+use crate::local::words::counted;
 use crate::repair::agenda::Agenda;
 use crate::repair::recipients::accepted_by_all;
 
@@ -398,7 +399,8 @@ impl Collector<'_> {
                 Ok(flags) => {
                     let refused = flags.iter().filter(|agrees| !**agrees).count();
                     if refused > 0 {
-                        let reason = format!("it has another state of {refused} keys");
+                        let keys = counted(refused, "key", "keys");
+                        let reason = format!("it has another state of {keys}");
                         self.delays.insert(from, reason);
                     }
                     agreed.push((indices, flags));

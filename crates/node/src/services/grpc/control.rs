@@ -10,6 +10,7 @@ use dynamokv_rpc::{AdminError, pb};
 use super::admin_fields::node_id;
 use super::admin_settings::wait;
 use super::{preview, stranded, survival};
+use crate::local::words::counted;
 use crate::membership::cancel::{self, Request, Scope};
 use crate::requests::data_path::DataPath;
 
@@ -77,7 +78,8 @@ fn describe(core: &DataPath, request: &Request) -> pb::WithdrawnRequest {
             described.what = core.cluster.with_names(&what);
         }
         Request::Replicas(count) => {
-            described.what = format!("the request for {count} replicas of each key");
+            let replicas = counted(count, "replica", "replicas");
+            described.what = format!("the request for {replicas} of each key");
         }
     }
     described

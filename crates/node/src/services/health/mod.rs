@@ -43,6 +43,7 @@ use crate::cluster::settings::{Metadata, majority_loss};
 use crate::local::memory::MemoryLimit;
 use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::local::problems::{Effect, Kind, Problem};
+use crate::local::words::counted;
 use crate::membership::bootstrap::Bootstrap;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::{Registers, catch_up};
@@ -211,8 +212,10 @@ fn membership(health: &HealthChecks, view: &View) {
 
     let members = view.current.members().len();
     let wanted = view.current.replicas_wanted();
-    let few = (member && members < wanted)
-        .then(|| format!("{members} members cannot keep {wanted} copies of each key"));
+    let few = (member && members < wanted).then(|| {
+        let members = counted(members, "member", "members");
+        format!("{members} cannot keep {wanted} copies of each key")
+    });
     problems.replace(Kind::Copies, own(few));
     let single = member && wanted == 1 && members > 1;
     problems.replace(Kind::SingleCopy, own(single.then_some("")));
@@ -269,10 +272,10 @@ fn refill(health: &HealthChecks, view: &View, left: &BTreeSet<PartitionId>) -> S
         .filter(|id| *id != view.me && !view.live.contains(id))
         .collect();
 
-    let count = left.len();
+    let count = counted(left.len(), "is", "are");
     match health.cluster.names(down).as_str() {
-        "" => format!("{count} are left"),
-        names => format!("{count} are left; replicas that are down: {names}"),
+        "" => format!("{count} left"),
+        names => format!("{count} left; replicas that are down: {names}"),
     }
 }
 
@@ -304,10 +307,8 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
     ];
     let quorums = quorums.into_iter().filter(|(_, given)| *given > replicas);
     let quorums = quorums.map(|(key, given)| {
-        (
-            key,
-            format!("is {given}, but the cluster has {replicas} replicas"),
-        )
+        let replicas = counted(replicas, "replica", "replicas");
+        (key, format!("is {given}, but the cluster has {replicas}"))
     });
     fixed.chain(quorums).collect()
 }
@@ -386,7 +387,7 @@ fn counts(health: &HealthChecks, view: &View) {
     };
 
     let damaged = counters.damaged_records;
-    let damage = has_grown(Kind::Damage, damaged).then(|| format!("{damaged} times"));
+    let damage = has_grown(Kind::Damage, damaged).then(|| counted(damaged, "time", "times"));
     // Lost keys have their own kind, which ends with the remedy.
     let is_told = health.has_lost_keys.load(Ordering::Relaxed) && lost::has_only_copies(view);
     let damage = damage.filter(|_| !is_told);
@@ -397,7 +398,8 @@ fn counts(health: &HealthChecks, view: &View) {
     let refused = counters.siblings_refused;
     let beyond = if most >= soft { most } else { 0 };
     let siblings = has_grown(Kind::Siblings, beyond + refused).then(|| {
-        format!("a key has had {most}, `siblings-soft` is {soft}; {refused} writes were refused")
+        let refused = counted(refused, "write was", "writes were");
+        format!("a key has had {most}, `siblings-soft` is {soft}; {refused} refused")
     });
     health.problems.replace(Kind::Siblings, own(siblings));
 }
@@ -437,7 +439,7 @@ fn others(health: &HealthChecks, view: &View) {
     let hints = &health.hints;
     let ranges = hints.targets().into_iter().filter_map(|target| {
         let ranges = hints.slices(target);
-        (ranges > 0).then(|| (target, format!("{ranges} ranges")))
+        (ranges > 0).then(|| (target, counted(ranges, "range", "ranges")))
     });
     problems.replace(Kind::HintRanges, ranges);
 }

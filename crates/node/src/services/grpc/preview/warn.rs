@@ -10,17 +10,19 @@ use dynamokv_rpc::pb;
 use super::Density;
 use crate::base::keyspaces::Table;
 use crate::local::config::Quorums;
+use crate::local::words::counted;
 
 /// Warns if there would be fewer members than W or N.
 pub(super) fn too_few(target: &RingMembers, write_quorum: usize) -> Option<String> {
     let members = target.members.len();
     let wanted = target.replicas;
+    let subject = counted(members, "member", "members");
     if members < write_quorum {
         return Some(format!(
-            "{members} members cannot accept a write: W is {write_quorum}"
+            "{subject} cannot accept a write: W is {write_quorum}"
         ));
     }
-    (members < wanted).then(|| format!("{members} members cannot keep {wanted} copies of each key"))
+    (members < wanted).then(|| format!("{subject} cannot keep {wanted} copies of each key"))
 }
 
 /// Warns of the members that stay, and are down.
@@ -56,14 +58,16 @@ pub(super) fn other_copies(target: &RingMembers, quorums: Quorums) -> Vec<String
 
     let mut warnings = Vec::new();
     if read + write <= copies && !are_local {
+        let copies = counted(copies, "copy", "copies");
         warnings.push(format!(
-            "R is {read} and W is {write}: with {copies} copies, reads may miss acknowledged writes; \
+            "R is {read} and W is {write}: with {copies}, reads may miss acknowledged writes; \
              remove `read-quorum` and `write-quorum` from the settings of all nodes"
         ));
     }
     if members == write {
+        let members = counted(members, "member", "members");
         warnings.push(format!(
-            "W is {write}, and there are {members} members: nothing can be written while one is down"
+            "W is {write}, and the cluster has {members}: nothing can be written while one is down"
         ));
     }
     warnings
@@ -124,9 +128,9 @@ pub(super) fn data_loss(
 
     let partitions = ring.partitions();
     let amount = |count| {
-        let keys = density.keys(count, partitions);
+        let keys = counted(density.keys(count, partitions), "key", "keys");
         let mib = density.bytes(count, partitions) as f64 / f64::from(1 << 20);
-        format!("{count} of {partitions} partitions (about {keys} keys, {mib:.1} MiB)")
+        format!("{count} of {partitions} partitions (about {keys}, {mib:.1} MiB)")
     };
 
     let mut warnings = Vec::new();
