@@ -179,6 +179,26 @@ async fn a_joiner_that_keeps_restarting_is_put_off_and_joins_once_it_stays_up() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replacement_at_the_same_address_does_not_displace_the_dead_node() {
+    let mut nodes = loaded(4).await;
+    let before = ring(&nodes[0]).await;
+    let dead = nodes[3].id();
+
+    nodes[3].kill().await;
+    nodes[3].config.id = None;
+    nodes[3].config.replace = Some(dead);
+    nodes[3].replace_disk(memory());
+    nodes[3].restart().await.unwrap();
+
+    eventually("the replacement is finished", async || {
+        assert!(!nodes[0].client().has_problem("displaced").await);
+        let now = ring(&nodes[0]).await;
+        now.change > before.change && now.open.is_none()
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_replacement_waits_for_the_operator() {
     let mut nodes = loaded(4).await;
     let dead = nodes[3].id();

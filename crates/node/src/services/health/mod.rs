@@ -487,7 +487,7 @@ fn id_conflicts(gossip: &Gossip) -> Vec<(NodeId, String)> {
     claims.collect()
 }
 
-/// Returns members that are down while another node has their address.
+/// Returns members that are down while a node other than their replacement has their address.
 fn displaced(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
     let down = down(gossip, view);
     if down.is_empty() {
@@ -495,15 +495,20 @@ fn displaced(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
     }
 
     let live = gossip.members().filter(|state| gossip.is_live(state.id));
-    let at: BTreeMap<&str, NodeId> = live
-        .map(|state| (state.profile.address.as_str(), state.id))
+    let at: BTreeMap<&str, &NodeState> = live
+        .map(|state| (state.profile.address.as_str(), state))
         .collect();
 
     // The memory also has the members that this node has not met since its start.
     let known = gossip.memory();
     let displaced = down.into_iter().filter_map(|id| {
         let address = known.get(&id)?.address.as_str();
-        Some((id, format!("{} at {address}", at.get(address)?)))
+        let other = at.get(address)?;
+
+        // A replacement may use the address. It names itself until it has met the cluster.
+        let replaced = other.replaces();
+        let is_replacement = replaced == Some(id) || replaced == Some(other.id);
+        (!is_replacement).then(|| (id, format!("{} at {address}", other.id)))
     });
     displaced.collect()
 }
