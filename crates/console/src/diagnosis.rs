@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dynamokv_ring::PartitionRing;
 use dynamokv_rpc::pb::{self, Member};
 
-use crate::health::Findings;
+use crate::health::{CHECK_NETWORK, Findings};
 pub use crate::health::{Health, Problem};
 use crate::ring;
 pub use crate::ring::of as ring_of;
@@ -47,7 +47,7 @@ pub struct Answer<'a> {
 #[derive(Debug)]
 pub struct Diagnosis {
     pub health: Health,
-    /// Each problem once, the worst first. That a member is down is told by its state instead.
+    /// Each problem once, the worst first. That a member is down or cut off is told by its state.
     pub problems: Vec<Problem>,
     pub is_changing: bool,
     states: States,
@@ -133,21 +133,76 @@ fn states(reports: &[Report<'_>]) -> States {
         .collect()
 }
 
+/// Returns the nodes that have run long enough for the others to know it.
+fn running<'a>(
+    reports: &'a [Report<'a>],
+) -> impl Iterator<Item = (&'a Member, &'a Answer<'a>)> + Clone {
+    answers(reports).filter(|(_, answer)| answer.uptime_ms > START_MS)
+}
+
 /// Returns the ids of the nodes that run, and that the largest side of a cut takes to be down.
+///
+/// Nodes notice a cut one by one. So a side counts only once all its nodes agree, and a minority
+/// only if no node reaches more members.
 fn cut_off<'a>(reports: &'a [Report<'a>]) -> BTreeSet<&'a str> {
-    let running = answers(reports).filter(|(_, answer)| answer.uptime_ms > START_MS);
-    let ids = BTreeSet::from_iter(running.clone().map(|(member, _)| member.node.as_str()));
-    let missed = running.map(|(_, answer)| {
+    let witnesses = running(reports).filter(|(member, _)| member.in_ring);
+    let ids = BTreeSet::from_iter(witnesses.clone().map(|(member, _)| member.node.as_str()));
+    let missed = witnesses.map(|(member, answer)| {
         let down = answer
             .problems
             .iter()
             .filter(|problem| problem.kind == "down");
-        BTreeSet::from_iter(down.filter_map(|problem| ids.get(problem.subject.as_str()).copied()))
+        let down = down.filter_map(|problem| ids.get(problem.subject.as_str()).copied());
+        (member.node.as_str(), BTreeSet::from_iter(down))
     });
-    missed
-        .filter(|missed| !missed.is_empty())
-        .min_by_key(BTreeSet::len)
+    let missed = BTreeMap::from_iter(missed);
+
+    let fewest = missed.values().map(BTreeSet::len).min();
+    let is_cut_off = |far: &&BTreeSet<&str>| {
+        let mut near = missed.iter().filter(|(id, _)| !far.contains(**id));
+        let is_agreed = near.all(|(_, theirs)| far.iter().all(|id| theirs.contains(*id)));
+        let is_largest = 2 * far.len() <= ids.len() || Some(far.len()) == fewest;
+        !far.is_empty() && is_agreed && is_largest
+    };
+
+    let sides = missed.values().filter(is_cut_off);
+    sides
+        .min_by_key(|far| far.len())
+        .cloned()
         .unwrap_or_default()
+}
+
+/// Returns a problem for each running node that others take to be down, while no cut explains it.
+fn unreached<'a>(reports: &'a [Report<'a>], states: &States) -> Vec<Problem> {
+    if states.values().any(|state| *state == "cut") {
+        return Vec::new();
+    }
+
+    let mut all = Vec::new();
+    for (missed, _) in running(reports) {
+        let mut nodes = Vec::new();
+        let mut lasts_ms = 0;
+        for (member, answer) in running(reports) {
+            let mut reported = answer.problems.iter();
+            if let Some(down) = reported.find(|it| it.kind == "down" && it.subject == missed.node) {
+                nodes.push(member.name.clone());
+                lasts_ms = down.lasts_ms.max(lasts_ms);
+            }
+        }
+
+        if !nodes.is_empty() {
+            all.push(Problem {
+                kind: "down".to_owned(),
+                what: format!("{} cannot be reached, although it is running", missed.name),
+                help: CHECK_NETWORK.to_owned(),
+                lasts_ms,
+                not_ready: false,
+                nodes,
+                is_symptom: false,
+            });
+        }
+    }
+    all
 }
 
 fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
@@ -180,8 +235,69 @@ fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
 
     let mut all: Vec<_> = all.into_values().collect();
     all.sort_by_key(|(rank, it)| (it.is_symptom, !it.not_ready, *rank, it.nodes.len()));
-    all.into_iter()
-        .map(|(_, problem)| problem)
-        .take(PROBLEMS_MAX)
-        .collect()
+
+    let reported = all.into_iter().map(|(_, problem)| problem);
+    let all = unreached(reports, states).into_iter().chain(reported);
+    all.take(PROBLEMS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Diagnoses running members. Each has a letter for its name, and problems as kind and subject.
+    fn diagnose(reported: &[Vec<(&str, String)>]) -> Diagnosis {
+        let member = |name: char| Member {
+            node: name.to_string(),
+            name: name.to_string(),
+            live: true,
+            in_ring: true,
+            ..Member::default()
+        };
+        let problem = |(kind, subject): &(&str, String)| pb::Problem {
+            kind: (*kind).to_owned(),
+            subject: subject.clone(),
+            what: format!("{kind}: {subject}"),
+            ..pb::Problem::default()
+        };
+        let members: Vec<Member> = ('a'..='z').map(member).collect();
+        let problems: Vec<Vec<pb::Problem>> = reported
+            .iter()
+            .map(|own| own.iter().map(problem).collect())
+            .collect();
+
+        let mut reports = Vec::new();
+        for (member, problems) in members.iter().zip(&problems) {
+            reports.push(Report {
+                member,
+                answer: Some(Answer {
+                    uptime_ms: 2 * START_MS,
+                    problems,
+                }),
+                is_silent: false,
+            });
+        }
+        Diagnosis::new(&reports, &pb::RingResponse::default(), None)
+    }
+
+    #[test]
+    fn a_cut_is_named_only_once_the_largest_side_agrees_on_it() {
+        for (missed, expected) in [
+            (["", "", "", "a", ""], ""),
+            (["", "", "", "abc", "abc"], ""),
+            (["d", "de", "e", "abc", "abc"], ""),
+            (["de", "de", "de", "a", ""], "de"),
+            (["de", "de", "de", "abc", "abc"], "de"),
+            (["cde", "cde", "abde", "abce", "abcd"], "cde"),
+        ] {
+            let reported: [Vec<(&str, String)>; 5] =
+                missed.map(|ids| ids.chars().map(|id| ("down", id.to_string())).collect());
+            let diagnosis = diagnose(&reported);
+
+            let ids = "abcde".chars();
+            let cut = ids.filter(|id| diagnosis.state(&id.to_string()) == "cut");
+            assert_eq!(String::from_iter(cut), expected, "{missed:?}");
+            assert_eq!(diagnosis.health.help.as_deref(), Some(CHECK_NETWORK));
+        }
+    }
 }

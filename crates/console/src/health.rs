@@ -2,6 +2,9 @@
 
 use serde::Serialize;
 
+pub(crate) const CHECK_NETWORK: &str = "check the network between the nodes, and remove no running \
+    node; `dynamokv status NODE` shows which members a node cannot reach";
+
 /// The worst thing about the cluster.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[doc(hidden)]
@@ -54,9 +57,7 @@ impl Findings<'_> {
             let cut_off = are(&self.cut_off);
             let down = down.unwrap_or_default();
             let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
-            let help = "check the network between the nodes, and remove no running node; \
-                `dynamokv status NODE` shows which members a node cannot reach";
-            ("bad", sentence, Some(help.to_owned()))
+            ("bad", sentence, Some(CHECK_NETWORK.to_owned()))
         } else if !self.down.is_empty() {
             let help = match self.down.as_slice() {
                 [only] => format!(
