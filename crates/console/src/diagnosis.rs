@@ -28,6 +28,10 @@ const SYMPTOMS: &[&str] = &[
     "worker",
     "deletes",
 ];
+/// The kinds of problems with which a node refuses writes.
+const FULL: &[&str] = &["disk-full", "memory-full"];
+/// The kinds of problems that a node reports because it, or the node that they name, is full.
+const SYMPTOMS_OF_FULL: &[&str] = &["exchange", "hints", "strays", "deletes"];
 
 /// What is known of one member.
 pub struct Report<'a> {
@@ -205,8 +209,27 @@ fn unreached<'a>(reports: &'a [Report<'a>], states: &States) -> Vec<Problem> {
     all
 }
 
+/// Returns the ids of the nodes that refuse writes for lack of room.
+fn full<'a>(reports: &'a [Report<'a>]) -> Vec<&'a str> {
+    let is_full = |problem: &pb::Problem| FULL.contains(&problem.kind.as_str());
+    let full = answers(reports).filter(|(_, answer)| answer.problems.iter().any(is_full));
+    full.map(|(member, _)| member.node.as_str()).collect()
+}
+
+/// Returns whether the `full` nodes can explain a problem that `member` reports.
+fn is_symptom_of_full(problem: &pb::Problem, member: &Member, full: &[&str]) -> bool {
+    // The problem of a worker does not say for which node it fails.
+    if problem.kind == "worker" {
+        return !full.is_empty();
+    }
+
+    let is_involved = |id: &&str| member.node == *id || problem.subject.ends_with(*id);
+    SYMPTOMS_OF_FULL.contains(&problem.kind.as_str()) && full.iter().any(is_involved)
+}
+
 fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
     let has_outage = has_outage(states);
+    let full = full(reports);
     let mut all = BTreeMap::<&str, (usize, Problem)>::new();
     for (member, answer) in answers(reports) {
         let reported = answer
@@ -221,7 +244,7 @@ fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
                 lasts_ms: 0,
                 not_ready: problem.not_ready,
                 nodes: Vec::new(),
-                is_symptom: has_outage && SYMPTOMS.contains(&problem.kind.as_str()),
+                is_symptom: true,
             };
             let (worst, known) = all.entry(&problem.what).or_insert_with(|| (rank, new()));
             *worst = rank.max(*worst);
@@ -229,7 +252,10 @@ fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
             known.nodes.push(member.name.clone());
 
             // The outage explains nothing between two nodes on the same side of it.
-            known.is_symptom &= states.get(&problem.subject) != states.get(&member.node);
+            let is_of_outage = has_outage
+                && SYMPTOMS.contains(&problem.kind.as_str())
+                && states.get(&problem.subject) != states.get(&member.node);
+            known.is_symptom &= is_of_outage || is_symptom_of_full(problem, member, &full);
         }
     }
 
@@ -278,6 +304,27 @@ mod tests {
             });
         }
         Diagnosis::new(&reports, &pb::RingResponse::default(), None)
+    }
+
+    #[test]
+    fn a_full_disk_explains_only_the_problems_that_involve_it() {
+        let problem = |kind: &'static str, subject: &str| (kind, subject.to_owned());
+        let diagnosis = diagnose(&[
+            vec![
+                problem("exchange", "exchange with b"),
+                problem("disk-full", ""),
+            ],
+            vec![
+                problem("hints", "hints for a"),
+                problem("worker", "cleanup"),
+            ],
+            vec![problem("hints", "hints for b")],
+        ]);
+
+        let causes = diagnosis.problems.iter().filter(|it| !it.is_symptom);
+        let mut causes: Vec<&str> = causes.map(|it| it.what.as_str()).collect();
+        causes.sort_unstable();
+        assert_eq!(causes, ["disk-full: ", "hints: hints for b"]);
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct Problem {
     pub lasts_ms: u64,
     pub not_ready: bool,
     pub nodes: Vec<String>,
-    /// Whether members that are down or cut off can explain it.
+    /// Whether members that are down, cut off or full can explain it.
     #[serde(skip)]
     pub is_symptom: bool,
 }

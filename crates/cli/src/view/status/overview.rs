@@ -68,7 +68,7 @@ fn row_without_answer(node: &Unreachable, diagnosis: &Diagnosis) -> Row {
     row
 }
 
-/// Returns the outage, the other problems, and one line for all that the outage explains.
+/// Returns the outage, the other problems, and one line for all that they explain.
 fn causes(diagnosis: &Diagnosis, ink: Ink) -> String {
     let mut text = String::new();
     let health = &diagnosis.health;
@@ -81,17 +81,30 @@ fn causes(diagnosis: &Diagnosis, ink: Ink) -> String {
         text += &line(Tone::Plain, &format!("  {help}"), ink);
     }
 
-    let symptoms = diagnosis.problems.iter().filter(|it| it.is_symptom);
-    let kinds = BTreeSet::from_iter(symptoms.map(|it| it.kind.as_str()));
-    if !kinds.is_empty() {
-        let kinds = Vec::from_iter(kinds).join(", ");
-        let remark = format!("  likely effects, which `dynamokv status NODE` shows: {kinds}");
-        text += &line(Tone::Dim, &remark, ink);
-    }
-
+    let mut others = String::new();
     for it in diagnosis.problems.iter().filter(|it| !it.is_symptom) {
         let what = format!("{}: {}", it.nodes.join(", "), it.what);
-        text += &problem_lines(it.not_ready, &what, it.lasts_ms, &it.help, ink);
+        others += &problem_lines(it.not_ready, &what, it.lasts_ms, &it.help, ink);
     }
-    text
+
+    // The effects follow their cause. Without an outage, that is a full node.
+    let effects = effects(diagnosis, ink);
+    if diagnosis.has_outage() {
+        text + &effects + &others
+    } else {
+        others + &effects
+    }
+}
+
+/// Returns one line for all problems that the causes explain; nothing if there are none.
+fn effects(diagnosis: &Diagnosis, ink: Ink) -> String {
+    let symptoms = diagnosis.problems.iter().filter(|it| it.is_symptom);
+    let kinds = BTreeSet::from_iter(symptoms.map(|it| it.kind.as_str()));
+    if kinds.is_empty() {
+        return String::new();
+    }
+
+    let kinds = Vec::from_iter(kinds).join(", ");
+    let remark = format!("  likely effects, which `dynamokv status NODE` shows: {kinds}");
+    line(Tone::Dim, &remark, ink)
 }
