@@ -16,9 +16,9 @@ use dynamokv_rpc::pb::monitor_client::MonitorClient;
 use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{
     CountKeyspacesRequest, IdentifyRequest, KeyLocator, ListWorkersRequest, Member, MembersRequest,
-    NodeStatus, PreviewChangeRequest, PreviewChangeResponse, RingRequest, RingResponse,
-    SettingsRequest, SettingsResponse, StatusRequest, StatusResponse, SurvivalResponse,
-    WorkerStatus,
+    NodeStatus, PreviewChangeRequest, PreviewChangeResponse, ReadCopyRequest, ReadCopyResponse,
+    RingRequest, RingResponse, SettingsRequest, SettingsResponse, StatusRequest, StatusResponse,
+    SurvivalResponse, WorkerStatus,
 };
 use dynamokv_settings::items;
 use futures_util::future::join_all;
@@ -397,6 +397,16 @@ impl Admin {
     pub(crate) async fn ring(&self, locate: Option<KeyLocator>) -> Result<RingResponse> {
         let call = async |mut client: Client, request| client.ring(request).await;
         self.query(RingRequest { locate }, call).await
+    }
+
+    /// Fetches its own copy of a key or an item.
+    pub(crate) async fn read_copy(&self, copy: ReadCopyRequest) -> Result<ReadCopyResponse> {
+        let call = async |_, request| {
+            MonitorClient::new(self.link.channel())
+                .read_copy(request)
+                .await
+        };
+        self.query(copy, call).await
     }
 
     /// Fetches the effects that a membership change would have.

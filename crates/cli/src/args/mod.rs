@@ -146,7 +146,9 @@ pub(crate) enum Command {
     Ring(Connect),
     /// Shows the replicas of a key, and the copy on each
     ///
-    /// STATE is a hash of the copy, so nodes with the same STATE agree.
+    /// STATE is a hash of the copy, so nodes with the same STATE agree. The copy is the key's
+    /// value, or else its counter. A set or map has a copy of each element: name one with --member
+    /// or --field.
     Locate(LocateArgs),
     /// Shows writes kept for unreachable replicas (hinted handoff)
     ///
@@ -308,6 +310,12 @@ pub(crate) struct LocateArgs {
     pub(crate) key: KeyBytes,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
+    /// Show the copies of this member of a set
+    #[arg(long, conflicts_with = "field", allow_negative_numbers = true)]
+    pub(crate) member: Option<KeyBytes>,
+    /// Show the copies of this field of a map
+    #[arg(long, allow_negative_numbers = true)]
+    pub(crate) field: Option<KeyBytes>,
     /// Query every node, not only those that should have a copy
     #[arg(short, long)]
     pub(crate) all: bool,

@@ -1,6 +1,10 @@
 //! Commands that show the cluster without changing it.
 
-use dynamokv_rpc::pb::{ExchangesRequest, HintsRequest, KeyLocator, Member, ReadLocalRequest};
+use dynamokv_client::CrdtKind;
+use dynamokv_objects::crdt::sort_key;
+use dynamokv_rpc::pb::{
+    ExchangesRequest, HintsRequest, KeyLocator, Member, ReadCopyRequest, ReadLocalRequest,
+};
 
 use super::printed;
 use crate::args::{LocateArgs, MembersArgs, NodeOrAll};
@@ -36,17 +40,54 @@ pub(super) async fn locate(args: &LocateArgs, screen: &Screen) -> Result<()> {
     let location = location.ok_or_else(missing)?;
     let members = admin.members().await?;
     let copies = Copies::of(&location, &members, args.all);
+    let holders = copies.holders(&members);
+
     let request = ReadLocalRequest {
         keyspace: keyspace.clone(),
         key: key.clone(),
     };
-    let query = async |admin: Admin| {
+    let value_of = async |admin: Admin| {
         let call = async |mut client: Client, request| client.read_local(request).await;
         admin.query(request.clone(), call).await
     };
-    let answers = query_each(&args.connect, &copies.holders(&members), query).await;
-    let located = Located::new(&keyspace, &key, &location, &members, copies, answers);
+
+    let (kind, name) = element(args);
+    let element = ReadCopyRequest {
+        keyspace: keyspace.clone(),
+        key: key.clone(),
+        sort: sort_key(kind, name),
+    };
+    let element_of = async |admin: Admin| admin.read_copy(element.clone()).await;
+
+    // Both at once, so that a silent node is awaited only once.
+    let (values, elements) = tokio::join!(
+        query_each(&args.connect, &holders, value_of),
+        query_each(&args.connect, &holders, element_of),
+    );
+
+    let has_value = any_answer(&values, |copy| !copy.values.is_empty());
+    let has_element = any_answer(&elements, |copy| !copy.values.is_empty());
+    let located = if kind != CrdtKind::Counter || (has_element && !has_value) {
+        Located::new(&keyspace, &key, &location, &members, copies, elements).of_crdt(kind)
+    } else {
+        Located::new(&keyspace, &key, &location, &members, copies, values)
+    };
     printed(screen.show(&located))
+}
+
+/// Returns the type and the name of the element that the flags name, or else of the key's counter.
+fn element(args: &LocateArgs) -> (CrdtKind, &[u8]) {
+    match (&args.member, &args.field) {
+        (Some(member), _) => (CrdtKind::Set, member.as_bytes()),
+        (None, Some(field)) => (CrdtKind::Map, field.as_bytes()),
+        (None, None) => (CrdtKind::Counter, b"".as_slice()),
+    }
+}
+
+fn any_answer<A>(answers: &[(Member, Result<A, String>)], holds: impl Fn(&A) -> bool) -> bool {
+    answers
+        .iter()
+        .any(|(_, answer)| answer.as_ref().is_ok_and(&holds))
 }
 
 pub(super) async fn hints(args: &NodeOrAll, screen: &Screen) -> Result<()> {

@@ -1,9 +1,12 @@
 //! `dynamokv locate`
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dynamokv::api::NodeNames;
-use dynamokv_rpc::pb::{KeyLocation, Member, NodeStatus, ReadLocalResponse};
+use dynamokv::vclock::CausalContext;
+use dynamokv_client::CrdtKind;
+use dynamokv_rpc::pb::{KeyLocation, Member, NodeStatus, ReadCopyResponse, ReadLocalResponse};
 use serde::Serialize;
 
 use super::name_of;
@@ -17,6 +20,9 @@ pub(crate) struct Located {
     key: Content,
     token: String,
     partition: u32,
+    /// The type whose element is shown; `None` for the plain value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    crdt: Option<&'static str>,
     /// Whether all replicas answered and have equal copies.
     agreed: bool,
     copies: Vec<Copy>,
@@ -49,7 +55,7 @@ enum Role {
 }
 
 #[derive(Debug, Serialize)]
-struct Held {
+pub(crate) struct Held {
     /// Equal on nodes with equal copies; `None` if the node does not have the key.
     state_hash: Option<String>,
     clock: String,
@@ -120,7 +126,7 @@ impl Located {
         location: &KeyLocation,
         members: &[Member],
         copies: Copies,
-        mut answers: Vec<(Member, Result<ReadLocalResponse, String>)>,
+        mut answers: Vec<(Member, Result<impl Into<Held>, String>)>,
     ) -> Self {
         let copies: Vec<Copy> = copies
             .roles
@@ -130,7 +136,7 @@ impl Located {
                 let answer = at.map(|at| answers.swap_remove(at).1);
                 let unknown = || Err("not known to the node that was asked".to_owned());
                 let (copy, error) = match answer.unwrap_or_else(unknown) {
-                    Ok(copy) => (Some(held(copy)), None),
+                    Ok(copy) => (Some(copy.into()), None),
                     Err(error) => (None, Some(error)),
                 };
                 Copy {
@@ -152,6 +158,7 @@ impl Located {
             key: Content::of(key),
             token: location.token.clone(),
             partition: location.partition,
+            crdt: None,
             agreed: agreed(&copies),
             names: NodeNames::new(members.iter().filter_map(|member| {
                 let has_left = member.status() == NodeStatus::Left;
@@ -160,20 +167,61 @@ impl Located {
             copies,
         }
     }
+
+    /// Marks the copies as those of an element of this type.
+    pub(crate) fn of_crdt(mut self, kind: CrdtKind) -> Self {
+        self.crdt = Some(kind.name());
+
+        // Nodes do not say whether an element is a hint, but a stand-in has no other copies.
+        for copy in &mut self.copies {
+            if let Some(held) = &mut copy.copy {
+                held.held_for_another = copy.role == Role::Fallback && held.state_hash.is_some();
+            }
+        }
+        self
+    }
 }
 
-fn held(copy: ReadLocalResponse) -> Held {
-    let version = |value: dynamokv_rpc::pb::Value| Version {
-        clock: value.clock,
-        time_ms: value.time_ms,
-        bytes: value.value.len(),
-    };
-    Held {
-        state_hash: Some(copy.state_hash).filter(|hash| !hash.is_empty()),
-        clock: copy.clock,
-        siblings: copy.siblings,
-        held_for_another: copy.marked,
-        values: copy.values.into_iter().map(version).collect(),
+impl From<ReadCopyResponse> for Held {
+    fn from(copy: ReadCopyResponse) -> Self {
+        let seen: CausalContext =
+            CausalContext::decode(&copy.seen).unwrap_or_else(|_| CausalContext::new());
+        let clock = seen.to_string();
+
+        // Nodes send no hash of an element. Copies that have seen the same writes are equal.
+        let mut hasher = DefaultHasher::new();
+        clock.hash(&mut hasher);
+
+        let values = copy.values.iter().map(|value| Version {
+            clock: clock.clone(),
+            time_ms: value.time_ms,
+            bytes: value.bytes as usize,
+        });
+        let values = Vec::from_iter(values);
+        Self {
+            state_hash: (!seen.is_empty()).then(|| format!("{:016x}", hasher.finish())),
+            clock,
+            siblings: values.len() as u32,
+            held_for_another: false,
+            values,
+        }
+    }
+}
+
+impl From<ReadLocalResponse> for Held {
+    fn from(copy: ReadLocalResponse) -> Self {
+        let version = |value: dynamokv_rpc::pb::Value| Version {
+            clock: value.clock,
+            time_ms: value.time_ms,
+            bytes: value.value.len(),
+        };
+        Self {
+            state_hash: Some(copy.state_hash).filter(|hash| !hash.is_empty()),
+            clock: copy.clock,
+            siblings: copy.siblings,
+            held_for_another: copy.marked,
+            values: copy.values.into_iter().map(version).collect(),
+        }
     }
 }
 
@@ -201,7 +249,11 @@ fn has_undelivered_hint(copies: &[Copy]) -> bool {
 
 impl View for Located {
     fn human(&self, ink: Ink) -> String {
-        let mut text = format!("key hash {}, partition {}\n\n", self.token, self.partition);
+        let mut text = format!("key hash {}, partition {}", self.token, self.partition);
+        if let Some(kind) = self.crdt {
+            text += &format!(", type {kind}");
+        }
+        text += "\n\n";
 
         let columns = [
             "ROLE", "NAME", "NODE", "LIVE", "STATE", "VALUES", "VERSIONS",
@@ -233,7 +285,11 @@ impl View for Located {
         text.push_str(&lines(table));
         text.push('\n');
 
-        text.push_str(&if self.agreed {
+        let mut held = self.copies.iter().filter_map(|place| place.copy.as_ref());
+        let is_missing = held.all(|held| held.state_hash.is_none());
+        text.push_str(&if self.agreed && is_missing {
+            "no replica has a copy".to_owned()
+        } else if self.agreed {
             ink.paint(Tone::Good, "all replicas have equal copies")
         } else {
             ink.paint(
@@ -251,10 +307,10 @@ impl View for Located {
             text.push('\n');
         }
 
-        let mut held = self.copies.iter().filter_map(|place| place.copy.as_ref());
-        if held.all(|held| held.state_hash.is_none()) {
+        if is_missing && self.crdt.is_none() {
             text.push_str(
-                "only the plain value is shown; the key may still hold items or a CRDT\n",
+                "the key may still hold items, a set or a map; --member and --field show an \
+                 element\n",
             );
         }
 
@@ -291,11 +347,13 @@ impl Copy {
         };
         let mark = if held.held_for_another { ", hint" } else { "" };
         let short: String = hash.chars().take(HASH_DIGITS).collect();
-        let versions: Vec<&str> = held
+        let mut versions: Vec<&str> = held
             .values
             .iter()
             .map(|value| value.clock.as_str())
             .collect();
+        // The values of an element all have the clock of their copy.
+        versions.dedup();
         let versions = if versions.is_empty() {
             "deleted".to_owned()
         } else {

@@ -185,3 +185,31 @@ async fn a_counter_that_was_deleted_and_added_to_is_restored_in_each_mode() {
     run(&shell, add).await;
     assert_eq!(restored(&shell, "--merge").await, 12);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locate_shows_the_copies_of_a_counter_and_of_an_element() {
+    let (_node, shell) = start().await;
+    for line in [
+        "counter add visits 2",
+        "set add tags red",
+        "map set cart milk 2",
+    ] {
+        run(&shell, line).await;
+    }
+
+    for (line, kind) in [
+        ("locate visits", "counter"),
+        ("locate tags --member red", "set"),
+        ("locate cart --field milk", "map"),
+    ] {
+        let located = run(&shell, line).await;
+        assert_eq!(located["crdt"], kind, "{located}");
+        assert_eq!(located["copies"][0]["copy"]["siblings"], 1, "{located}");
+    }
+
+    let text = shell.text(&["locate", "tags"]).await;
+    assert!(
+        text.contains("--member") && !text.contains("equal copies"),
+        "{text}"
+    );
+}
