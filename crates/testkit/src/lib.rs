@@ -16,6 +16,7 @@ pub mod proxy;
 mod redis;
 mod running;
 pub mod seeded_rng;
+mod tier;
 mod wait;
 mod world;
 
@@ -27,5 +28,6 @@ pub use pipes::{PipeListener, Pipes};
 pub use port::reserved_address;
 pub use proxy::far_link;
 pub use redis::Redis;
+pub use tier::by_tier;
 pub use wait::{PATIENCE, await_count, eventually, holds_within, make_patient, patient_clock};
 pub use world::now_ms;
