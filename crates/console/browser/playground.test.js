@@ -72,7 +72,7 @@ test("the playground shows a crash, a join that goes on, a hot key and siblings,
   await page.getByRole("row", { name: "milk 2 counter" }).waitFor();
 
   await go("Events");
-  for (const event of ["n3 is down", "n3 started after a crash", "n3 is back", "n6 joined the ring"]) await see(event);
+  for (const event of ["n3 is down", "n3 started after a crash or restore", "n3 is back", "n6 joined the ring"]) await see(event);
   await inspect("events");
   assert.equal(await playground.kill("SIGINT"), 0);
   assert.deepEqual(readdirSync(world.folder), []);

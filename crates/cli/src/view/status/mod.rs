@@ -168,7 +168,7 @@ impl Status {
         let crashed = if self.opened_clean {
             ""
         } else {
-            ", after a crash"
+            ", after a crash or restore"
         };
 
         let rows = [

@@ -23,7 +23,12 @@ pub(super) struct Look {
 
 impl Look {
     pub(super) fn at_start(&self, was_clean: bool) -> Vec<ClusterEvent> {
-        let how = if was_clean { "" } else { " after a crash" };
+        // A restore leaves the store as a crash does.
+        let how = if was_clean {
+            ""
+        } else {
+            " after a crash or restore"
+        };
         let start = self.event("start", self.me, format!("{} started{how}", self.me));
         let begun = self.problems.iter().map(|problem| self.began(problem));
         [start].into_iter().chain(begun).collect()
