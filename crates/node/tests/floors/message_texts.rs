@@ -28,9 +28,11 @@ const EXCUSED: &[(&str, &str)] = &[
     ("security/src/files.rs", "read_key"),
     // These only word a message or a document, or avoid repeating one.
     ("cli/src/command/transfers.rs", "tell"),
+    ("cli/src/view/change.rs", "subject"),
     ("http/src/schemas.rs", "with_schemas"),
     ("node/src/local/error.rs", "in_folder"),
     ("node/src/requests/crdt/write.rs", "failure_of_addition"),
+    ("rpc/src/operator.rs", "worker_title"),
 ];
 
 /// The names by which the code refers to a message.

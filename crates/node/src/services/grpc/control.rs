@@ -78,7 +78,7 @@ fn describe(core: &DataPath, request: &Request) -> pb::WithdrawnRequest {
             described.what = core.cluster.with_names(&what);
         }
         Request::Replicas(count) => {
-            let replicas = counted(count, "replica", "replicas");
+            let replicas = counted(*count, "replica", "replicas");
             described.what = format!("the request for {replicas} of each key");
         }
     }
