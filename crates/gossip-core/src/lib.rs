@@ -22,6 +22,8 @@ mod settings;
 mod snapshot;
 mod stage;
 mod status;
+#[cfg(test)]
+mod tier;
 mod timestamp;
 mod wire;
 

@@ -6,12 +6,16 @@
 
 mod abort;
 
-use std::collections::{HashMap, HashSet};
-
 use dynamokv_ring::{Member, ReadRing, WriteRings};
+use foldhash::fast::FixedState;
 
 use super::*;
+use crate::tier::by_tier;
 use crate::{ChangeProgress, StageMark};
+
+// The standard hasher would take most of the time of a search.
+type HashMap<K, V> = std::collections::HashMap<K, V, FixedState>;
+type HashSet<T> = std::collections::HashSet<T, FixedState>;
 
 /// A set of owners, with a bit for each id.
 type Set = u8;
@@ -112,7 +116,7 @@ impl Model {
             broken,
             facts,
             barrier,
-            known: HashMap::new(),
+            known: HashMap::default(),
         }
     }
 
@@ -243,7 +247,7 @@ impl Model {
 
     /// Returns all states that can be reached, or the first in which a read misses the write.
     fn explore(&mut self) -> Result<HashSet<State>, State> {
-        let mut seen = HashSet::new();
+        let mut seen = HashSet::default();
         let mut open = vec![State::default()];
 
         while let Some(state) = open.pop() {
@@ -259,7 +263,7 @@ impl Model {
                 ];
                 let copies = each(OLD).map(|source| self.copy(state, source, node));
                 let reached = steps.into_iter().chain(copies).flatten();
-                open.extend(reached.filter(|next| seen.insert(*next)));
+                open.extend(reached.filter(|next| *next != state && seen.insert(*next)));
             }
         }
         Ok(seen)
@@ -275,7 +279,8 @@ fn models(broken: Option<Rule>) -> impl Iterator<Item = Model> {
 
 #[test]
 fn no_read_misses_a_write_and_the_change_finishes_without_any_one_owner() {
-    for mut model in models(None) {
+    let replaced_max = by_tier(1, 2);
+    for mut model in models(None).filter(|model| each(model.new & !OLD).count() <= replaced_max) {
         let states = model.explore().unwrap();
         println!("{} states", states.len());
 

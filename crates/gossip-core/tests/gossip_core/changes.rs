@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use crate::support::{SECOND, address, local, machine_of};
+use crate::tier::by_tier;
 use dynamokv_gossip_core::{
     ChangePlanner, ChangeProgress, ClusterFacts, Error, Event, Gossip, KEY_CHANGE, KEY_REMOVE,
     KEY_REPLACES, LocalNode, Message, Refusal, Stage, StageMark, Status, WaitReason,
@@ -478,7 +479,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: by_tier(6, 60), failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn competing_changes_stay_in_step_and_end(seed in any::<u64>()) {
         let mut world = World::new(seed);

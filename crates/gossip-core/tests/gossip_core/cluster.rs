@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::support::{Cluster, SECOND, configured, local, machine_of, small_messages};
+use crate::tier::by_tier;
 use dynamokv_gossip_core::{ClusterFacts, Event, Status};
 use dynamokv_ring::{Member, NodeId};
 
@@ -20,7 +21,7 @@ fn nodes_find_each_other_from_one_seed() {
 #[test]
 fn a_new_fact_is_known_everywhere_within_o_log_n_rounds() {
     for (count, loss, rounds_max) in [(10, 0, 4), (60, 0, 6), (60, 20, 10)] {
-        for seed in 0..3 {
+        for seed in 0..by_tier(1, 3) {
             let mut cluster = Cluster::of(count, seed);
             cluster.run(30 * SECOND);
             cluster.loss = loss;
@@ -44,7 +45,7 @@ fn no_node_is_suspected_without_faults() {
         cluster.run(20 * SECOND);
         cluster.events.clear();
         cluster.loss = loss;
-        cluster.run(600 * SECOND);
+        cluster.run(by_tier(60, 600) * SECOND);
         let accused: Vec<_> = cluster
             .events
             .iter()
@@ -92,10 +93,14 @@ fn a_down_node_of_a_ring_stays_a_member() {
     let mut cluster = Cluster::of(5, 1);
     let facts = ClusterFacts::bootstrap(7, "test", 8, 1, Member::new(NodeId(3))).unwrap();
     cluster.node(3).set_facts(facts).unwrap();
+    for node in cluster.nodes.values_mut() {
+        node.set_forget_after(600 * SECOND).unwrap();
+    }
+
     cluster.run(20 * SECOND);
     cluster.crash(3);
     cluster.crash(4);
-    cluster.run(25 * 3600 * SECOND);
+    cluster.run(1_200 * SECOND);
     assert!(cluster.all(|node| !node.is_live(NodeId(3)) && node.member(NodeId(3)).is_some()));
     assert!(cluster.all(|node| node.member(NodeId(4)).is_none()));
 }

@@ -2,6 +2,7 @@
 //! the announcement.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use dynamokv_gossip_core::{
     Change, ChangeProgress, ChangeView, ClusterFacts, RingMembers, Stage, StageMark,
@@ -9,9 +10,7 @@ use dynamokv_gossip_core::{
 use dynamokv_ring::{Member, NodeId, Placement};
 use proptest::prelude::*;
 
-/// After a restore, worlds in which a node has gossiped more marks are not visited: while the others
-/// hold two changes with one id, the proposer switches between them as often as it hears of both.
-const MARKS_MAX: u32 = 5;
+use crate::tier::by_tier;
 
 /// What one node knows. The marks of a node are learned in their order, and the latest one counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +24,8 @@ struct Node {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct World {
-    nodes: BTreeMap<NodeId, Node>,
+    /// Shared between worlds, since an action changes one node.
+    nodes: BTreeMap<NodeId, Rc<Node>>,
     forgot: bool,
 }
 
@@ -84,7 +84,7 @@ impl Scenario {
             seen: BTreeMap::new(),
         };
         World {
-            nodes: ids.map(|id| (id, node(id))).collect(),
+            nodes: ids.map(|id| (id, Rc::new(node(id)))).collect(),
             forgot: false,
         }
     }
@@ -94,7 +94,7 @@ impl Scenario {
         let mut next = Vec::new();
         for rival in &self.rivals {
             let mut changed = world.clone();
-            let proposer = changed.nodes.get_mut(&rival.proposer).unwrap();
+            let proposer = changed.node(rival.proposer);
             if proposer.facts.current.number == 0 && proposer.facts.open(rival.clone()).is_ok() {
                 next.push(changed);
             }
@@ -102,7 +102,7 @@ impl Scenario {
         if let Some(id) = self.forgetful.filter(|_| !world.forgot) {
             let mut changed = world.clone();
             changed.forgot = true;
-            let node = changed.nodes.get_mut(&id).unwrap();
+            let node = changed.node(id);
             node.facts.clone_from(&self.bootstrapped);
             node.progress = ChangeProgress::new(id, None);
             let marks = node.seen.get(&id).map_or(0, |(count, _)| *count);
@@ -113,9 +113,7 @@ impl Scenario {
             next.extend(self.step(world, *id));
             for other in world.nodes.keys().filter(|other| *other != id) {
                 let mut changed = world.clone();
-                let from = world.nodes[other].clone();
-                let node = changed.nodes.get_mut(id).unwrap();
-                node.hear(*id, *other, &from);
+                changed.node(*id).hear(*id, *other, &world.nodes[other]);
                 next.push(changed);
             }
         }
@@ -133,7 +131,7 @@ impl Scenario {
             .filter(|mark| withdrawn && node.facts.open_id() == Some(mark.change));
         if let Some(mark) = repeated.or(node.progress.lost_stage(&node.facts, &view)) {
             let mut changed = world.clone();
-            let node = changed.nodes.get_mut(&id).unwrap();
+            let node = changed.node(id);
             node.progress.resume(mark);
             node.gossip(id, mark);
             return Some(changed);
@@ -143,12 +141,16 @@ impl Scenario {
             return None;
         }
         let mut changed = world.clone();
-        changed.nodes.get_mut(&id).unwrap().enter(id, step);
+        changed.node(id).enter(id, step);
         Some(changed)
     }
 
     /// Visits every reachable world, and returns their number.
     fn explore(&self) -> usize {
+        // After a restore the marks need a limit: while the others hold two changes with one id,
+        // the proposer switches between them as often as it hears of both.
+        let marks_max = by_tier(3, 5);
+
         let mut open = vec![self.start()];
         let mut seen = BTreeSet::from([open[0].key()]);
         while let Some(world) = open.pop() {
@@ -159,7 +161,7 @@ impl Scenario {
             }
             open.extend(
                 next.into_iter()
-                    .filter(|changed| !changed.forgot || changed.marks() <= MARKS_MAX)
+                    .filter(|changed| !changed.forgot || changed.marks() <= marks_max)
                     .filter(|changed| seen.insert(changed.key())),
             );
         }
@@ -187,6 +189,10 @@ impl Scenario {
 }
 
 impl World {
+    fn node(&mut self, id: NodeId) -> &mut Node {
+        Rc::make_mut(self.nodes.get_mut(&id).unwrap())
+    }
+
     /// Returns the greatest number of marks that one node has gossiped.
     fn marks(&self) -> u32 {
         let seen = self.nodes.values().flat_map(|node| node.seen.values());
@@ -269,7 +275,7 @@ impl Node {
 }
 
 fn assert_safe(world: &World) {
-    let in_progress = |node: &&Node| {
+    let in_progress = |node: &&Rc<Node>| {
         let mark = node.progress.mark();
         mark.is_some_and(|mark| mark.stage > Stage::Announced)
     };
@@ -332,7 +338,7 @@ fn a_competing_change_of_a_removed_member_does_not_split_the_others() {
     // and gossips too.
     let scenario = Scenario::new(
         &[1, 2, 3],
-        &[9],
+        by_tier(&[], &[9]),
         vec![change(1, &[1, 3], &[]), change(2, &[2, 3], &[1])],
     );
     let worlds = scenario.explore();
@@ -342,7 +348,8 @@ fn a_competing_change_of_a_removed_member_does_not_split_the_others() {
 #[test]
 fn one_of_two_changes_with_the_same_id_wins_in_every_interleaving() {
     // Node 1 proposes a change, is restored from an older copy, and proposes another one.
-    for (first, second) in [(&[1, 2][..], &[1, 3][..]), (&[1, 3], &[1, 2])] {
+    let orders = [(&[1, 2], &[1, 3]), (&[1, 3], &[1, 2])];
+    for (first, second) in orders.into_iter().take(by_tier(1, 2)) {
         let scenario = Scenario {
             forgetful: Some(NodeId(1)),
             ..Scenario::new(

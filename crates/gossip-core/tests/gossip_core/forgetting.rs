@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::*;
+use crate::tier::by_tier;
 use dynamokv_gossip_core::{Event, Gossip, NodeId, Refusal};
 
 const FORGET_S: u32 = 64;
@@ -54,7 +55,7 @@ fn churn_leaves_nothing(visitors: u64) {
 
 #[test]
 fn a_node_is_as_new_after_churn() {
-    churn_leaves_nothing(1_000);
+    churn_leaves_nothing(by_tier(200, 1_000));
 }
 
 #[test]
@@ -71,7 +72,7 @@ fn entries(node: &Gossip, of: u64) -> Option<BTreeMap<String, String>> {
 /// Node 1 sets keys, each once, and deletes them. Node 5 dies. The oracle is a map.
 #[test]
 fn nothing_returns_under_loss_partitions_pauses_and_restarts() {
-    for seed in 0..20 {
+    for seed in 0..by_tier(2, 20) {
         let mut cluster = Cluster::new(seed);
         cluster.loss = 15;
         cluster.doubled = 10;
@@ -112,8 +113,9 @@ fn nothing_returns_under_loss_partitions_pauses_and_restarts() {
                 }
             }
             for id in 2..=4 {
-                if let Some((key, _)) = entries(cluster.node(id), 1).and_then(|mut e| e.pop_first())
-                {
+                let known = cluster.node(id).member(NodeId(1));
+                if let Some((key, _)) = known.and_then(|state| state.entries().min()) {
+                    let key = key.to_owned();
                     let before = oldest.insert(id, key.clone());
                     assert!(before <= Some(key), "seed {seed}: a deleted key returned");
                 }
@@ -130,7 +132,7 @@ fn nothing_returns_under_loss_partitions_pauses_and_restarts() {
 
 #[test]
 fn groups_that_forgot_each_other_meet_again_without_their_seed() {
-    for seed in 0..10 {
+    for seed in 0..by_tier(3, 10) {
         let mut cluster = Cluster::new(seed);
         (1..=5).for_each(|id| start(&mut cluster, id, 1));
         cluster.run(20 * SECOND);

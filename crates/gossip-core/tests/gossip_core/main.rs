@@ -18,4 +18,5 @@ mod settings;
 mod stages;
 mod strategies;
 mod support;
+mod tier;
 mod wire;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::support::{SECOND, address, config, local};
+use crate::tier::by_tier;
 use dynamokv_gossip_core::{Gossip, Message, Status};
 use dynamokv_ring::NodeId;
 use proptest::prelude::*;
@@ -204,7 +205,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: by_tier(64, 256), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn views_converge_and_never_move_backwards(steps in proptest::collection::vec(step(), 0..150)) {

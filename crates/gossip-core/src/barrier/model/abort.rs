@@ -174,7 +174,7 @@ impl AbortModel {
     }
 
     fn explore(&mut self) -> Result<HashSet<Run>, &'static str> {
-        let mut seen = HashSet::new();
+        let mut seen = HashSet::default();
         let mut open = vec![Run::default()];
 
         while let Some(run) = open.pop() {
@@ -220,7 +220,7 @@ fn abort_models(broken: Option<AbortRule>) -> [AbortModel; 2] {
 
 #[test]
 fn an_abort_loses_nothing_and_needs_neither_the_joiner_nor_all_members() {
-    for mut model in abort_models(None) {
+    for mut model in abort_models(None).into_iter().skip(by_tier(1, 0)) {
         let runs = model.explore().unwrap();
         println!("{} states", runs.len());
 
