@@ -2,10 +2,13 @@
 //! loses its disk, or goes back to a copy of it, and catches up. At most one of them wins.
 
 use std::collections::HashSet;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 
 use dynamokv_register::{Decision, Owners, Register, Slot, Standing, Vote, Write};
 use dynamokv_ring::NodeId;
+use foldhash::quality::FixedState;
+
+use crate::tier::by_tier;
 
 const LOSER: NodeId = NodeId(0);
 
@@ -63,6 +66,11 @@ impl World {
         }
     }
 
+    fn has_voted(&self, index: usize, to: usize) -> bool {
+        let mut votes = self.rounds[index].votes.iter();
+        votes.any(|vote| vote.node == self.owners[to].node)
+    }
+
     /// The present message of a round arrives at an owner. One that is lost never does.
     fn deliver(mut self, index: usize, to: usize) -> Option<Self> {
         let ring = self.owners.iter().map(|owner| owner.node).collect();
@@ -72,10 +80,7 @@ impl World {
         };
         let round = &mut self.rounds[index];
         let owner = &mut self.owners[to];
-        let at = round
-            .votes
-            .binary_search_by_key(&owner.node, |vote| vote.node)
-            .err()?;
+        let at = round.votes.partition_point(|vote| vote.node < owner.node);
         let is_granted = match &round.value {
             None => owner.slot.prepare(round.ballot),
             Some(value) => owner.slot.accept(round.ballot, value),
@@ -154,13 +159,14 @@ impl World {
 }
 
 fn most_winners(ballots: [u64; 2], catch_up: CatchUp) -> usize {
-    let hasher = RandomState::new();
+    let hasher = FixedState::default();
     let mut seen = HashSet::new();
     let mut open = vec![World::new(ballots)];
     let mut most = 0;
     while let Some(world) = open.pop().filter(|_| most < 2) {
         most = most.max(world.winners());
         let messages = (0..world.rounds.len()).flat_map(|round| (0..3).map(move |to| (round, to)));
+        let messages = messages.filter(|(round, to)| !world.has_voted(*round, *to));
         let next = messages.filter_map(|(round, to)| world.clone().deliver(round, to));
         let next = next.chain(world.clone().lose_and_catch_up(catch_up));
         open.extend(next.filter(|world| seen.insert(hasher.hash_one(world))));
@@ -171,7 +177,7 @@ fn most_winners(ballots: [u64; 2], catch_up: CatchUp) -> usize {
 #[test]
 fn at_most_one_proposer_wins() {
     // Equal ballots, one that equals the promise of the next write, and a distant one.
-    for second in [10, 11, 20] {
+    for &second in by_tier(&[10][..], &[10, 11, 20]) {
         for catch_up in [CatchUp::Whole, CatchUp::AfterOldCopy] {
             assert_eq!(most_winners([10, second], catch_up), 1, "{second}");
         }

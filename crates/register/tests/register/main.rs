@@ -7,3 +7,4 @@ mod interleavings;
 mod owners;
 mod restore;
 mod rounds;
+mod tier;
