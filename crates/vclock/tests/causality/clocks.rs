@@ -7,9 +7,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::oracle::{Dots, dots};
+use crate::tier::by_tier;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(500))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(100, 500)))]
 
     #[test]
     fn vectors_match_maps_of_maxima(a in some_dots(), b in some_dots()) {

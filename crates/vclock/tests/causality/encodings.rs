@@ -6,6 +6,8 @@ use dynamokv_vclock::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::tier::by_tier;
+
 #[test]
 fn golden_version_vector() {
     let vector = VersionVector::from_iter([dot(1, 5, 3), dot(1, 7, 300), dot(4, 2, 1)]);
@@ -151,7 +153,7 @@ fn a_count_greater_than_the_input_is_refused_without_allocating() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(200, 2_000)))]
 
     #[test]
     fn accepted_bytes_round_trip(bytes in likely_bytes()) {

@@ -6,9 +6,10 @@ use proptest::prelude::*;
 
 use crate::cluster::{Cluster, RIGHT, Rules, Step, Violation};
 use crate::oracle::values;
+use crate::tier::by_tier;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1_000))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(100, 1_000)))]
 
     #[test]
     fn no_dot_is_issued_twice_and_no_new_write_is_ignored(steps in vec(step(), 1..80)) {

@@ -5,10 +5,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::oracle::{History, dot, dots, values};
+use crate::tier::by_tier;
 use crate::world::{Step, World};
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(50, 300)))]
 
     #[test]
     fn every_state_matches_its_history(world in world()) {

@@ -14,4 +14,5 @@ mod oracle;
 #[cfg(feature = "serde")]
 mod serde_forms;
 mod small_cases;
+mod tier;
 mod world;

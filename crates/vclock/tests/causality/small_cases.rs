@@ -1,20 +1,25 @@
 //! All cases with few operations. [`World::step`] compares every step with the full history.
 
+use std::collections::BTreeMap;
+
 use dynamokv_vclock::CausalContext;
 
+use crate::tier::by_tier;
 use crate::world::{Step, World};
 
 /// Two replicas and four writes on either with any possible context. The deltas arrive in between
-/// in every possible order.
+/// in every possible order. The first tier makes one write fewer.
 #[test]
 fn two_replicas_four_writes_every_interleaving() {
-    assert_eq!(explore(&World::new(2), 4), 58_560);
+    let worlds = explore(&World::new(2), by_tier(3, 4), &mut BTreeMap::new());
+    assert_eq!(worlds, by_tier(816, 58_560));
 }
 
 /// The same with three replicas and three writes.
 #[test]
 fn three_replicas_three_writes_every_interleaving() {
-    assert_eq!(explore(&World::new(3), 3), 403_920);
+    let worlds = explore(&World::new(3), by_tier(2, 3), &mut BTreeMap::new());
+    assert_eq!(worlds, by_tier(720, 403_920));
 }
 
 /// Three replicas and three writes: every choice of replicas and contexts, then every order of
@@ -35,20 +40,32 @@ fn three_replicas_three_writes_every_order_of_arrival() {
 }
 
 /// Takes every possible next step, until all writes are made and have arrived. Returns the number
-/// of final worlds.
-fn explore(world: &World, writes_left: usize) -> usize {
+/// of final worlds. `known` has the earlier results, since many orders lead to the same world.
+fn explore(world: &World, writes_left: usize, known: &mut BTreeMap<String, usize>) -> usize {
+    // Only writes use the contexts of clients.
+    let contexts = (writes_left > 0).then_some(&world.contexts);
+    let key = format!("{:?}", (&world.replicas, &world.writes, contexts));
+    if let Some(complete) = known.get(&key) {
+        return *complete;
+    }
+
     let mut next = deliveries(world);
-    let mut complete: usize = next.iter().map(|world| explore(world, writes_left)).sum();
+    let mut complete: usize = next
+        .iter()
+        .map(|world| explore(world, writes_left, known))
+        .sum();
     if writes_left > 0 {
         next = writes(world);
         complete += next
             .iter()
-            .map(|world| explore(world, writes_left - 1))
+            .map(|world| explore(world, writes_left - 1, known))
             .sum::<usize>();
     }
     if !next.is_empty() {
+        known.insert(key, complete);
         return complete;
     }
+
     let mut states = world.replicas.iter().map(|replica| &replica.state);
     let first = states.next();
     assert!(
