@@ -6,6 +6,8 @@ use dynamokv_quorum::{
     Answer, Degrade, Found, NodeId, QuorumMode, ReadAction, ReadOp, ReadPlan, ReadVerdict,
 };
 
+use crate::tier::by_tier;
+
 const OWNERS: [u64; 3] = [1, 2, 3];
 const STAND_INS: [u64; 2] = [4, 5];
 
@@ -180,8 +182,8 @@ impl World {
 fn every_interleaving_is_degraded_only_when_no_more_owners_can_answer() {
     let mut states = 0;
     for degrade in [Degrade::IfInformed, Degrade::Always] {
-        for quorum in 1..=3 {
-            for live in 0..=3 {
+        for quorum in by_tier(2..=2, 1..=3) {
+            for live in by_tier(1..=2, 0..=3) {
                 let mut seen = BTreeSet::new();
                 World::start(quorum, degrade, live).explore(&mut seen);
                 states += seen.len();

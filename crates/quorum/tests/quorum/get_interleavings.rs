@@ -9,6 +9,8 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 
+use crate::tier::by_tier;
+
 const ME: NodeId = NodeId(1);
 
 fn write(counter: u64, context: &CausalContext) -> State {
@@ -178,7 +180,7 @@ fn every_interleaving_returns_the_join_and_repairs_stale_replicas() {
     let owners: Vec<NodeId> = (1..=3).map(NodeId).collect();
     let mut seen = 0;
     for mode in [QuorumMode::Sloppy, QuorumMode::Strict] {
-        for quorum in 1..=3 {
+        for quorum in by_tier(2..=2, 1..=3) {
             for (marked, held_by_second) in [
                 (false, &second),
                 (true, &second),

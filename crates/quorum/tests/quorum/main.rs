@@ -9,4 +9,5 @@ mod put_during_change;
 mod put_interleavings;
 mod scan_interleavings;
 mod survival;
+mod tier;
 mod zone_interleavings;

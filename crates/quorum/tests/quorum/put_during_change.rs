@@ -6,6 +6,8 @@ use std::sync::Arc;
 use dynamokv_quorum::{PutAction, PutOp, QuorumMode, View, WritePlan};
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, ReadRing, Token, WriteRings};
 
+use crate::tier::by_tier;
+
 const W: usize = 2;
 
 /// How the nodes beyond the cut appear.
@@ -71,7 +73,7 @@ fn check(mut view: View, side: &BTreeSet<NodeId>, cut: Cut) {
         nodes.iter().filter(counts).count()
     };
 
-    for id in view.current.partition_ids() {
+    for id in view.current.partition_ids().take(by_tier(1, 8)) {
         let token = view.current.range_of(id).first;
         let copies = write(&view, token, side, cut);
         assert_eq!(

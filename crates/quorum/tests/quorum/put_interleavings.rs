@@ -7,6 +7,8 @@ use std::sync::Arc;
 use dynamokv_quorum::{AnswerKind, LocalRole, PutAction, PutOp, PutVerdict, QuorumMode, WritePlan};
 use dynamokv_ring::NodeId;
 
+use crate::tier::by_tier;
+
 const fn node(id: u64) -> NodeId {
     NodeId(id)
 }
@@ -221,20 +223,24 @@ fn plan(
 fn in_every_interleaving_each_replica_counts_once_and_gets_the_write() {
     let mut seen = 0;
     for mode in [QuorumMode::Sloppy, QuorumMode::Strict] {
-        for w in 1..=3 {
-            for fallbacks in [&[][..], &[4], &[4, 5]] {
+        for w in by_tier(2..=2, 1..=3) {
+            for fallbacks in [&[][..], &[4], &[4, 5]].into_iter().take(by_tier(2, 3)) {
                 for down in [&[][..], &[2], &[2, 3]] {
                     World::new(plan(&[&[1, 2, 3]], fallbacks, down, 1, w, mode)).explore(&mut seen);
-                    if !fallbacks.is_empty() {
+                    if fallbacks == [4] {
                         // Here the coordinator is itself a fallback.
                         let me = 6;
-                        World::new(plan(&[&[1, 2, 3]], &[4], down, me, w, mode)).explore(&mut seen);
+                        World::new(plan(&[&[1, 2, 3]], fallbacks, down, me, w, mode))
+                            .explore(&mut seen);
                     }
                 }
             }
         }
     }
-    assert!(seen > 100_000, "only {seen} states were explored");
+    assert!(
+        seen > by_tier(10_000, 100_000),
+        "only {seen} states were explored"
+    );
 }
 
 #[test]

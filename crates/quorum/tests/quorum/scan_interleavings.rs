@@ -1,11 +1,13 @@
 //! Every interleaving of answers, failures, hedges and the deadline of a scan.
 
+use std::collections::BTreeSet;
+
 use dynamokv_quorum::{AnswerKind, ScanAsk, ScanOp};
 use dynamokv_ring::{NodeId, PartitionId};
 
 const OWNERS: [[u64; 3]; 2] = [[1, 2, 3], [2, 3, 4]];
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct World {
     /// An answer is the number of its request.
     op: ScanOp<usize>,
@@ -88,9 +90,13 @@ impl World {
         }
     }
 
-    fn explore(mut self, seen: &mut u64) {
-        *seen += 1;
+    /// `seen` has the states, since many orders of events lead to the same one.
+    fn explore(mut self, seen: &mut BTreeSet<String>) {
         self.send();
+        if !seen.insert(format!("{self:?}")) {
+            return;
+        }
+
         self.check_asks();
         self.check_outcome();
         let complete = self.complete();
@@ -124,7 +130,7 @@ impl World {
 
 #[test]
 fn every_interleaving_asks_the_fewest_owners_and_returns_the_partitions_with_a_quorum() {
-    let mut seen = 0;
+    let mut seen = BTreeSet::new();
     for quorum in 1..=3 {
         for leader in [None, Some(NodeId(1))] {
             let owners = OWNERS.map(|owners| owners.map(NodeId).to_vec());
@@ -138,5 +144,7 @@ fn every_interleaving_asks_the_fewest_owners_and_returns_the_partitions_with_a_q
             world.explore(&mut seen);
         }
     }
-    assert!(seen > 1_000, "only {seen} states were explored");
+
+    let states = seen.len();
+    assert!(states > 1_000, "only {states} states were explored");
 }

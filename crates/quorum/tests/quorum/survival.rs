@@ -11,6 +11,8 @@ use dynamokv_quorum::{
     Token, View, WritePlan,
 };
 
+use crate::tier::by_tier;
+
 /// The number of nodes in each zone.
 const LAYOUTS: [&[usize]; 9] = [
     &[1, 1],
@@ -170,7 +172,7 @@ fn check(layout: &[usize], replicas: usize) {
 #[test]
 fn each_claim_is_what_the_requests_do() {
     for layout in LAYOUTS {
-        for replicas in 1..=7 {
+        for replicas in by_tier(3..=4, 1..=7) {
             check(layout, replicas);
         }
     }

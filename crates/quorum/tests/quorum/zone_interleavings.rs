@@ -10,6 +10,8 @@ use dynamokv_quorum::{
 };
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, Token, WriteRings};
 
+use crate::tier::by_tier;
+
 const MODES: [QuorumMode; 2] = [QuorumMode::Sloppy, QuorumMode::Strict];
 
 fn zone(node: NodeId) -> u64 {
@@ -222,14 +224,15 @@ fn check_writes(views: Vec<Arc<View>>, token: Token) {
 }
 
 /// Rings in which a zone has from none to all of the replicas.
-fn layouts() -> [Arc<dyn Placement>; 5] {
-    [
-        ring(4, &[10, 11, 12, 20, 21]),
+fn layouts() -> impl Iterator<Item = Arc<dyn Placement>> {
+    let rings = [
         ring(3, &[10, 11, 20, 21]),
-        ring(4, &[10, 11, 12, 13, 20]),
         ring(2, &[10, 20, 30]),
+        ring(4, &[10, 11, 12, 20, 21]),
+        ring(4, &[10, 11, 12, 13, 20]),
         ring(4, &[10, 11, 12, 13]),
-    ]
+    ];
+    rings.into_iter().take(by_tier(2, 5))
 }
 
 #[test]
@@ -323,7 +326,7 @@ impl LocalRead {
 
 #[test]
 fn a_local_read_asks_other_zones_only_to_fill_in() {
-    for view in layouts().iter().flat_map(|ring| views(ring, None)) {
+    for view in layouts().flat_map(|ring| views(&ring, None)) {
         for mode in MODES {
             let owners = view.current.owners(Token(0));
             let mut read = LocalRead {
