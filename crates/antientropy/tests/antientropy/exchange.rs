@@ -11,6 +11,8 @@ use dynamokv_ring::{NodeId, PartitionId, Token};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::tier::by_tier;
+
 /// A set that only grows, the simplest state that can be merged.
 type State = BTreeSet<u8>;
 type Entry = (Token, State);
@@ -193,7 +195,7 @@ fn entries(max: usize) -> impl Strategy<Value = Vec<Entry>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(10, 100)))]
 
     /// The oracle is the union of both stores, whatever is lost, whichever node leads, and however short
     /// the responses are.
@@ -275,17 +277,17 @@ fn spread(n: u64) -> Token {
 
 #[test]
 fn cost_grows_with_the_difference_and_not_with_the_data() {
-    const KEYS: u64 = 100_000;
-    let state = |extra: bool| -> State { [1].into_iter().chain(extra.then_some(2)).collect() };
+    let stored = by_tier(20_000, 100_000);
+    let filled = || Node::new((0..stored).map(|n| (spread(n), [0].into())));
+    let mut me = filled();
+    let mut peer = filled();
+
     let mut before = 0;
-    for differing in [0_u64, 10, 100, 1_000] {
-        let mut me = Node::new((0..KEYS).map(|n| (spread(n), state(false))));
-        let mut peer = Node::new((0..KEYS).map(|n| {
-            (
-                spread(n),
-                state(n % (KEYS / differing.max(1)) == 0 && differing > 0),
-            )
-        }));
+    for (value, differing) in (1..).zip([0_u64, 10, 100, 1_000]) {
+        for n in 0..differing {
+            peer.merge((spread(n * stored / differing), [value].into()));
+        }
+
         let mut never = || false;
         let mut network = Network {
             lost: &mut never,
@@ -337,8 +339,9 @@ fn an_unready_subtree_is_neither_equal_nor_different() {
 
 #[test]
 fn filling_an_empty_store_costs_what_it_lacks() {
+    let keys = by_tier(10_000, 50_000);
     for full_leads in [false, true] {
-        let mut full = Node::new((0..50_000).map(|n| (spread(n), [1].into())));
+        let mut full = Node::new((0..keys as u64).map(|n| (spread(n), [1].into())));
         let mut empty = Node::new([]);
         let mut never = || false;
         let mut network = Network {
@@ -352,11 +355,8 @@ fn filling_an_empty_store_costs_what_it_lacks() {
         }
         assert_eq!(full.store, empty.store);
         let cost = network.cost;
-        assert_eq!(cost.pulled + cost.pushed, 50_000);
+        assert_eq!(cost.pulled + cost.pushed, keys);
         assert!(cost.sums <= 16 + 16 * 16, "{cost:?}");
-        assert!(
-            cost.items <= if full_leads { 50_000 } else { 0 },
-            "{cost:?}"
-        );
+        assert!(cost.items <= if full_leads { keys } else { 0 }, "{cost:?}");
     }
 }

@@ -3,4 +3,5 @@
 
 mod exchange;
 mod serde;
+mod tier;
 mod trees;

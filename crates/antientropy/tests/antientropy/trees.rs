@@ -7,6 +7,8 @@ use dynamokv_ring::{Token, TokenRange};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::tier::by_tier;
+
 /// Some tokens are close together and others far apart, which gives buckets of all sizes.
 fn token() -> impl Strategy<Value = Token> {
     prop_oneof![
@@ -147,7 +149,7 @@ fn agrees(trees: &HashTrees, disk: &Disk, prefix: Prefix) -> Result<(), TestCase
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(8, 100)))]
 
     /// Whatever is written between the snapshot of a rebuild and its end, and however often a
     /// bucket is rebuilt: at the end every hash is that of the disk. A hash that is ready is right
@@ -271,13 +273,14 @@ fn take_step(trees: &HashTrees, disk: &mut Disk, step: Resize) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(60))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(6, 60)))]
 
     #[test]
     fn every_unfit_bucket_is_found(steps in vec(resize(), 1..30)) {
         let trees = HashTrees::new(true);
         let mut disk = Disk::new();
         let mut floor = 0;
+        let all = (0..trees.buckets()).collect();
         for step in steps {
             if let Resize::Floor(bits) = step {
                 floor = floor.max(bits);
@@ -289,7 +292,6 @@ proptest! {
                 prop_assert_eq!(next.is_some(), has_unfit_bucket(&trees, floor));
                 if let Some(next) = next {
                     // A bucket that cannot be rebuilt for now is not forgotten.
-                    let all = (0..trees.buckets()).collect();
                     prop_assert_eq!(trees.next_to_rebuild_except(1, &all), None);
                     prop_assert!(trees.next_to_rebuild(1).is_some());
                     rebuild(&trees, &disk, next);
@@ -305,7 +307,7 @@ proptest! {
 fn no_unfit_bucket_is_missed_while_threads_add_keys() {
     use std::sync::atomic::{AtomicU64, Ordering};
     const THREADS: u64 = 3;
-    for round in 0..300_u64 {
+    for round in 0..by_tier(30, 300_u64) {
         let trees = HashTrees::new(true);
         let running = AtomicU64::new(THREADS);
         std::thread::scope(|scope| {

@@ -9,6 +9,7 @@ use dynamokv_ring::NodeId;
 use proptest::prelude::*;
 
 use crate::support::*;
+use crate::tier::by_tier;
 
 const A: NodeId = NodeId(10);
 const B: NodeId = NodeId(20);
@@ -365,7 +366,7 @@ fn ordinal(place: &HintCursor) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(100, 300)))]
 
     /// No node that is down gets a job, no target gets two at once, at most K are active, and the
     /// wake-up time is exact. Once all nodes are up and nothing fails, everything is delivered.

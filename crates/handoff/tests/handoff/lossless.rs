@@ -12,6 +12,7 @@ use dynamokv_vclock::CausalContext;
 use proptest::prelude::*;
 
 use crate::support::*;
+use crate::tier::by_tier;
 
 const TARGETS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 const KEYS: usize = 4;
@@ -353,7 +354,7 @@ fn schedule() -> Delivery {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(50, 400)))]
 
     #[test]
     fn no_acknowledged_hint_is_lost_and_all_are_delivered_in_the_end(

@@ -9,4 +9,5 @@ mod hint_log;
 mod lossless;
 mod rate_limiter;
 mod support;
+mod tier;
 mod transfer;
