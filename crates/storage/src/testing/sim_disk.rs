@@ -498,11 +498,14 @@ impl Change {
 }
 
 fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    let end = offset + bytes.len();
-    if content.len() < end {
-        content.resize(end, 0);
+    if content.len() < offset {
+        content.resize(offset, 0);
     }
-    content[offset..end].copy_from_slice(bytes);
+
+    // Without optimisation, `resize` writes byte by byte, so it fills only a gap.
+    let (within, beyond) = bytes.split_at(bytes.len().min(content.len() - offset));
+    content[offset..][..within.len()].copy_from_slice(within);
+    content.extend_from_slice(beyond);
 }
 
 impl Files for SimDisk {
