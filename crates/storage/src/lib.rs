@@ -11,6 +11,8 @@ mod objects;
 pub mod planted;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[cfg(test)]
+mod tier;
 pub mod waiting;
 
 pub use deprecated::*;

@@ -294,6 +294,7 @@ mod tests {
     use proptest::sample::select;
 
     use super::*;
+    use crate::tier::by_tier;
 
     fn bounds(key: &[u8]) -> impl Iterator<Item = Bound<&[u8]>> {
         [Bound::Included(key), Bound::Excluded(key), Bound::Unbounded].into_iter()
@@ -313,7 +314,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(ProptestConfig::with_cases(by_tier(6, 32)))]
 
         #[test]
         fn keys_of_any_length_stay_in_order(
@@ -419,11 +420,12 @@ mod tests {
             let run = vec![(number % 3) as u8; number as usize * 7_919 % 40_000];
             [&run[..], &number.to_be_bytes()].concat()
         };
+        let keys = by_tier(60, 300);
         let mut map = CowMap::default();
-        for number in 0..300 {
+        for number in 0..keys {
             assert_eq!(map.insert(&key(number), number), None);
         }
-        for number in 0..300 {
+        for number in 0..keys {
             assert_eq!(map.remove(&key(number)), Some(number));
             assert_eq!(map.memory_bytes(), counted_bytes(&map.root));
         }

@@ -2,6 +2,7 @@ use dynamokv_vclock::{ActorId, Epoch};
 use proptest::prelude::*;
 
 use super::*;
+use crate::tier::by_tier;
 use crate::{Part, decode_state, encode_state, keep_last_write, visible_values};
 
 const REPLICAS: usize = 3;
@@ -160,7 +161,7 @@ fn only_value(state: &State) -> (HybridTime, Dot) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(200, 2_000)))]
 
     #[test]
     fn the_last_writer_is_the_only_value_and_is_later_than_all_that_it_has_seen(steps in steps()) {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::testing::Dice;
+use crate::tier::by_tier;
 
 #[test]
 fn compaction_frees_the_space_of_overwritten_values() {
@@ -72,25 +73,25 @@ fn copied(engine: &LogEngine) -> u64 {
 
 #[test]
 fn uniform_overwrites_cost_little_more_than_their_bytes_in_twice_the_room() {
-    const KEYS: u32 = 3_000;
+    let keys: u32 = by_tier(1_000, 3_000);
     let disk = SimDisk::new(1);
     let mut dice = Dice::new(1);
     let engine = open_on(&disk);
     let mut overwrite = |count| {
         fill(
             &engine,
-            (0..count).map(|_| dice.below(KEYS as usize) as u32),
+            (0..count).map(|_| dice.below(keys as usize) as u32),
         )
     };
-    fill(&engine, 0..KEYS);
-    overwrite(3 * KEYS);
+    fill(&engine, 0..keys);
+    overwrite(3 * keys);
     let before = copied(&engine);
     let sizes = (0..30).map(|_| {
-        overwrite(KEYS / 10);
+        overwrite(keys / 10);
         disk.used()
     });
     let peak = sizes.max().unwrap();
-    let live = u64::from(KEYS) * 1_004;
+    let live = u64::from(keys) * 1_004;
     let percent = 100 * (copied(&engine) - before) / (3 * live);
     assert!(
         percent <= 40 && peak <= 205 * live / 100,

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::engine::Loss;
+use crate::tier::by_tier;
 
 #[test]
 fn a_damaged_value_is_an_error_until_a_rebuild_removes_it() {
@@ -255,7 +256,7 @@ fn no_flipped_bit_of_a_manifest_or_its_mark_brings_a_deleted_key_back() {
     assert!(end.offset < 3_000, "the manifest is in the newest file");
     disk.kill();
     drop(engine);
-    for offset in 0..end.offset {
+    for offset in (0..end.offset).step_by(by_tier(7, 1)) {
         let disk = disk.copy(1);
         let file = disk.open(&segment::log_name(end.segment)).unwrap();
         let byte = files::read(file.as_ref(), offset.into(), 1).unwrap()[0];

@@ -8,12 +8,16 @@ use super::*;
 use crate::engine::EVERYTHING;
 use crate::engine::tests::{holds, put, try_put};
 use crate::testing::{Disk, FAMILIES, SimDisk, engine_suite};
+use crate::tier::by_tier;
 
 struct TempFolder(tempfile::TempDir);
 
 impl Disk for TempFolder {
     fn open(&mut self) -> Box<dyn Engine> {
-        Box::new(open(self.0.path()))
+        // A file system in memory may be smaller than the default reserve.
+        let mut options = LogOptions::default();
+        options.room_bytes_min = by_tier(0, options.room_bytes_min);
+        Box::new(LogEngine::open(self.0.path(), FAMILIES, &options).unwrap())
     }
 
     /// The operating system keeps the log when the process ends; only a real power loss could lose
@@ -55,7 +59,10 @@ fn change_last(folder: &Path, bytes: &[u8]) {
 
 #[test]
 fn log_engine_conforms() {
-    engine_suite(|| TempFolder(tempfile::tempdir().unwrap()));
+    // In memory, a sync takes no time.
+    let parent = by_tier("/dev/shm".into(), std::env::temp_dir());
+    let folder = || tempfile::tempdir_in(&parent).or_else(|_| tempfile::tempdir());
+    engine_suite(|| TempFolder(folder().unwrap()));
 }
 
 #[test]

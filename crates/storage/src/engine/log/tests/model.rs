@@ -8,6 +8,7 @@ use super::*;
 use crate::engine::Op;
 use crate::planted::{self, Bug};
 use crate::testing::Dice;
+use crate::tier::by_tier;
 
 type Entry = (usize, Bytes);
 type Content = BTreeMap<Entry, Bytes>;
@@ -26,6 +27,7 @@ struct Life {
 }
 
 const KEYS: usize = 24;
+const SEEDS: u64 = 2_000;
 const STEPS: usize = 60;
 
 impl Life {
@@ -241,7 +243,7 @@ fn seeds() -> std::ops::Range<u64> {
     let seeds = std::env::var("DYNAMOKV_LOG_SEEDS").ok();
     0..seeds
         .as_deref()
-        .map_or(2_000, |seeds| seeds.parse().unwrap())
+        .map_or(by_tier(60, SEEDS), |seeds| seeds.parse().unwrap())
 }
 
 #[test]
@@ -254,14 +256,16 @@ fn no_crash_loses_a_synced_write_or_leaves_part_of_a_batch() {
 
 #[test]
 fn each_planted_bug_is_caught() {
-    for bug in [
-        Bug::LogSyncForgotten,
-        Bug::LogChecksumIgnored,
-        Bug::LogRemovedEarly,
-        Bug::LogDeletionDropped,
+    // The search begins at a seed that is known to catch the bug.
+    for (bug, first) in [
+        (Bug::LogSyncForgotten, 6),
+        (Bug::LogChecksumIgnored, 159),
+        (Bug::LogRemovedEarly, 28),
+        (Bug::LogDeletionDropped, 710),
     ] {
+        let mut seeds = (first..SEEDS).chain(0..first);
         let is_caught = |seed: &u64| std::panic::catch_unwind(|| live(*seed)).is_err();
-        let caught = planted::with(Some(bug), || seeds().find(is_caught));
+        let caught = planted::with(Some(bug), || seeds.find(is_caught));
         assert!(caught.is_some(), "{bug:?}");
         eprintln!("{bug:?}: seed {caught:?}");
     }

@@ -4,6 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::tier::by_tier;
 use crate::{Batch, ItemRange, ScannedRecord, lives_until};
 
 const NOW_MS: u64 = 100_000;
@@ -141,7 +142,8 @@ fn scattered(numbers: Range<u16>) -> impl Iterator<Item = u16> {
 
 #[test]
 fn a_set_is_read_by_its_members_during_churn_and_after_a_stop() {
-    for (members, removed) in [(300, 30_000), (3_000, 9_000)] {
+    let small = [(150, 3_000), (600, 1_800)];
+    for (members, removed) in by_tier(small, [(300, 30_000), (3_000, 9_000)]) {
         let disk = disk();
         let store = open(&disk);
         let read = |store: &ObjectStore| walked(store, false, NOW_MS).len() as u16;

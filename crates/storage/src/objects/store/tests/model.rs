@@ -10,6 +10,7 @@ use super::observer::{Account, observed};
 use super::*;
 use crate::engine::{Failing, FaultPoint};
 use crate::objects::store::Opened;
+use crate::tier::by_tier;
 use crate::{Error, StateHash, next_expiry};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -67,7 +68,7 @@ enum Client {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(192))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(48, 192)))]
 
     #[test]
     fn the_store_agrees_with_a_map_and_never_issues_a_dot_twice(
