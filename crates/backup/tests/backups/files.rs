@@ -9,6 +9,9 @@ use dynamokv_backup::{Draft, Error, Found, Manifest, Place, Repository, SHARDS, 
 use dynamokv_storage::{ObjectKey, State, Value, encode_state};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use fastrand::Rng;
+use tempfile::TempDir;
+
+use crate::tier::by_tier;
 
 type Cluster = BTreeMap<(u32, bool, ObjectKey), Record>;
 
@@ -42,6 +45,12 @@ fn change(cluster: &mut Cluster, rng: &mut Rng, count: usize) {
             _ => cluster.insert(at, record),
         };
     }
+}
+
+/// Each file is synced, which takes no time in memory.
+pub(crate) fn new_folder() -> TempDir {
+    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    folder.unwrap()
 }
 
 pub(crate) async fn open(folder: &Path) -> Repository {
@@ -123,8 +132,8 @@ pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn each_backup_has_its_cluster_however_it_was_interrupted() {
-    for seed in 0..4 {
-        let folder = tempfile::tempdir().unwrap();
+    for seed in 0..by_tier(1, 4) {
+        let folder = new_folder();
         let mut rng = Rng::with_seed(seed);
         let folder = folder.path();
         let mut cluster = Cluster::new();
@@ -154,7 +163,7 @@ async fn each_backup_has_its_cluster_however_it_was_interrupted() {
 
 #[tokio::test]
 async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let mut rng = Rng::with_seed(1);
     let folder = folder.path();
     let mut cluster = Cluster::new();
@@ -176,7 +185,7 @@ async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
 
 #[tokio::test]
 async fn an_unchanged_cluster_needs_no_file() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let mut cluster = Cluster::new();
     change(&mut cluster, &mut Rng::with_seed(1), 200);
     let full = back_up(folder.path(), &cluster, 1, None).await;
@@ -190,7 +199,7 @@ async fn an_unchanged_cluster_needs_no_file() {
 
 #[tokio::test]
 async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let mut rng = Rng::with_seed(2);
     let folder = folder.path();
     let mut cluster = Cluster::new();
@@ -257,7 +266,7 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
 
 #[tokio::test]
 async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let mut cluster = Cluster::new();
     let folder = folder.path();
     let mut names = Vec::<String>::new();
@@ -310,7 +319,7 @@ async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
 
 #[tokio::test]
 async fn a_backup_that_cannot_be_read_blocks_no_other_and_keeps_its_base() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let folder = folder.path();
     let mut cluster = Cluster::new();
     change(&mut cluster, &mut Rng::with_seed(1), 10);
@@ -331,7 +340,7 @@ async fn a_backup_that_cannot_be_read_blocks_no_other_and_keeps_its_base() {
 
 #[tokio::test]
 async fn the_last_backup_is_the_latest_despite_its_clock_and_a_damaged_manifest() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let folder = folder.path();
     for second in [5, 900, 6, 7, 1, 8] {
         let name = back_up(folder, &Cluster::new(), second, None).await.name;

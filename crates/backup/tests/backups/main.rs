@@ -4,3 +4,4 @@
 mod files;
 mod map;
 mod model;
+mod tier;

@@ -17,8 +17,9 @@ use dynamokv_storage::crdt::SORT_PREFIX;
 use fastrand::Rng;
 use tempfile::TempDir;
 
-use crate::files::{files, open};
+use crate::files::{files, new_folder, open};
 use crate::map::{Accident, Bug, Keys, Map};
+use crate::tier::by_tier;
 
 const SEEDS: u64 = 40;
 const STEPS: usize = 60;
@@ -54,12 +55,10 @@ impl Model {
         map.bug = bug;
         map.now_ms.set(100 * YEAR_MS);
 
-        // Each file is synced, which takes no time in memory.
-        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         Self {
             rng: Rng::with_seed(seed),
             map,
-            folder: folder.unwrap(),
+            folder: new_folder(),
             copies: BTreeMap::new(),
             partial: BTreeSet::new(),
             latest: String::new(),
@@ -339,7 +338,7 @@ impl Model {
 
 #[tokio::test]
 async fn a_restore_that_succeeds_has_brought_back_the_backup_that_was_meant() {
-    let seeds = env::var("SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
+    let seeds = env::var("SEEDS").map_or(by_tier(2, SEEDS), |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         assert_eq!(Model::new(seed, None).run().await, Ok(()), "seed {seed}");
     }
@@ -347,16 +346,17 @@ async fn a_restore_that_succeeds_has_brought_back_the_backup_that_was_meant() {
 
 #[tokio::test]
 async fn each_planted_bug_is_caught() {
-    for bug in [
-        Bug::RecordsSkipped,
-        Bug::ClaimIgnored,
-        Bug::DropUnnoticed,
-        Bug::SpanIgnored,
+    // The search begins at a seed that is known to catch the bug.
+    for (bug, first) in [
+        (Bug::RecordsSkipped, 5),
+        (Bug::ClaimIgnored, 0),
+        (Bug::DropUnnoticed, 1),
+        (Bug::SpanIgnored, 2),
     ] {
-        let mut seed = 0;
+        let mut seed = first;
         while Model::new(seed, Some(bug)).run().await != Err("a key is not back".to_owned()) {
-            seed += 1;
-            assert!(seed < SEEDS, "{bug:?}");
+            seed = (seed + 1) % SEEDS;
+            assert_ne!(seed, first, "{bug:?}");
         }
     }
 }
