@@ -4,6 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Range;
 
+use tempfile::TempDir;
+
 use super::*;
 use crate::{Config, Outbox};
 
@@ -26,6 +28,12 @@ fn fail(operations: Range<u32>) {
     FAILING.set(operations);
 }
 
+/// Returns a folder in memory if the system has one, where a sync takes no time.
+fn new_folder() -> TempDir {
+    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    folder.unwrap()
+}
+
 fn open(folder: &Path) -> Result<Outbox<String, FileStore>, Error> {
     Outbox::open(FileStore::open(folder)?, Config::default())
 }
@@ -38,7 +46,7 @@ fn ids(outbox: &Outbox<String, FileStore>) -> Vec<u64> {
 
 #[test]
 fn a_push_whose_write_fails_is_refused_and_the_next_one_works() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = open(folder.path()).unwrap();
     fail(0..1);
     assert!(matches!(
@@ -53,7 +61,7 @@ fn a_push_whose_write_fails_is_refused_and_the_next_one_works() {
 
 #[test]
 fn a_push_whose_sync_fails_is_refused_and_stops_the_store() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = open(folder.path()).unwrap();
     fail(1..2);
     assert!(matches!(
@@ -72,7 +80,7 @@ fn a_push_whose_sync_fails_is_refused_and_stops_the_store() {
 
 #[test]
 fn a_push_is_one_write_one_sync_and_the_seal() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = open(folder.path()).unwrap();
     fail(0..0);
     outbox
@@ -99,11 +107,11 @@ fn life(folder: &Path) -> (Vec<u64>, Vec<u64>) {
 #[test]
 fn no_failing_operation_undoes_what_was_acknowledged() {
     fail(0..0);
-    life(tempfile::tempdir().unwrap().path());
+    life(new_folder().path());
     for first in 0..OPERATIONS.get() {
         // A disk that fails from some point on leaves what a killed process leaves.
         for failing in [first..first + 1, first..first + 2, first..u32::MAX] {
-            let folder = tempfile::tempdir().unwrap();
+            let folder = new_folder();
             fail(failing.clone());
             let (kept, discarded) = life(folder.path());
             fail(0..0);
@@ -126,7 +134,7 @@ fn no_failing_operation_undoes_what_was_acknowledged() {
 
 #[test]
 fn a_later_format_is_named() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let header = frame::Header {
         format: 2,
         last_id: 0,

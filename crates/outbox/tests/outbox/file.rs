@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use dynamokv_outbox::{Error, FileStore};
 
-use crate::support::{bodies, ids, on_disk};
+use crate::support::{bodies, ids, new_folder, on_disk};
 
 const LOG: &str = "outbox.log";
 const HEADER_BYTES: usize = 28;
@@ -14,7 +14,7 @@ const SEAL_BYTES: usize = 20;
 
 /// The log and the waiting bodies at the start, and after each of a few writes.
 fn history() -> Vec<(Vec<u8>, Vec<u32>)> {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = on_disk(folder.path()).unwrap();
     let state = || (fs::read(folder.path().join(LOG)).unwrap(), bodies(&outbox));
     let mut history = vec![state()];
@@ -38,7 +38,7 @@ fn recover(folder: &Path, log: &[u8]) -> Result<Vec<u32>, Error> {
 #[test]
 fn a_log_cut_at_any_length_keeps_the_whole_writes_and_takes_more() {
     let history = history();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let (log, _) = history.last().unwrap();
     for length in 0..=log.len() {
         let recovered = recover(folder.path(), &log[..length]);
@@ -59,7 +59,7 @@ fn a_log_cut_at_any_length_keeps_the_whole_writes_and_takes_more() {
 #[test]
 fn a_write_of_which_only_one_end_reached_the_disk_is_cut() {
     let history = history();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let [(before, kept), (after, _)] = &history[1..3] else {
         unreachable!()
     };
@@ -79,7 +79,7 @@ fn a_write_of_which_only_one_end_reached_the_disk_is_cut() {
 #[test]
 fn a_flipped_byte_is_an_error_even_in_the_last_write() {
     let (log, all) = history().pop().unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     for (at, bits) in (0..log.len()).flat_map(|at| [(at, 0x01), (at, 0xff)]) {
         let mut flipped = log.clone();
         flipped[at] ^= bits;
@@ -98,7 +98,7 @@ fn a_flipped_byte_is_an_error_even_in_the_last_write() {
 
 #[test]
 fn damage_while_the_store_is_open_is_never_delivered() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = on_disk(folder.path()).unwrap();
     outbox.push("a", 10).unwrap();
     let mut log = fs::read(folder.path().join(LOG)).unwrap();
@@ -113,7 +113,7 @@ fn damage_while_the_store_is_open_is_never_delivered() {
 
 #[test]
 fn space_comes_back_while_a_dead_receiver_keeps_a_message() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = on_disk(folder.path()).unwrap();
     outbox.set_reachable("dead", false);
     outbox.push("dead", "kept".to_owned()).unwrap();
@@ -139,7 +139,7 @@ fn space_comes_back_while_a_dead_receiver_keeps_a_message() {
 
 #[test]
 fn a_compaction_keeps_more_messages_than_one_record_holds() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = on_disk(folder.path()).unwrap();
     let kept = Vec::from_iter((0..50).map(|n| format!("{n:50000}")));
     outbox.push("gone", "x".repeat(3 << 20)).unwrap();
@@ -155,7 +155,7 @@ fn a_compaction_keeps_more_messages_than_one_record_holds() {
 
 #[test]
 fn a_batch_ends_with_the_message_that_fills_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let outbox = on_disk(folder.path()).unwrap();
     outbox
         .push_all(vec![("a", "x".repeat(600_000)); 3])
@@ -165,7 +165,7 @@ fn a_batch_ends_with_the_message_that_fills_it() {
 
 #[test]
 fn a_log_of_format_1_stays_readable() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     let found = recover(folder.path(), include_bytes!("format-1.bin"));
     assert_eq!(found.unwrap(), [30, 20, 40]);
 }

@@ -9,3 +9,4 @@ mod oracle;
 mod promises;
 mod stores;
 mod support;
+mod tier;

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use dynamokv_outbox::{Batch, Config, Error, FileStore, MemoryStore, Order, Outbox, Store};
 use fastrand::Rng;
 
-use crate::support::{config, ids};
+use crate::support::{config, ids, new_folder};
+use crate::tier::by_tier;
 
 const RECEIVERS: [&str; 3] = ["a", "b", "c"];
 
@@ -211,7 +212,7 @@ fn run<S: Store<String>>(seed: u64, store: S, reopen: impl Fn(S) -> S) {
 
 #[test]
 fn histories_in_memory_match_the_oracle() {
-    for seed in 0..1_000 {
+    for seed in 0..by_tier(100, 1_000) {
         run(seed, MemoryStore::new(), |store| store);
     }
 }
@@ -219,7 +220,7 @@ fn histories_in_memory_match_the_oracle() {
 #[test]
 fn histories_on_disk_match_the_oracle() {
     for seed in 0..20 {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = new_folder();
         let open = || FileStore::open(folder.path()).unwrap();
         run(seed, open(), |store| {
             drop(store);

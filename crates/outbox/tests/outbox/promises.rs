@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use dynamokv_outbox::{Config, Error, Limit, Order, Outbox};
 
-use crate::support::{BACKOFF, config, filled, on_disk};
+use crate::support::{BACKOFF, config, filled, new_folder, on_disk};
 
 #[test]
 fn a_receiver_beyond_its_limit_gets_no_message_of_another() {
@@ -67,7 +67,7 @@ fn a_push_beyond_the_total_limit_stores_nothing_and_says_why() {
 
 #[test]
 fn ids_grow_after_an_emptied_outbox_was_restarted() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = new_folder();
     // The large message brings a compaction, which leaves no record of any id.
     for (id, bytes) in (1..).zip([1, 2 << 20, 1]) {
         let outbox = on_disk(folder.path()).unwrap();

@@ -7,9 +7,16 @@ use std::time::Duration;
 use dynamokv_outbox::{Batch, Config, Error, FileStore, MemoryStore, Order, Outbox, Store};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tempfile::TempDir;
 
 /// The default wait after a first failure.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(200);
+
+/// Returns a folder in memory if the system has one, where a sync takes no time.
+pub(crate) fn new_folder() -> TempDir {
+    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    folder.unwrap()
+}
 
 pub(crate) fn config(order: Order, batch_messages: usize) -> Config {
     let mut config = Config::default();
