@@ -7,10 +7,17 @@ use dynamokv_ring::NodeId;
 use tokio::time::sleep;
 
 use crate::support::{Cluster, Fault, get, key, nothing_seen, put, texts};
+use crate::tier::by_tier;
 
 /// Returns nodes that write marks, and their ranking for the key `k`.
 fn cluster(nodes: u64) -> (Cluster, Vec<NodeId>) {
-    let cluster = Cluster::new(nodes, &Config::default());
+    // Hundreds of clusters are made, and the default has an index of 6 MiB on each node.
+    let config = Config {
+        idempotency_records_max: 1_000.try_into().unwrap(),
+        ..Config::default()
+    };
+
+    let cluster = Cluster::new(nodes, &config);
     let ranking = cluster.ring.ranking(key("k").token()).to_vec();
     for node in &ranking {
         cluster.replica(*node).store().begin_marks().unwrap();
@@ -40,7 +47,8 @@ async fn a_write_without_a_key_succeeds_under_all_faults_of_the_owners() {
         slow,
     ];
 
-    for choice in 0..6_usize.pow(3) {
+    // A step of 5 still gives each owner each fault.
+    for choice in (0..6_usize.pow(3)).step_by(by_tier(5, 1)) {
         for terms in [Terms::default(), last_writer(None)] {
             let (cluster, ranking) = cluster(5);
             for (owner, digit) in ranking.iter().zip([1, 6, 36]) {

@@ -7,6 +7,7 @@ mod pauses;
 mod short_timeouts;
 #[path = "../support/mod.rs"]
 mod support;
+mod tier;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

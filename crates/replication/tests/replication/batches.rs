@@ -9,6 +9,7 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use tokio::time::Instant;
 
 use crate::support::*;
+use crate::tier::by_tier;
 
 fn within(ms: u64) -> Options {
     let mut options = Options::default();
@@ -31,7 +32,7 @@ async fn timed<R>(results: impl Stream<Item = (usize, R)>) -> Vec<(R, Duration)>
 #[tokio::test(start_paused = true)]
 async fn a_batch_has_the_results_and_the_times_of_single_requests() {
     let mut failures = 0;
-    for seed in 0..200 {
+    for seed in 0..by_tier(60, 200) {
         let run = async |is_batch: bool| {
             let mut random = fastrand::Rng::with_seed(seed);
             let (network, nodes) = cluster(random.usize(3..=6), &Config::default());
@@ -89,7 +90,7 @@ async fn a_batch_has_the_results_and_the_times_of_single_requests() {
             .filter(|(error, took)| error.is_some() && !took.is_zero())
             .count();
     }
-    assert!(failures > 100, "{failures}");
+    assert!(failures > by_tier(30, 100), "{failures}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use dynamokv_replication::{Config, Options};
 use futures_util::stream::{StreamExt, select_all};
 
 use crate::support::*;
+use crate::tier::by_tier;
 
 const KEYS: usize = 3;
 
@@ -13,7 +14,7 @@ const KEYS: usize = 3;
 async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_date() {
     let mut reads = 0;
     let mut failures = 0;
-    for seed in 0..150 {
+    for seed in 0..by_tier(50, 150) {
         let mut random = fastrand::Rng::with_seed(seed);
         let (network, nodes) = cluster(random.usize(3..=6), &Config::default());
         let [mut sent, mut acknowledged, mut strict] = [(); 3].map(|()| vec![Set::new(); KEYS]);
@@ -86,7 +87,7 @@ async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_d
         }
     }
     assert!(
-        reads > 0 && failures > 100,
+        reads > 0 && failures > by_tier(30, 100),
         "{reads} reads, {failures} failed writes"
     );
 }

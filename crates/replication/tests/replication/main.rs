@@ -9,3 +9,4 @@ mod hints;
 mod requests;
 mod scans;
 mod support;
+mod tier;

@@ -107,7 +107,11 @@ impl Transport<u64, Set> for Network {
 }
 
 pub(crate) fn members(at: usize, size: usize) -> FixedMembership {
-    FixedMembership::new(NAMES[at], NAMES[..size].iter().copied(), 3).unwrap()
+    // Placing the partitions takes longer than most tests.
+    static MADE: Mutex<BTreeMap<(usize, usize), FixedMembership>> = Mutex::new(BTreeMap::new());
+
+    let make = || FixedMembership::new(NAMES[at], NAMES[..size].iter().copied(), 3).unwrap();
+    MADE.lock().entry((at, size)).or_insert_with(make).clone()
 }
 
 pub(crate) fn start(
