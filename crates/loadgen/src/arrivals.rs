@@ -47,9 +47,12 @@ impl Iterator for Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tier::by_tier;
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(by_tier(32, 256)))]
+
         #[test]
         fn times_ascend_and_keep_the_rate(rate in 0.1..100_000.0_f64, seed: u64, poisson: bool) {
             const ACTIONS: usize = 10_000;

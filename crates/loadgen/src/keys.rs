@@ -99,6 +99,7 @@ fn scatter(index: u64, size: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tier::by_tier;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
@@ -151,7 +152,7 @@ mod tests {
     fn zipfian_draws_follow_the_exact_distribution() {
         const RECORDS: u64 = 100;
         // The 99.99th percentile of chi-square with 99 degrees of freedom is 160.1. The seed is fixed.
-        for exponent in [0.0, 0.5, 0.99, 1.0, 1.5] {
+        for &exponent in by_tier::<&[f64]>(&[0.99], &[0.0, 0.5, 0.99, 1.0, 1.5]) {
             let mut dice = SeededRng::new(7, 0);
             let chances = exact(RECORDS, exponent);
             let off = chi_square(&chances, 200_000, || rank(RECORDS, exponent, &mut dice));

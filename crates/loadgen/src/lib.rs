@@ -21,6 +21,8 @@ mod session;
 mod target;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tier;
 
 pub use arrivals::Schedule;
 pub use compare::{Difference, Ratio, compare};

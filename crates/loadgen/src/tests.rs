@@ -117,6 +117,14 @@ fn plan(workload: &str, pace: Pace) -> Plan {
     }
 }
 
+/// A plan for many requests in flight, each of which takes real time.
+fn brief(workload: &str, pace: Pace) -> Plan {
+    Plan {
+        duration: Duration::from_secs(2),
+        ..plan(workload, pace)
+    }
+}
+
 async fn drive(session: &Session<Store>, plan: Plan) -> RunResult {
     let run = session.run(plan).unwrap();
     let unsent = load(&run).await;
@@ -380,7 +388,7 @@ async fn inserts_add_records_and_failures_are_counted_separately() {
         .fill(ValueSize { min: 1, max: 1 }, 8, 1)
         .await
         .unwrap();
-    let result = drive(&session, plan("d", Pace::Closed { in_flight: 16 })).await;
+    let result = drive(&session, brief("d", Pace::Closed { in_flight: 16 })).await;
     let inserted = result.of(Action::Insert).unwrap().latency.count;
     assert!(inserted > 100, "{inserted}");
     assert_eq!(store.keys.lock().len() as u64, 100 + inserted);
@@ -413,8 +421,8 @@ async fn the_thread_pacer_keeps_its_schedule() {
 #[tokio::test(start_paused = true)]
 async fn results_can_be_stored_compared_and_drawn() {
     let session = Session::new(Store::new(NEVER), 100);
-    let slow = drive(&session, plan("a", CLOSED)).await;
-    let fast = drive(&session, plan("a", Pace::Closed { in_flight: 10 })).await;
+    let slow = drive(&session, brief("a", CLOSED)).await;
+    let fast = drive(&session, brief("a", Pace::Closed { in_flight: 10 })).await;
     let mut before = Results::new([("store".to_owned(), "a <fake>".to_owned())].into());
     before.runs.push(slow);
     let text = serde_json::to_string(&before).unwrap();

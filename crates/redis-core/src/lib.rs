@@ -18,6 +18,8 @@ mod program;
 mod reply;
 mod request;
 mod script;
+#[cfg(all(test, feature = "scripts"))]
+mod tier;
 mod value;
 
 pub use allowance::{Allowance, Exceeded};

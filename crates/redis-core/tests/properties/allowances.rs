@@ -1,5 +1,6 @@
 //! Programs within an allowance of work and memory.
 
+use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use dynamokv_redis_core::{
 };
 use proptest::prelude::*;
 
+use crate::tier::by_tier;
 use crate::{command, entry, key};
 
 fn program(lines: &str) -> Program {
@@ -28,10 +30,12 @@ fn collection(kind: &str, len: u32) -> Option<Entry> {
     let mut body = Vec::new();
     for number in 0..len {
         if kind == "zset" {
-            body.extend(f64::from(number).to_le_bytes());
+            body.extend_from_slice(&f64::from(number).to_le_bytes());
         }
-        body.extend(format!("\x06{number:06}").bytes());
-        body.extend((kind == "hash").then_some(0));
+        write!(body, "\x06{number:06}").unwrap();
+        if kind == "hash" {
+            body.push(0);
+        }
     }
     Some(entry(kind, body))
 }
@@ -104,8 +108,9 @@ fn what_grows_with_the_input_is_not_light() {
 
 #[test]
 fn a_full_collection_needs_memory_only_for_its_replies() {
+    let divisor = by_tier(16, 1);
     let mut allowance = Allowance::FULL;
-    allowance.memory_bytes = 16 << 20;
+    allowance.memory_bytes = (16 << 20) / divisor as usize;
     for (kind, len, small, large) in [
         (
             "list",
@@ -117,7 +122,7 @@ fn a_full_collection_needs_memory_only_for_its_replies() {
         ("hash", 524_000, "hset k a b; hrandfield k", "hgetall k"),
         ("zset", 279_000, "zremrangebyrank k 1 -1", "zscan k 0"),
     ] {
-        let found = collection(kind, len);
+        let found = collection(kind, len / divisor);
         let (_, change) = run(found.clone(), small, allowance).unwrap();
         assert!(matches!(change, Change::Write { .. }), "{small}");
         assert_eq!(run(found, large, allowance).err(), Some(Exceeded::Memory));
@@ -134,15 +139,17 @@ fn the_replies_have_their_own_limit() {
     );
 }
 
-/// Among this many members, some hashes of 32 bits collide.
+/// Among 250,000 members, some hashes of 32 bits collide.
 #[test]
 fn each_rank_is_found_without_a_scan() {
-    let mut key = key(collection("zset", 250_000));
-    for rank in 0..250_000 {
+    let divisor = by_tier(10, 1);
+    let len = 250_000 / divisor;
+    let mut key = key(collection("zset", len));
+    for rank in 0..i64::from(len) {
         let reply = key.run(&command(&format!("zrank k {rank:06}")));
         assert_eq!(reply, Reply::Integer(rank));
     }
-    assert!(key.work() < Allowance::FULL.work);
+    assert!(key.work() < Allowance::FULL.work / u64::from(divisor));
 }
 
 #[test]

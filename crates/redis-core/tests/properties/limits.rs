@@ -3,6 +3,7 @@
 use dynamokv_redis_core::{Change, Context, Key, Reply};
 use proptest::prelude::*;
 
+use crate::tier::by_tier;
 use crate::{NOW_MS, assert_error, command, key, run};
 
 fn limited(value_bytes_max: usize) -> Key {
@@ -71,8 +72,9 @@ fn a_reply_is_bounded() {
 
 #[test]
 fn a_command_with_100_000_arguments_ends() {
+    let count = by_tier(5_000, 100_000);
     let repeat = |form: &str| -> String {
-        (0..100_000)
+        (0..count)
             .rev()
             .map(|member| form.replace('#', &member.to_string()))
             .collect()
@@ -83,7 +85,7 @@ fn a_command_with_100_000_arguments_ends() {
         ("zadd", " # #", "zrem"),
     ] {
         let lines = format!("{add} k{}; {remove} k{}", repeat(form), repeat(" #"));
-        assert_eq!(run(&mut key(None), &lines), Reply::Integer(100_000));
+        assert_eq!(run(&mut key(None), &lines), Reply::Integer(count));
     }
 }
 

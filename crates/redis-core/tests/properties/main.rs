@@ -7,6 +7,7 @@ mod changes;
 mod format;
 mod limits;
 mod partial_reads;
+mod tier;
 mod words;
 
 use bytes::Bytes;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dynamokv_redis_core::{Change, Command, Context, Key, Protocol, Reply, Spec, matches};
 use proptest::prelude::*;
 
+use crate::tier::by_tier;
 use crate::{NOW_MS, assert_error, command, key, run};
 
 #[test]
@@ -131,6 +132,8 @@ fn reply() -> impl Strategy<Value = Reply> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(by_tier(16, 256)))]
+
     #[test]
     fn no_words_cause_a_panic(arguments in prop::collection::vec(word(), 6), now_ms: u64) {
         let fills = "type k,setex k 9 1,hset k 1 1,sadd k 1 2,zadd k 1 1 2 2,rpush k 1 2";
@@ -145,7 +148,9 @@ proptest! {
             }
         }
     }
+}
 
+proptest! {
     #[test]
     fn a_reply_is_decoded_once_it_is_whole(reply in reply()) {
         let mut out = Vec::new();

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dynamokv_redis_core::{Allowance, Answer, Change, Exceeded, Program, Protocol};
 use proptest::prelude::*;
 
+use crate::tier::by_tier;
 use crate::{command, key, scripts};
 
 const EXAMPLES: &str = include_str!("../oracle/scripts.lua");
@@ -49,7 +50,8 @@ fn no_endless_script_is_light_or_catches_its_limit() {
 
 #[test]
 fn buffers_outside_lua_count_as_memory() {
-    let setup = "local s, t = ('x'):rep(1e5), {} for i = 1, 100 do t[i] = s end";
+    let divisor = by_tier(4, 1);
+    let setup = "local s, t = ('x'):rep(1e5 / d), {} for i = 1, 100 do t[i] = s end";
     for script in [
         "return t",
         "pcall(redis.call, 'ping', unpack(t))",
@@ -57,12 +59,12 @@ fn buffers_outside_lua_count_as_memory() {
         "pcall(struct.pack, ('s'):rep(101), unpack(t))",
         "pcall(struct.size, s:rep(4))",
         "pcall(load, function() return table.remove(t) end)",
-        "redis.call('sadd', 'k', 1) redis.pcall('srandmember', 'k', -2e5)",
-        "for i = 1, 200 do redis.call('rpush', 'k', s:byte(1, 1000)) end",
+        "redis.call('sadd', 'k', 1) redis.pcall('srandmember', 'k', -2e5 / d)",
+        "for i = 1, 200 / d do redis.call('rpush', 'k', s:byte(1, 1000)) end",
     ] {
-        let script = format!("{setup} {script}");
+        let script = format!("local d = {divisor} {setup} {script}");
         assert_eq!(
-            eval(&script, with_memory(4 << 20)).err(),
+            eval(&script, with_memory((4 << 20) / divisor)).err(),
             Some(Exceeded::Memory),
             "{script}"
         );
@@ -82,7 +84,7 @@ fn no_script_sees_that_its_memory_runs_out() {
         "return {xpcall(function() for _ in ('ab'):gmatch('.') do error({}) end end, type)}",
     ] {
         let expected = eval(script, Allowance::FULL);
-        for bytes in (0..70_000).step_by(97) {
+        for bytes in (0..70_000).step_by(by_tier(997, 97)) {
             let result = eval(script, with_memory(bytes));
             assert!(
                 result == Err(Exceeded::Memory) || result == expected,
@@ -93,7 +95,7 @@ fn no_script_sees_that_its_memory_runs_out() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(200, 2000)))]
 
     #[test]
     fn a_script_that_fits_has_the_result_of_the_full_allowance(

@@ -4,12 +4,17 @@
 
 mod allowances;
 mod refusals;
+mod tier;
 
 use std::sync::LazyLock;
 use std::time::Instant;
 
 use bytes::Bytes;
-use dynamokv_redis_core::{Change, Command, Context, Key, Protocol, Reply, check_script};
+use dynamokv_redis_core::{
+    Allowance, Change, Command, Context, Key, Protocol, Reply, check_script,
+};
+
+use crate::tier::by_tier;
 
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
@@ -74,29 +79,38 @@ fn a_limit_is_named_and_keeps_earlier_commands() {
 #[test]
 fn the_scripts_of_a_transaction_share_their_work() {
     let mut key = key();
-    let mut replies = (0..1000).map(|_| eval(&mut key, "for i = 1, 2e5 do end"));
+
+    // Reads of a long string count as much work, and take little time.
+    while key.work() < by_tier(Allowance::FULL.work / 20 * 19, 0) {
+        run(&mut key, &["setrange", "k", "4000000", "x"]);
+        run(&mut key, &["get", "k"]);
+    }
+
+    let mut replies = (0..by_tier(50, 1000)).map(|_| eval(&mut key, "for i = 1, 2e5 do end"));
     assert_eq!(replies.next(), Some(Reply::Null));
     assert!(text(&replies.last().unwrap()).contains("limit of work"));
 }
 
 #[test]
 fn ordinary_loads_stay_within_the_limits() {
+    let divisor = by_tier(10, 1);
     let mut transaction = key();
-    for count in 1..=1000 {
+    for count in 1..=1000 / divisor {
         assert_eq!(
             eval(&mut transaction, "return redis.call('incr', KEYS[1])"),
             Reply::Integer(count)
         );
     }
     for script in [
-        "for i = 1, 1e5 do redis.call('ping') end",
-        "for i = 1, 5000 do redis.call('hset', 'k', 'f' .. i, i) end redis.call('hgetall', 'k')",
+        "for i = 1, 1e5 / d do redis.call('ping') end",
+        "for i = 1, 5000 / d do redis.call('hset', 'k', 'f' .. i, i) end redis.call('hgetall', 'k')",
         "redis.call('set', 'k', ('x'):rep(4e6)) redis.call('get', 'k')",
         "local t = {} for i = 1, 2000 do t[i] = {id = i} end cjson.decode(cjson.encode(t))",
-        "local t = {} for i = 1, 5e5 do t[i] = i % 7 end for _, n in pairs(t) do t[1] = n end",
-        "local t = {} for i = 1, 1e4 do t[i] = math.random() end table.sort(t)",
+        "local t = {} for i = 1, 5e5 / d do t[i] = i % 7 end for _, n in pairs(t) do t[1] = n end",
+        "local t = {} for i = 1, 1e4 / d do t[i] = math.random() end table.sort(t)",
     ] {
-        assert_eq!(eval(&mut key(), script), Reply::Null, "{script}");
+        let script = format!("local d = {divisor} {script}");
+        assert_eq!(eval(&mut key(), &script), Reply::Null, "{script}");
     }
 }
 

@@ -6,6 +6,7 @@ mod exports;
 mod programs;
 mod properties;
 mod saved;
+mod tier;
 
 use dynamokv_rows::{Format, Options, Reader, Record, Row, Writer};
 

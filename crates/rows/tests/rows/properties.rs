@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use dynamokv_rows::{Element, Expiry, Format, Kind, Options, Reader, Record, Value, Writer};
 use proptest::{collection::vec, option, prelude::*, sample::select, test_runner::RngSeed};
 
+use crate::tier::by_tier;
 use crate::{keyed, read, records, utf16, write};
 
 const PIECES: &[&str] = &[
@@ -112,7 +113,7 @@ impl Read for Trickle<'_> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 1000,
+        cases: by_tier(150, 1000),
         rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()

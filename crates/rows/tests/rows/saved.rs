@@ -4,6 +4,7 @@ use std::io::{self, Read};
 
 use dynamokv_rows::{Options, Reader};
 
+use crate::tier::by_tier;
 use crate::{assert_begin, keyed, read, records, shown, utf16};
 
 const CLEAN: &str = "id,name,note\n007,Zoë,\"a\nb\"\n8,Al,\n";
@@ -162,11 +163,15 @@ fn an_empty_input_has_no_rows() {
 
 #[test]
 fn an_endless_row_is_an_error() {
-    let error = read(b"id,a\n1,\"x\n".chain(io::repeat(b'x')), &keyed("id")).unwrap_err();
-    assert!(
-        error.starts_with("line 2: the row is longer than 256 MiB"),
-        "{error}"
+    let mut options = keyed("id");
+    options.quoted_bytes_max = by_tier(Some(1 << 20), None);
+    let expected = by_tier(
+        "line 2: a quote is not closed within",
+        "line 2: the row is longer than 256 MiB",
     );
+
+    let error = read(b"id,a\n1,\"x\n".chain(io::repeat(b'x')), &options).unwrap_err();
+    assert!(error.starts_with(expected), "{error}");
 }
 
 #[test]

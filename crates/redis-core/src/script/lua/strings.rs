@@ -277,6 +277,7 @@ mod tests {
 
     use super::*;
     use crate::script::lua::{globals, interpret};
+    use crate::tier::by_tier;
     use crate::{Context, Key};
 
     const PROBE: &str = "
@@ -297,7 +298,7 @@ mod tests {
         }";
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(3000))]
+        #![proptest_config(ProptestConfig::with_cases(by_tier(200, 3000)))]
 
         #[test]
         fn patterns_match_as_in_lua(
