@@ -92,7 +92,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn memory_is_bounded() {
         let failures = Failures::default();
-        for number in 0..10_000_u32 {
+        for number in 0..ADDRESSES_MAX as u32 + 100 {
             failures.record(Ipv4Addr::from(number).into());
         }
         assert_eq!(failures.0.lock().len(), ADDRESSES_MAX);

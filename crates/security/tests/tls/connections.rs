@@ -14,6 +14,8 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
+use crate::tier::by_tier;
+
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 fn lifetime() -> Lifetime {
@@ -266,30 +268,28 @@ fn wait_for(credentials: &Credentials, done: &dyn Fn() -> bool) {
 #[test]
 fn a_new_certificate_is_used_soon_and_an_unusable_one_never() {
     let certificates = Certificates::new();
-    let path = certificates.issue("n1 node", &[], lifetime());
-    let credentials = load(&path);
-    let wait_for = |done: &dyn Fn() -> bool| wait_for(&credentials, done);
-    let is = |text: &str| credentials.identity().unwrap().to_string() == text;
+    let is = |node: &Credentials, text: &str| node.identity().unwrap().to_string() == text;
+    let refuses = |node: &Credentials, reason: &str| {
+        node.refused().is_some_and(|given| given.contains(reason))
+    };
+
+    // A node looks at its files once a second, so two nodes share each wait.
+    let first = certificates.load("n1 node");
+    let path = certificates.issue("n2 node", &[], lifetime());
+    let second = load(&path);
 
     certificates.issue("n1 write", &[], lifetime());
-    wait_for(&|| is("n1 write"));
-    certificates.issue("n1 node", &[], expired());
-    wait_for(&|| {
-        credentials
-            .refused()
-            .is_some_and(|reason| reason.contains("expired"))
-    });
-    assert!(is("n1 write"));
     std::fs::remove_file(&path).unwrap();
-    wait_for(&|| {
-        credentials
-            .refused()
-            .is_some_and(|reason| reason.contains("No such file"))
-    });
-    assert!(is("n1 write"));
-    certificates.issue("n1 node", &[], lifetime());
-    wait_for(&|| is("n1 node"));
-    assert_eq!(credentials.refused(), None);
+    wait_for(&first, &|| is(&first, "n1 write"));
+    wait_for(&second, &|| refuses(&second, "No such file"));
+    assert!(is(&second, "n2 node"));
+
+    certificates.issue("n1 node", &[], expired());
+    certificates.issue("n2 write", &[], lifetime());
+    wait_for(&first, &|| refuses(&first, "expired"));
+    assert!(is(&first, "n1 write"));
+    wait_for(&second, &|| is(&second, "n2 write"));
+    assert_eq!(second.refused(), None);
 }
 
 #[cfg(unix)]
@@ -314,7 +314,7 @@ fn a_certificate_that_arrives_early_is_used_once_it_is_valid() {
     let credentials = load(&certificates.issue("n1 node", &[], lifetime()));
     // The authority dates a certificate back by an hour.
     let early = Lifetime {
-        now: SystemTime::now() + Duration::from_secs(3_604),
+        now: SystemTime::now() + Duration::from_secs(by_tier(3_602, 3_604)),
         valid_for: DAY,
     };
     certificates.issue("n1 write", &[], early);
@@ -395,20 +395,27 @@ fn of_node(certificate: PathBuf) -> (Guard, Arc<Credentials>) {
 
 #[test]
 fn a_renewal_that_a_node_cannot_work_with_is_not_used() {
-    let foreign = Foreign::new(YEAR_S, YEAR_S);
-    let (_, node) = of_node(foreign.issue("node", BOTH));
-    assert_eq!(node.problem(), None);
-    for (role, usages, reason) in [
+    // A node looks at its files once a second, so each renewal has its own node.
+    let renewed = [
         ("write", BOTH, "does not state the role `node`"),
         ("node", &[ServerAuth], "extended key usage clientAuth"),
         ("node", &[ClientAuth], "extended key usage serverAuth"),
-    ] {
+    ]
+    .map(|(role, usages, reason)| {
+        let foreign = Foreign::new(YEAR_S, YEAR_S);
+        let (_, node) = of_node(foreign.issue("node", BOTH));
+        assert_eq!(node.problem(), None);
         foreign.issue(role, usages);
+        (foreign, node, reason)
+    });
+    for (_foreign, node, reason) in renewed {
         let is_refused = || node.refused().is_some_and(|given| given.contains(reason));
         wait_for(&node, &is_refused);
         assert_eq!(node.identity().unwrap().to_string(), "n1 node");
     }
+
     // A node that starts has no other certificate to keep.
+    let foreign = Foreign::new(YEAR_S, YEAR_S);
     let (_, started) = of_node(foreign.issue("node", &[ServerAuth]));
     let problem = started.problem().unwrap();
     assert_eq!(problem, "it lacks the extended key usage clientAuth");
@@ -435,7 +442,7 @@ fn the_first_end_in_the_chain_counts() {
     }
 
     // The node must load the chain before its end. If a slow machine misses that, it gets more time.
-    let loaded = [3, 15, 60].into_iter().find_map(|seconds: u32| {
+    let loaded = [2, 4, 15, 60].into_iter().find_map(|seconds: u32| {
         let end = SystemTime::now() + Duration::from_secs(u64::from(seconds) - 1);
         let foreign = Foreign::new(YEAR_S, seconds.into());
         let settings = SecuritySettings {

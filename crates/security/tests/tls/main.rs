@@ -3,3 +3,4 @@
 
 mod connections;
 mod identities;
+mod tier;
