@@ -6,6 +6,7 @@ use dynamokv_compose::{Result, Settings};
 use dynamokv_coordinator::Error;
 use dynamokv_gossip::{Stage, Status};
 use dynamokv_ring::NodeId;
+use dynamokv_testkit::by_tier;
 use dynamokv_vclock::CausalContext;
 use tokio::time::{advance, sleep, timeout};
 
@@ -95,7 +96,7 @@ async fn a_removal_survives_a_crash_of_all_nodes() -> Result<()> {
 
 #[tokio::test(start_paused = true)]
 async fn a_joiner_that_dies_at_any_stage_is_removed() -> Result<()> {
-    for stage in Stage::ALL {
+    for &stage in by_tier::<&[Stage]>(&[Stage::Streamed], &Stage::ALL) {
         let mut cluster = cluster_of(3).await?;
         let change = next_change(&cluster);
         cluster.start("cork").await?;
@@ -117,7 +118,8 @@ async fn a_joiner_that_dies_at_any_stage_is_removed() -> Result<()> {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_joiner_does_not_serve_what_it_has_not_copied() -> Result<()> {
-    for stage in [Stage::ReadNew, Stage::Finished] {
+    let stages = [Stage::ReadNew, Stage::Finished];
+    for &stage in &stages[..by_tier(1, 2)] {
         let mut cluster = cluster_of(3).await?;
         let change = next_change(&cluster);
 
@@ -187,7 +189,8 @@ async fn check_never_absent(cluster: &Cluster<Pipes>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_disk_is_replaced_in_spite_of_further_crashes() -> Result<()> {
-    for (count, victim) in [(3, "baku"), (5, "pune")] {
+    let cases = [(3, "baku"), (5, "pune")];
+    for &(count, victim) in &cases[..by_tier(1, 2)] {
         let mut cluster = cluster_of(count).await?;
         let change = next_change(&cluster);
         let lost = lose_first_disk(&mut cluster, &NAMES[..3]).await?;
