@@ -203,6 +203,11 @@ fn check_read<K: Key>(view: &View, read: &Read<&K>) -> Result<(), ReplicaError> 
     if !read.as_fallback && !view.answers(token) {
         return Err(Refusal::NotOwner.into());
     }
+
+    // Only owners are refilled, so a stand-in would refuse for ever.
+    if read.as_fallback && !view.stores(view.me, token) {
+        return Ok(());
+    }
     view.check_recovered(view.current.partition_of(token))
 }
 

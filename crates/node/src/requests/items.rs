@@ -234,7 +234,10 @@ pub(crate) fn scan(
     // A sender with the same ring knows that this node is no owner, and takes it for a stand-in.
     let has_same_ring = fence.number == view.fence.number;
     if scan.repair && has_same_ring && !ring.owns(view.me, partition) {
-        view.check_recovered(partition)?;
+        // Only owners are refilled, so a stand-in would refuse for ever.
+        if view.stores(view.me, token) {
+            view.check_recovered(partition)?;
+        }
     } else if scan.repair {
         anti_entropy::check_may_answer(core, view, ring.range_of(partition))?;
     } else if view.answers(token) {
