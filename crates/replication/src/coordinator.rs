@@ -173,8 +173,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
             deadline - asked >= self.config.suspicion_timeout_min(is_near)
         };
 
-        if !may_be_timeout || had_time() {
-            self.report(node, result);
+        if is_answered(result) {
+            self.membership.report(node, true);
+        } else if !may_be_timeout || had_time() {
+            self.membership.report_unanswered(node, asked);
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use crate::{Fence, NodeId, View};
 
 /// The current view of the cluster.
@@ -33,6 +35,13 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Reports to the failure detector whether a request reached `node`.
     fn report(&self, node: NodeId, reached: bool);
+
+    /// Reports that a request, which was sent at `asked`, has got no answer from `node`. That says
+    /// nothing about a node that has answered another request since.
+    #[doc(hidden)]
+    fn report_unanswered(&self, node: NodeId, _asked: Instant) {
+        self.report(node, false);
+    }
 
     /// Reports that `node` is slow to answer a request, or has found no quorum for it. See
     /// [`Breakers::suspect`](crate::quorum::Breakers::suspect).

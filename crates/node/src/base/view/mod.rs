@@ -365,25 +365,30 @@ impl Membership for ViewPublisher {
     }
 
     fn report(&self, node: NodeId, reached: bool) {
-        if !reached && node != self.me {
+        let now = Instant::now();
+        if !reached {
+            self.report_unanswered(node, now);
+        } else if self.reports.should_report(node, true, now) {
+            self.gossip
+                .with(|gossip| gossip.report_success(node, now.into_std()));
+        }
+    }
+
+    fn report_unanswered(&self, node: NodeId, asked: Instant) {
+        // A node may answer gossip and still swallow requests, so a probe judges it in any case.
+        if node != self.me {
             self.breakers.failed(node);
         }
 
         let now = Instant::now();
-        if !self.reports.should_report(node, reached, now) {
+        if !self.reports.should_report(node, false, now) {
             return;
         }
-        let now = now.into_std();
-        if !reached && self.inputs.lock().assumed_live.remove(&node) {
+        if self.inputs.lock().assumed_live.remove(&node) {
             self.refresh();
         }
-        self.gossip.with(|gossip| {
-            if reached {
-                gossip.report_success(node, now);
-            } else {
-                gossip.report_failure(node, now);
-            }
-        });
+        self.gossip
+            .with(|gossip| gossip.report_failure_since(node, asked.into_std(), now.into_std()));
     }
 
     async fn catch_up(&self, _with: NodeId, seen: Fence) {

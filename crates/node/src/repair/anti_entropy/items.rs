@@ -13,6 +13,7 @@ use dynamokv_coordinator::{Membership, ReplicaAnswer, ReplicaRead};
 use dynamokv_handoff::Entry;
 use dynamokv_rpc::{ItemScan, ItemState};
 use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, StateHash, WriteSeq};
+use tokio::time::Instant;
 
 use super::comparison_stats::TransferCounts;
 use super::join;
@@ -48,11 +49,13 @@ impl ExchangePeer<'_> {
 
         self.check_fence()?;
         let fence = self.view.fence;
+        let asked = Instant::now();
         let theirs = part
             .transport
             .fetch_items(self.id, fence, &scan, ANSWER_TIMEOUT);
         let theirs = theirs.await;
-        part.coordinator.report(self.id, &theirs);
+        part.coordinator
+            .report_timed(self.id, &theirs, asked, asked + ANSWER_TIMEOUT);
         let theirs = theirs?;
 
         // The peer's page may end before this node's. Only what both pages cover is compared.

@@ -8,6 +8,7 @@ use dynamokv_antientropy::{
 use dynamokv_coordinator::{ReplicaError, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, PartitionId};
+use tokio::time::Instant;
 
 use super::AntiEntropy;
 use crate::base::question::Question;
@@ -38,10 +39,13 @@ impl ExchangePeer<'_> {
     ) -> Result<ExchangeResponse<Entry>, crate::Error> {
         self.check_fence()?;
         let transport = &self.part.transport;
+        let asked = Instant::now();
         let answer = transport
             .exchange_trees(self.id, self.view.fence, question, ANSWER_TIMEOUT)
             .await;
-        self.part.coordinator.report(self.id, &answer);
+        self.part
+            .coordinator
+            .report_timed(self.id, &answer, asked, asked + ANSWER_TIMEOUT);
         Ok(answer?)
     }
 
@@ -53,8 +57,11 @@ impl ExchangePeer<'_> {
         timeout: Duration,
     ) -> Result<Vec<bool>, crate::Error> {
         self.check_fence()?;
+        let asked = Instant::now();
         let answer = question.ask(self.part, self.id, timeout).await;
-        self.part.coordinator.report(self.id, &answer);
+        self.part
+            .coordinator
+            .report_timed(self.id, &answer, asked, asked + timeout);
 
         let Matches { is_same } = answer?;
         if is_same.len() != hashes {

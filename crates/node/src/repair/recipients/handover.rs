@@ -13,6 +13,7 @@ use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{BATCH_TIMEOUT, send_to_recipients};
 use crate::Error;
@@ -155,12 +156,15 @@ impl<'a> Handover<'a> {
                 delta: state.into(),
                 hint_for: Some(target),
             };
+            let asked = Instant::now();
             let written = self
                 .base
                 .transport
                 .write(stand_in, write, BATCH_TIMEOUT)
                 .await;
-            self.base.coordinator.report(stand_in, &written);
+            self.base
+                .coordinator
+                .report_timed(stand_in, &written, asked, asked + BATCH_TIMEOUT);
             if written.is_err() {
                 return false;
             }

@@ -13,6 +13,7 @@ use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::base::Base;
 use crate::local::problems::bisection::{Bisection, Blame};
@@ -174,11 +175,13 @@ impl Recipient<'_> {
 
     async fn send_message(&self, entries: &[Entry]) -> Result<Vec<bool>, ReplicaError> {
         let Self { base, view, id, .. } = self;
+        let asked = Instant::now();
         let sent = base
             .transport
             .send_hints(*id, view.fence, entries, BATCH_TIMEOUT);
         let answer = sent.await;
-        base.coordinator.report(*id, &answer);
+        base.coordinator
+            .report_timed(*id, &answer, asked, asked + BATCH_TIMEOUT);
         answer
     }
 }

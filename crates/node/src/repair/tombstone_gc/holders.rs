@@ -8,6 +8,7 @@ use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, StateHash};
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::presence::Presence;
 use super::{Found, TombstoneGc};
@@ -41,11 +42,13 @@ pub(super) async fn ask(
             tombstones: found.cloned().collect(),
         };
 
+        let asked = Instant::now();
         let answer = gc
             .transport
             .collect_tombstones(from, fence, &request, ANSWER_TIMEOUT)
             .await;
-        gc.coordinator.report(from, &answer);
+        gc.coordinator
+            .report_timed(from, &answer, asked, asked + ANSWER_TIMEOUT);
         Vote {
             from,
             indices,
