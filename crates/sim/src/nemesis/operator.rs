@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::Parts;
+use dynamokv::gossip::WaitReason;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{LeaveRequest, RemoveRequest, SetPlaceRequest};
 use dynamokv::rpc::{AdminError, AdminService};
@@ -582,22 +583,29 @@ impl Operator {
         let by_heir = told && others.iter().any(|parts| is_in_a_ring(parts, gone));
         let rivals = self.world.plan().has(Fault::RivalOrders);
         let by_heir = by_heir && !(rivals && dice.chance(200));
-        let Some(asked) = asked.filter(|_| !by_heir) else {
+        let Some(asked) = asked else {
             return;
         };
 
+        // The operator forces a removal if no data is at risk: a node on a foreign snapshot has
+        // none of its own, and the copied node has a whole disk even as a learner. A member that
+        // was away has never voted in what it gained, so both other owners had each write.
+        let is_safe = loss == Loss::Foreign || during_absence;
+        let must_force = |node| is_safe && is_removal_held(&asked, node);
+        if by_heir && !must_force(gone) {
+            return;
+        }
+
         for node in left {
             // A member that does not know the node refuses, so each step asks again.
+            let is_forced = must_force(node);
+            self.world.count("held removals forced", is_forced.into());
             let request = RemoveRequest {
                 node: node.to_string(),
-                without_majority: outdated == Some(node),
+                without_majority: is_forced || outdated == Some(node),
             };
             let mut answer = asked.service().remove(request.clone()).await;
 
-            // The operator forces the removal if no data is at risk: a node on a foreign snapshot
-            // has none of its own, and the copied node has a whole disk even as a learner. A member
-            // that was away has never voted in what it gained, so both other owners had each write.
-            let is_safe = loss == Loss::Foreign || during_absence;
             let warns = |error: &AdminError| error.to_string().contains("linearizable keys");
             if is_safe && answer.as_ref().is_err_and(warns) {
                 self.world.count("removals forced", 1);
@@ -764,6 +772,14 @@ impl Operator {
     fn everybody_is_well(&self) -> bool {
         !self.world.has_absence() && self.world.at_rest().is_ok()
     }
+}
+
+/// Returns whether a removal was requested, by an operator or for a replacement, and cannot begin
+/// because linearizable keys would lose most of their owners.
+fn is_removal_held(parts: &Parts<Wires>, removed: NodeId) -> bool {
+    let pending = parts.gossip().with(|gossip| gossip.pending());
+    let reason = Some(WaitReason::Owners { removed });
+    pending.iter().any(|request| request.waits_for == reason)
 }
 
 fn is_in_a_ring(parts: &Arc<Parts<Wires>>, id: NodeId) -> bool {

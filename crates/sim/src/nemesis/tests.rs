@@ -5,21 +5,24 @@ use dynamokv::rpc::pb::RemoveRequest;
 use tokio::time::timeout;
 
 use super::*;
-use crate::admin::Admin;
+use crate::admin::{Admin, create};
 use crate::plan::Plan;
 use crate::run::{SETTLING_MAX, form};
 
 /// The place that loses its disk.
 const LOST: usize = 4;
 
-async fn after_loss(loss: Loss) -> Nemesis {
+async fn formed() -> Arc<World> {
     let mut plan = Plan::new(1, 0);
     plan.faults.clear();
     plan.nodes = 5;
     let world = World::new(plan, false);
     form(&world).await.unwrap();
+    world
+}
 
-    let mut nemesis = Nemesis::new(&world);
+async fn after_loss(loss: Loss) -> Nemesis {
+    let mut nemesis = Nemesis::new(&formed().await);
     assert!(nemesis.operator.lose_disk(LOST, loss, &mut nemesis.dice));
     nemesis
 }
@@ -60,6 +63,29 @@ async fn a_replacement_joins_as_a_new_node_if_the_dead_one_is_gone() {
     nemesis.tend().await;
     assert_eq!(replaced(), None);
     recovers(nemesis).await;
+}
+
+/// A member that returns without the changes that it has missed gives up its votes. An empty disk
+/// has the same effect.
+#[tokio::test(start_paused = true)]
+async fn a_replacement_that_is_held_back_by_a_learner_is_forced() {
+    const ABSENT: usize = 1;
+    let world = formed().await;
+    assert!(create(&world, "locks", "linearizable").await);
+    let mut nemesis = Nemesis::new(&world);
+
+    world.host(ABSENT, |host| host.away = Some(Away::CutOff));
+    let operator = &mut nemesis.operator;
+    assert!(operator.lose_disk(LOST, Loss::Replaced, &mut nemesis.dice));
+    world.host(ABSENT, |host| host.away = None);
+
+    world.crash(ABSENT, 0);
+    world.host(ABSENT, |host| host.empty_disk());
+    world.start(ABSENT).unwrap();
+    sleep(Duration::from_secs(10)).await;
+
+    recovers(nemesis).await;
+    assert!(world.counts()["held removals forced"] > 0);
 }
 
 #[tokio::test(start_paused = true)]
