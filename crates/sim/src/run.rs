@@ -230,6 +230,9 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = crate::backups::work(world) => {}
         () = gauge => {}
     }
+
+    // The last requests may have used a newer ring than the last gauging has seen.
+    world.measure_nodes();
 }
 
 pub(crate) fn client(world: &Arc<World>, number: u32) -> Client<Phone> {
@@ -398,8 +401,13 @@ async fn operations_ended(world: &World) {
 
 /// Looks at what must be bounded on a node.
 pub(crate) fn measure<T: Transport>(record: &Record, parts: &Parts<T>) {
+    // Reads use the next ring, and its N, before that ring is current.
+    let view = parts.view();
+    for ring in [&*view.current, view.read_ring()] {
+        record.count_max(COPIES, ring.replicas_wanted() as u64);
+    }
+
     record.count_max(OPERATIONS, parts.operations() as u64);
-    record.count_max(COPIES, parts.view().current.replicas_wanted() as u64);
     record.count_max(HINTS, parts.hints().unwrap_or_default());
     let counters = parts.store().counters();
     record.count_max(SIBLINGS, counters.siblings_max);

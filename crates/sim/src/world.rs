@@ -29,7 +29,7 @@ use crate::plan::{Fault, Plan};
 use crate::record::Record;
 use crate::registers::Machines;
 use crate::rest;
-use crate::run::GAUGING;
+use crate::run::{GAUGING, measure};
 use crate::sites::LocalWrite;
 use crate::transport::Wires;
 
@@ -325,6 +325,14 @@ impl World {
             .filter(counts)
             .map(|place| self.host(place, |host| host.safe_copies(keys, power_may_go)))
             .collect()
+    }
+
+    /// Notes N, and the sizes that must be bounded, of all running nodes.
+    pub fn measure_nodes(&self) {
+        let parts = |place| self.parts(place);
+        for parts in self.running().into_iter().filter_map(parts) {
+            measure(self, &parts);
+        }
     }
 
     /// Checks the rings that the nodes read from.
