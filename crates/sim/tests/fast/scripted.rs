@@ -24,17 +24,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::Parts;
+use dynamokv::api::{Get, Request, Response, Trusted, Watch};
 use dynamokv::coordinator::{
     Error, Fence, GetRequest, Options, PutReply, PutRequest, ReplicaError, ReplicaRead,
 };
 use dynamokv::gossip::{KeyspaceSettings, Status};
-use dynamokv::ring::NodeId;
+use dynamokv::ring::{NodeId, ReadRing};
 use dynamokv::rpc::pb::{ChangeSettingsRequest, SetPlaceRequest, SettingChange};
 use dynamokv::rpc::{AdminService, KvService, PeerService};
 use dynamokv::storage::{Batch, Family, ObjectKey, ObjectStore, State};
 use dynamokv::vclock::CausalContext;
 use dynamokv_sim::network::{Network, Place};
 use dynamokv_sim::{EngineKind, Fault, Plan, SETTLING_MAX, Wires, World};
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time in which a cluster does all that nothing blocks.
@@ -551,4 +553,71 @@ async fn a_late_copy_of_a_cleared_keyspace_is_deleted_too() {
 
     cluster.plant_record(0, &key, &copy);
     until("the second deletion", is_deleted).await;
+}
+
+/// The emptied node is no owner, so it is never refilled. It must still say that it has no copy.
+#[tokio::test(start_paused = true)]
+async fn a_watch_goes_on_after_a_stand_in_has_lost_the_only_copy() {
+    const STAND_IN: usize = 3;
+    let cluster = Cluster::form(4, &[]).await;
+    let view = cluster.node(STAND_IN).view();
+    let key = key_where(|key| !view.stores(view.me, key.token()));
+    let watch = async |place: usize, token: bytes::Bytes| {
+        let mut watch = Watch::new(Get::default(), token);
+        watch.wait = Duration::ZERO;
+        let mut request = Request::new("app", key.key().clone(), watch);
+        request.quorum = Some(1);
+        let service = cluster.node(place).service();
+        match dynamokv::api::Store::send(&*service, &Trusted, request).await {
+            Ok(Response::Watched(watched)) => *watched,
+            other => panic!("{other:?}"),
+        }
+    };
+
+    // The write lacks its quorum, but the watcher sees it.
+    let world = &cluster.world;
+    world.network(|network| network.isolate(&[STAND_IN]));
+    cluster.try_put(STAND_IN, &key).await.unwrap_err();
+    assert!(cluster.record(STAND_IN, &key).is_some());
+    let seen = watch(STAND_IN, bytes::Bytes::new()).await;
+
+    cluster.kill(STAND_IN);
+    world.host(STAND_IN, |host| host.empty_disk());
+    world.network(|network| network.isolate(&[]));
+    world.start(STAND_IN).unwrap();
+    cluster.rest().await;
+
+    let next = watch(0, seen.token).await;
+    assert!(next.changed.is_some() && !next.behind, "{next:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_time_out_after_a_cut_do_not_mark_a_node_down() {
+    let cluster = Cluster::form(3, &[]).await;
+    let key = |number: u32| ObjectKey::new("app", number.to_string()).unwrap();
+    let keys: Vec<ObjectKey> = (0..8).map(key).collect();
+
+    cluster.cut(0, 1);
+    join_all(keys.iter().map(|key| cluster.put(0, key))).await;
+    cluster.mend();
+
+    let node = cluster.node(0);
+    let misses_a_node = moment_when(|| node.view().live.len() < 3);
+    assert!(timeout(A_WHILE, misses_a_node).await.is_err());
+}
+
+/// The checkers took R = W = 2 for overlapping quorums until the change to N = 4 had finished.
+#[tokio::test(start_paused = true)]
+async fn the_checkers_know_a_greater_n_as_soon_as_reads_use_it() {
+    let cluster = Cluster::form(4, &[]).await;
+    let views = || (0..4).map(|place| cluster.node(place).view());
+
+    let measured = async {
+        moment_when(|| views().any(|view| view.reads == ReadRing::Next)).await;
+        assert!(views().all(|view| view.current.replicas_wanted() == 3));
+        cluster.world.measure_nodes();
+    };
+    tokio::join!(biased; cluster.set("replicas", "4"), measured);
+
+    assert_eq!(cluster.world.counts()["most copies of a key"], 4);
 }
