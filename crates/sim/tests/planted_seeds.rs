@@ -312,18 +312,24 @@ const SEARCHED_MAX: u64 = 400;
 fn check(bugs: &[(Bug, [u64; 3])]) {
     // Many bugs share a plan, which needs to run only once without a bug.
     let mut clean_plans = BTreeSet::new();
+    let mut missed = Vec::new();
 
     for &(bug, seeds) in bugs {
         // A change of the nodes shifts every run, so the later seeds are spares.
         let mut plans = seeds.into_iter().map(|seed| plan(seed, bug));
         let Some(catching) = plans.find(|plan| broken(plan, Some(bug))) else {
-            panic!("{bug} is not caught: search anew");
+            missed.push(bug);
+            continue;
         };
+        if catching.seed != seeds[0] {
+            println!("{bug:?} needs the spare seed {}", catching.seed);
+        }
 
         if clean_plans.insert(format!("{catching:?}")) {
             assert!(!broken(&catching, None), "without {bug}: {catching}");
         }
     }
+    assert!(missed.is_empty(), "{missed:?} are not caught: search anew");
 }
 
 #[test]
