@@ -294,7 +294,12 @@ impl History {
                 || is_hidden && other.invoked > write.invoked && !write.context.ge(&other.context)
         };
 
-        let others = self.writes_to(write.key);
+        // Most callers need one successor, which is seldom among the earlier writes.
+        let ids = self.ids_of(write.key);
+        let first_later = ids.partition_point(|id| self.writes[id.0].invoked < write.invoked);
+        let (earlier, later) = ids.split_at(first_later);
+        let others = later.iter().chain(earlier);
+        let others = others.map(|id| (*id, &self.writes[id.0]));
         others.filter(move |(_, other)| other.possible() && has_seen(other))
     }
 
@@ -417,9 +422,11 @@ impl History {
 
     /// The writes to one key, in the order of asking.
     pub fn writes_to(&self, key: Key) -> impl Iterator<Item = (WriteId, &Write)> {
-        let ids = self.by_key.get(&key).map(Vec::as_slice).unwrap_or_default();
-        ids.iter()
-            .filter_map(|id| Some((*id, self.writes.get(id.0)?)))
+        self.ids_of(key).iter().map(|id| (*id, &self.writes[id.0]))
+    }
+
+    fn ids_of(&self, key: Key) -> &[WriteId] {
+        self.by_key.get(&key).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// The keys that were written.

@@ -93,7 +93,7 @@ impl Record {
 
     /// Notes an event.
     pub fn note(&self, who: Place, what: fmt::Arguments<'_>) {
-        self.trace.lock().note(self.now(), &who, what);
+        self.trace.lock().note(self.now(), who, what);
     }
 
     /// Looks at the trace.
@@ -183,6 +183,11 @@ impl Record {
         self.broken.lock().clone()
     }
 
+    /// Returns whether the rest of the run would add nothing to its report but counts.
+    pub(crate) fn is_decided(&self) -> bool {
+        self.broken.lock().is_some() && self.trace(|trace| trace.lines().is_empty())
+    }
+
     /// Counts a request that concerns a checker. Returns whether it is judged.
     pub(crate) fn judges(&self, checker: &'static str, excuse: Option<Limit>) -> bool {
         self.tally.lock().add(checker, excuse);
@@ -209,20 +214,22 @@ impl Record {
 
     /// Counts something.
     pub fn count(&self, what: &str, by: u64) {
-        let mut counts = self.counts.lock();
-        match counts.get_mut(what) {
-            Some(count) => *count += by,
-            None => {
-                counts.insert(what.to_owned(), by);
-            }
-        }
+        self.combine(what, by, |count, by| count + by);
     }
 
     /// Keeps the greatest of what was seen.
     pub fn count_max(&self, what: &str, seen: u64) {
+        self.combine(what, seen, u64::max);
+    }
+
+    fn combine(&self, what: &str, value: u64, merge: impl FnOnce(u64, u64) -> u64) {
         let mut counts = self.counts.lock();
-        let most = counts.entry(what.to_owned()).or_default();
-        *most = (*most).max(seen);
+        match counts.get_mut(what) {
+            Some(count) => *count = merge(*count, value),
+            None => {
+                counts.insert(what.to_owned(), value);
+            }
+        }
     }
 
     /// What was counted.

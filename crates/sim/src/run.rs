@@ -55,7 +55,8 @@ pub struct Report {
     pub trace: Vec<String>,
 }
 
-/// Runs a plan to its end, in this thread and in virtual time.
+/// Runs a plan in this thread and in virtual time. Without a trace, the run may end early once a
+/// promise is broken.
 ///
 /// # Panics
 /// Where the runtime cannot be made, or where the nodes panic.
@@ -114,6 +115,9 @@ async fn play(world: &Arc<World>) -> Report {
                 watchers: Watchers::new(world),
             };
             work(world, &mut nemesis, &mut beside).await;
+            if world.is_decided() {
+                return conclude(world.record(), &world.end_state());
+            }
             settle(world, &mut nemesis, &mut beside).await
         }
         Err(reason) => End {
@@ -187,13 +191,10 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
     }
 
     let gauge = async {
-        loop {
+        while !world.is_decided() {
             for _ in 0..GAUGINGS {
                 sleep(GAUGING).await;
-                let parts = |place: &usize| world.parts(*place);
-                for parts in world.running().iter().filter_map(parts) {
-                    measure(world, &parts);
-                }
+                world.measure_nodes();
                 world.look_at_steps();
                 world.look_at_outcomes();
                 world.look_at_owners();
@@ -311,7 +312,10 @@ async fn await_rest(world: &Arc<World>, patience: Duration) -> Result<(), Vec<St
                 world.note(EVERYBODY, format_args!("at rest"));
                 return Ok(());
             }
-            Err(reasons) if world.now() >= deadline => return Err(reasons),
+            Err(reasons) if world.now() >= deadline => {
+                world.note(EVERYBODY, format_args!("not at rest: {reasons:?}"));
+                return Err(reasons);
+            }
             Err(_) => sleep(GAUGING).await,
         }
     }
@@ -450,7 +454,7 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     ]
 }
 
-/// What the digest takes of the end.
+/// What the trace tells of the end.
 fn fingerprint(end: &End) -> Vec<String> {
     end.nodes
         .iter()

@@ -1,16 +1,18 @@
 //! The events of a run: always their digest, and on request their text.
 
 use std::fmt;
-use std::fmt::Write as _;
+use std::hash::Hash;
 use std::time::Duration;
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// The events of a run. Two runs with the same digest were the same to the last event.
+use crate::network::Place;
+
+/// The events of a run. The digest covers the time and place of each, but not its text, which is
+/// dear to write.
 pub struct Trace {
     digest: Xxh3,
     events: u64,
-    line: String,
     kept: Option<Vec<String>>,
 }
 
@@ -20,20 +22,16 @@ impl Trace {
         Self {
             digest: Xxh3::new(),
             events: 0,
-            line: String::new(),
             kept: keep.then(Vec::new),
         }
     }
 
     /// Notes an event: its virtual time, whose it is, and what it is.
-    pub fn note(&mut self, at: Duration, who: &dyn fmt::Display, what: fmt::Arguments<'_>) {
-        self.line.clear();
-        // Writing to a string does not fail.
-        let _ = write!(self.line, "{:>11.6} {who:<4} {what}", at.as_secs_f64());
-        self.digest.update(self.line.as_bytes());
+    pub fn note(&mut self, at: Duration, who: Place, what: fmt::Arguments<'_>) {
+        (at, who).hash(&mut self.digest);
         self.events += 1;
         if let Some(kept) = &mut self.kept {
-            kept.push(self.line.clone());
+            kept.push(format!("{:>11.6} {who:<4} {what}", at.as_secs_f64()));
         }
     }
 
