@@ -24,6 +24,7 @@ mod pipeline;
 mod raw;
 mod read_only;
 mod records;
+mod reflection;
 mod replication;
 mod running;
 mod traced;
@@ -46,7 +47,7 @@ use crate::pb::{
     self, admin_server::AdminServer, dynamo_rpc_server::DynamoRpcServer, kv_server::KvServer,
     raw_kv_server::RawKvServer,
 };
-use crate::{AdminService, Error, MonitorService, PeerService, RecordService, Result};
+use crate::{AdminService, MonitorService, PeerService, RecordService, Result};
 
 pub use self::health::Health;
 pub use self::kv::KvFrontEnd;
@@ -355,7 +356,7 @@ impl ServerBuilder {
     /// Dropping the future closes every connection at once, as a crash would.
     ///
     /// # Errors
-    /// [`Error::Serve`] if the descriptors are invalid.
+    /// [`Error::Serve`](crate::Error::Serve) if the descriptors are invalid.
     pub async fn serve(
         self,
         listener: impl Listener,
@@ -371,9 +372,7 @@ impl ServerBuilder {
         listener: impl Listener,
         stop: impl Future<Output = Duration>,
     ) -> Result<()> {
-        add_reflection(&mut self.routes).map_err(|error| Error::Serve {
-            reason: error.to_string(),
-        })?;
+        reflection::add_to(&mut self.routes)?;
         let (mut health, health_service) = self.health.service(self.services);
         health.report().await;
         self.routes.add_service(health_service);
@@ -404,17 +403,4 @@ impl std::fmt::Debug for ServerBuilder {
             .field("services", &self.services)
             .finish_non_exhaustive()
     }
-}
-
-/// Adds both versions of the reflection service: common tools still use the older one.
-fn add_reflection(routes: &mut RoutesBuilder) -> Result<(), tonic_reflection::server::Error> {
-    let builder = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(pb::FILE_DESCRIPTOR_SET)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
-    routes
-        .add_service(builder().build_v1()?)
-        .add_service(builder().build_v1alpha()?);
-    Ok(())
 }
