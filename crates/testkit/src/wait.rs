@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Long enough for a busy machine. Every wait ends as soon as its condition holds.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The pause between two checks of a condition.
+/// The shortest pause between two checks of a condition.
 pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 
 /// Gives a node the longest timeouts, so that it takes no peer on a busy machine for a failed one.
@@ -45,8 +45,11 @@ pub async fn holds_within(limit: Duration, mut condition: impl AsyncFnMut() -> b
         if paused >= limit || began.elapsed() >= PATIENCE {
             return false;
         }
-        tokio::time::sleep(PAUSE).await;
-        paused += PAUSE;
+
+        // A check can cost more than the nodes' own work, so a long wait checks less often.
+        let pause = PAUSE.max(paused / 16).min(limit - paused);
+        tokio::time::sleep(pause).await;
+        paused += pause;
     }
     true
 }

@@ -25,7 +25,8 @@ use dynamokv_client::{
 use dynamokv_proto::pb::ListKeysRequest;
 use dynamokv_proto::pb::kv_client::KvClient;
 use dynamokv_testkit::{
-    PATIENCE, TestNode, await_count, cluster, cluster_with, eventually, grow, memory, network,
+    PATIENCE, TestNode, await_count, by_tier, cluster, cluster_with, eventually, grow, memory,
+    network,
 };
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
@@ -189,10 +190,10 @@ async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
         })
     });
     let tasks = Vec::from_iter(tasks);
-    await_count("rounds", &done, 100).await;
+    await_count("rounds", &done, by_tier(20, 100)).await;
     drop(nodes.remove(2));
     let then = done.load(Ordering::Relaxed);
-    await_count("rounds", &done, then + 500).await;
+    await_count("rounds", &done, then + by_tier(60, 500)).await;
     stop.store(true, Ordering::Relaxed);
     for task in tasks {
         let most = task.await.unwrap();
@@ -352,12 +353,13 @@ fn text(key: &Bytes) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_pipeline_survives_a_node_that_dies() {
+    let keys = by_tier(160, 600);
     let mut nodes = cluster(4).await;
     let client = patient(&nodes).await;
     let pipeline = client.pipeline(64);
     let mut results = FuturesUnordered::new();
-    for number in 0..600 {
-        if number == 300 {
+    for number in 0..keys {
+        if number == keys / 2 {
             drop(nodes.remove(2));
         }
         let put = Operation::put(format!("key {number}"), number.to_string(), Context::new());
@@ -366,7 +368,7 @@ async fn a_pipeline_survives_a_node_that_dies() {
     while let Some(result) = results.next().await {
         result.unwrap().unwrap();
     }
-    for number in 0..600 {
+    for number in 0..keys {
         let read = client.get(format!("key {number}")).await.unwrap();
         assert_eq!(read.value().unwrap().unwrap().bytes, number.to_string());
     }

@@ -95,6 +95,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(dynamokv_testkit::by_tier(32, 256)))]
+
         #[test]
         fn sizes_are_current_and_a_pass_finds_the_largest(writes in prop::collection::vec((0..80_u8, 0..50_i64), 0..400)) {
             let largest = Largest::default();

@@ -10,7 +10,7 @@ use dynamokv_proto::KvRequest;
 use futures_util::future::{join, join_all};
 use tonic::Code;
 
-use crate::support::{TestNode, cluster, eventually, network, set_keyspace};
+use dynamokv_testkit::{TestNode, by_tier, cluster, eventually, network, set_keyspace};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -277,7 +277,7 @@ async fn a_write_that_keeps_the_ttl_beats_a_touch_and_never_undoes_a_delete() {
         let expiring = client.with_ttl(HOUR).unwrap();
         let keeping = client.keeping_ttl();
         let blind = Context::new();
-        for _ in 0..40 {
+        for _ in 0..by_tier(6, 40) {
             expiring.put("k", "first").await.unwrap();
             for value in ["second", "third"] {
                 let change = keeping.put_with("k", value, &blind);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dynamokv::storage::{Batch, Family, ObjectKey};
 
-use crate::support::{TestNode, bodies, cluster, eventually};
+use dynamokv_testkit::{TestNode, bodies, by_tier, cluster, eventually};
 
 /// Stops all nodes, changes the disk of one, and restarts all with frequent exchanges.
 async fn tamper_and_exchange(
@@ -24,9 +24,10 @@ async fn tamper_and_exchange(
 
 #[tokio::test(start_paused = true)]
 async fn an_emptied_replica_is_repaired() {
+    let count = by_tier(30, 100);
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
-    let keys: Vec<String> = (0..100).map(|n| format!("key-{n}")).collect();
+    let keys: Vec<String> = (0..count).map(|n| format!("key-{n}")).collect();
     let mut owned = BTreeSet::new();
     for key in &keys {
         client.put(key, "v", b"").await.unwrap();
@@ -41,7 +42,7 @@ async fn an_emptied_replica_is_repaired() {
             owned.insert(key);
         }
     }
-    assert!((10..100).contains(&owned.len()), "{} keys", owned.len());
+    assert!((10..count).contains(&owned.len()), "{} keys", owned.len());
     for node in &nodes {
         eventually("no hint is left", async || node.client().hints().await == 0).await;
     }

@@ -3,7 +3,7 @@
 use dynamokv::rpc::pb::{GetRequest, PutRequest};
 use tonic::Code;
 
-use crate::support::cluster;
+use dynamokv_testkit::cluster;
 
 #[tokio::test(start_paused = true)]
 async fn bad_input_gets_an_answer_that_names_the_field_and_the_limit() {

@@ -11,7 +11,7 @@ use dynamokv::storage::{Batch, Engine, Family, FaultEngine};
 use futures_util::future::join_all;
 use tonic::{Code, Status};
 
-use crate::support::{
+use dynamokv_testkit::{
     Client, TestNode, bodies, cluster, cluster_with, eventually, grow, memory, network,
     set_keyspace, setting_changes, settle, upgraded,
 };

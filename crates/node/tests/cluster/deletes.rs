@@ -1,6 +1,6 @@
 //! A deleted key stays deleted, and its tombstone is deleted once every owner has it.
 
-use crate::support::{TestNode, cluster, eventually, forgetful};
+use dynamokv_testkit::{TestNode, cluster, eventually, forgetful};
 
 /// Writes `k`, kills a replica that has it, and deletes it through the first node. Returns the
 /// index of that replica.

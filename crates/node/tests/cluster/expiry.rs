@@ -8,7 +8,7 @@ use dynamokv::storage::{Family, ObjectKey};
 use tokio::time::Instant;
 use tonic::Code;
 
-use crate::support::{
+use dynamokv_testkit::{
     Client, TestNode, bodies, cluster, cluster_with, eventually, memory, network, set_keyspace,
 };
 

@@ -8,8 +8,8 @@ use dynamokv_client::{Context, Operation};
 use dynamokv_gateway::{Gateway, GatewayConfig};
 use futures_util::TryStreamExt;
 
-use crate::support::http::{self, Answer, sample};
-use crate::support::{
+use dynamokv_testkit::http::{self, Answer, sample};
+use dynamokv_testkit::{
     TestNode, bodies, cluster, config, eventually, gateway_config, grow, network, reserved_address,
     set_keyspace, start_gateway,
 };

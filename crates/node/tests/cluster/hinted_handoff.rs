@@ -3,7 +3,7 @@
 use dynamokv::NodeConfig;
 use dynamokv::rpc::pb::HintsRequest;
 
-use crate::support::{bodies, cluster, cluster_with, eventually, memory};
+use dynamokv_testkit::{bodies, by_tier, cluster, cluster_with, eventually, memory};
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_node_gets_its_hints() {
@@ -45,6 +45,7 @@ async fn a_restarted_node_gets_its_hints() {
 
 #[tokio::test(start_paused = true)]
 async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
+    let keys = by_tier(60, 200_u32);
     let few = |_, config: &mut NodeConfig| {
         config.hints_max = 5;
         memory()
@@ -53,7 +54,7 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
     let away = nodes[1].id();
     nodes[1].kill().await;
     let client = nodes[0].client();
-    for n in 0..200 {
+    for n in 0..keys {
         eventually("the put is acknowledged", async || {
             client.put(&format!("key-{n}"), "v", b"").await.is_ok()
         })
@@ -69,7 +70,7 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
             ranges += held.dirty_ranges;
         }
     }
-    assert!(ranges > 20, "only {ranges} ranges are held");
+    assert!(ranges > keys / 10, "only {ranges} ranges are held");
     nodes[1].restart().await.unwrap();
     for node in &nodes {
         eventually("nothing is held any more", async || {
@@ -77,7 +78,7 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
         })
         .await;
     }
-    for n in 0..200 {
+    for n in 0..keys {
         let key = format!("key-{n}");
         let owners = client.owners(&key).await;
         for node in &nodes {
@@ -97,7 +98,10 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
             }
         }
     }
-    assert!(delivered > 100, "only {delivered} objects were delivered");
+    assert!(
+        delivered > u64::from(keys) / 2,
+        "only {delivered} objects were delivered"
+    );
 }
 
 #[tokio::test(start_paused = true)]

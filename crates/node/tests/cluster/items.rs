@@ -7,7 +7,7 @@ use dynamokv::rpc::pb::{
 use dynamokv::storage::{Family, ObjectKey};
 use tonic::{Code, Status};
 
-use crate::support::{Client, TestNode, bodies, cluster, eventually};
+use dynamokv_testkit::{Client, TestNode, bodies, by_tier, cluster, eventually};
 
 const ROOM: &str = "room:42";
 
@@ -144,17 +144,17 @@ async fn limits_are_named() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_lacks_some_of_many_items_is_repaired() {
-    const ITEMS: usize = 1_200; // More than a page.
+    let items = by_tier(100, 1_200); // The second is more than a page.
     let mut nodes = cluster_with_items().await;
     let client = nodes[0].client();
     let key = |n: usize| ObjectKey::item("default", ROOM, format!("{n:04}")).unwrap();
-    for n in 0..ITEMS {
+    for n in 0..items {
         put(&client, &format!("{n:04}"), "v", b"").await.unwrap();
     }
     let has = |node: &TestNode, n| node.record_of(&key(n)).is_some();
     for node in &nodes {
         eventually("every replica has all items", async || {
-            (0..ITEMS).all(|n| has(node, n)) && node.client().hints().await == 0
+            (0..items).all(|n| has(node, n)) && node.client().hints().await == 0
         })
         .await;
     }
@@ -163,7 +163,7 @@ async fn a_replica_that_lacks_some_of_many_items_is_repaired() {
         node.config.exchange_interval_ms = 50;
     }
     // Two replicas lack different items.
-    let lacking = |node: usize| (0..ITEMS).filter(move |n| n % 7 == node);
+    let lacking = |node: usize| (0..items).filter(move |n| n % 7 == node);
     for node in [1, 2] {
         nodes[node].tamper(|batch| {
             for n in lacking(node) {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dynamokv::rpc::pb::QuorumMode;
 
-use crate::support::{
-    Client, TestNode, bodies, cluster, config, eventually, grow, on_all_replicas, settle,
+use dynamokv_testkit::{
+    Client, TestNode, bodies, by_tier, cluster, config, eventually, grow, on_all_replicas, settle,
 };
 
 #[tokio::test(start_paused = true)]
@@ -84,13 +84,14 @@ async fn wait_for_cleanup(nodes: &[TestNode]) {
 
 #[tokio::test(start_paused = true)]
 async fn writes_during_a_change_reach_the_new_ring() {
+    let puts = by_tier(150, 1_500);
     let mut nodes = cluster(3).await;
     let client = nodes[0].client();
     let writer = tokio::spawn({
         let client = client.clone();
         async move {
             let mut acknowledged = Vec::new();
-            for n in 0..1_500 {
+            for n in 0..puts {
                 let key = format!("during-{n}");
                 if client.put(&key, "v", b"").await.is_ok() {
                     acknowledged.push(key);
@@ -102,8 +103,8 @@ async fn writes_during_a_change_reach_the_new_ring() {
     grow(&mut nodes, 5).await;
     let acknowledged = writer.await.unwrap();
     assert!(
-        acknowledged.len() > 1_400,
-        "only {} of 1500 puts went through",
+        acknowledged.len() > puts * 14 / 15,
+        "only {} of {puts} puts went through",
         acknowledged.len()
     );
     for key in &acknowledged {
@@ -115,15 +116,16 @@ async fn writes_during_a_change_reach_the_new_ring() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leaving_node_sends_all_its_data_to_the_others_first() {
+    let keys = by_tier(30, 300);
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
-    client.fill(300).await;
+    client.fill(keys).await;
     let mut leaver = nodes.remove(3);
     leaver.client().leave().await;
     let reason = leaver.ended().await;
     assert!(matches!(*reason, dynamokv::Error::Left), "{reason}");
     let mut left = 0;
-    for n in 0..300 {
+    for n in 0..keys {
         left += leaver.client().own(&format!("key-{n}")).await.values.len();
     }
     assert_eq!(left, 0, "it let go of everything");
@@ -137,7 +139,7 @@ async fn a_leaving_node_sends_all_its_data_to_the_others_first() {
         })
         .await;
     }
-    for n in 0..300 {
+    for n in 0..keys {
         for node in &nodes {
             assert_eq!(
                 bodies(&node.client().own(&format!("key-{n}")).await.values),
@@ -198,9 +200,10 @@ async fn new_owners_have_all_data_of_a_removed_member() {
 
 #[tokio::test(start_paused = true)]
 async fn a_join_continues_after_the_removal_of_a_dead_source() {
+    let keys = by_tier(30, 200);
     let mut nodes = cluster(5).await;
     let client = nodes[0].client();
-    client.fill(200).await;
+    client.fill(keys).await;
     let dead = nodes[1].id();
     nodes[1].kill().await;
     // One dead owner alone would not hold the join up.
@@ -216,5 +219,5 @@ async fn a_join_continues_after_the_removal_of_a_dead_source() {
     client.remove(&dead).await;
     nodes[2].restart().await.unwrap();
     settle(&nodes, 5).await;
-    on_all_replicas(&client, 200).await;
+    on_all_replicas(&client, keys).await;
 }

@@ -11,7 +11,7 @@ use dynamokv::rpc::pb::{
 use dynamokv::storage::{Family, FaultEngine};
 use tonic::{Code, Status};
 
-use crate::support::{
+use dynamokv_testkit::{
     Client, TestNode, bodies, cluster_with, eventually, memory, network, upgraded,
 };
 

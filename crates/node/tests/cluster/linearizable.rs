@@ -12,18 +12,18 @@ use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use tonic::Status;
 
-use crate::support::{
-    self, TestNode, cluster, cluster_with, eventually, forgetful, grow, http, is_recovering,
-    memory, network, process,
+use dynamokv_testkit::{
+    self, TestNode, by_tier, cluster, cluster_with, eventually, forgetful, grow, http,
+    is_recovering, memory, network, process,
 };
 
 async fn order(address: &str, value: Option<&str>) -> Result<(), Status> {
-    let client = support::Client::new(address);
+    let client = dynamokv_testkit::Client::new(address);
     client.order_keyspace("locks", value).await
 }
 
 async fn await_settings(address: &str, expected: Option<&str>) {
-    let client = support::Client::new(address);
+    let client = dynamokv_testkit::Client::new(address);
     client.await_keyspace("locks", expected).await;
 }
 
@@ -238,18 +238,18 @@ async fn votes_only_after_it_has_caught_up(
 
 #[tokio::test(start_paused = true)]
 async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident() {
-    const KEYS: usize = 600;
+    let keys = by_tier(40, 600);
     let mut nodes = cluster(3).await;
     let client = locks(&nodes).await;
     let mut versions = Vec::new();
-    for key in 0..KEYS {
+    for key in 0..keys {
         let written = client.create(key.to_string(), "x").await.unwrap();
         versions.push(written.version);
     }
     client.put("deleted", "x").await.unwrap();
     client.delete("deleted").await.unwrap();
     let listed: Vec<_> = client.keys_with_prefix("").try_collect().await.unwrap();
-    assert_eq!(listed.len(), KEYS);
+    assert_eq!(listed.len(), keys);
 
     grow(&mut nodes, 5).await;
     let first = nodes[0].id();
@@ -265,7 +265,7 @@ async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident(
     let refused = operator.try_remove(&second, false).await.unwrap_err();
     assert!(refused.message().contains("linearizable"), "{refused}");
     operator.try_remove(&second, true).await.unwrap();
-    support::settle(&nodes, 3).await;
+    dynamokv_testkit::settle(&nodes, 3).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,9 +16,9 @@ use dynamokv::storage::{
 use parking_lot::Mutex;
 use tonic::Status;
 
-use crate::support::{
-    Client, TestNode, bodies, cluster, cluster_with, config, eventually, memory, network, now_ms,
-    settle,
+use dynamokv_testkit::{
+    Client, TestNode, bodies, by_tier, cluster, cluster_with, config, eventually, memory, network,
+    now_ms, settle,
 };
 
 /// On a slow machine, this number of partitions keeps a node busy for long enough that connections
@@ -66,7 +66,7 @@ async fn all_have(nodes: &[TestNode], keys: &[String], value: &str) {
 async fn a_cluster_works_with_thousands_of_partitions() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_with(3, |number, config| {
-        config.partitions = 16_384;
+        config.partitions = by_tier(1_024, 16_384);
         config.exchange_interval_ms = 1_000;
         match number {
             3 => Arc::new(disk.clone()),

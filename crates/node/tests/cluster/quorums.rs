@@ -3,7 +3,7 @@
 use dynamokv::rpc::pb::AnswerKind;
 use tonic::Code;
 
-use crate::support::{cluster, eventually};
+use dynamokv_testkit::{cluster, eventually};
 
 #[tokio::test(start_paused = true)]
 async fn any_node_serves_any_request() {

@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::support::{
+use dynamokv_client::{Context, Operation};
+use dynamokv_testkit::{
     Client, TestNode, cluster, eventually, grow, holds_within, network, set_keyspace,
 };
 
@@ -203,14 +204,14 @@ async fn the_nodes_share_one_limit_of_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_listing_of_several_pages_counts_as_one_request() {
     let nodes = cluster(3).await;
-    let client = nodes[0].client();
-    for number in 0..1_500 {
-        let request = put(&number.to_string(), 1);
-        client.put_request(request).await.unwrap();
-    }
-    set_keyspace(&nodes, KEYSPACE, "requests-per-second=1").await;
     let client = network::connect([nodes[0].address()]).await;
     let client = client.unwrap().in_keyspace(KEYSPACE);
+    let puts = (0..1_500).map(|number| Operation::put(number.to_string(), "v", Context::new()));
+    for done in client.batch(puts).await {
+        done.unwrap();
+    }
+
+    set_keyspace(&nodes, KEYSPACE, "requests-per-second=1").await;
     let keys: Vec<_> = client.keys().try_collect().await.unwrap();
     assert_eq!(keys.len(), 1_500);
 }

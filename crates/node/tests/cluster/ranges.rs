@@ -5,8 +5,8 @@ use dynamokv_client::{Client, ItemRange};
 use futures_util::TryStreamExt;
 use serde_json::{Value as Json, json};
 
-use crate::gateway::gateway;
-use crate::support::{TestNode, cluster_with, eventually, http, memory, network};
+use super::gateway::gateway;
+use dynamokv_testkit::{TestNode, by_tier, cluster_with, eventually, http, memory, network};
 
 async fn cluster() -> (Vec<TestNode>, Client) {
     let nodes = cluster_with(3, |_, config| {
@@ -131,17 +131,19 @@ async fn a_room_is_paged_trimmed_and_deleted_by_http() {
 async fn the_client_trims_a_queue_and_finds_each_partition_key_once() {
     let (_nodes, client) = cluster().await;
     let queue = client.items_of("queue");
-    for job in 0..1_100 {
+    let jobs = by_tier(60, 1_100);
+    for job in 0..jobs {
         queue.put(format!("{job:04}"), "job").await.unwrap();
     }
+    let last = format!("{:04}", jobs - 1);
     let done = ItemRange {
-        to: "1099".into(),
+        to: last.clone().into(),
         ..ItemRange::default()
     };
     queue.delete_range(done.clone()).await.unwrap();
     assert_eq!(queue.delete_range(done).await.unwrap(), 0);
     let page = queue.range_page(&ItemRange::default(), 1).await.unwrap();
-    assert_eq!((&page.items[0].sort, page.rest), (&"1099".into(), None));
+    assert_eq!((&page.items[0].sort, page.rest), (&last.into(), None));
 
     let mut rooms: Vec<String> = (0..30).map(|room| format!("room:{room:02}")).collect();
     for room in &rooms {

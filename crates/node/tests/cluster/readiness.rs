@@ -2,8 +2,8 @@
 
 use dynamokv_client::{Context, Options};
 
-use crate::gateway::gateway;
-use crate::support::{Redis, cluster_with, eventually, http, memory, network};
+use super::gateway::gateway;
+use dynamokv_testkit::{Redis, cluster_with, eventually, http, memory, network};
 
 #[tokio::test(start_paused = true)]
 async fn without_a_quorum_node_and_gateway_are_alive_but_not_ready() {

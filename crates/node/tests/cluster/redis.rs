@@ -13,8 +13,8 @@ use dynamokv_serve::Lanes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::gateway::gateway;
-use crate::support::{
+use super::gateway::gateway;
+use dynamokv_testkit::{
     Redis, TestNode, cluster_with, eventually, memory, network, now_ms, set_keyspace,
 };
 

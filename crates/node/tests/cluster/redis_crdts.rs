@@ -10,9 +10,9 @@ use tempfile::TempDir;
 use tokio::net::UnixStream;
 use tokio::process::Command;
 
-use crate::gateway::gateway;
-use crate::support::seeded_rng::SeededRng;
-use crate::support::{Redis, TestNode, cluster_with, eventually, memory, set_keyspace};
+use super::gateway::gateway;
+use dynamokv_testkit::seeded_rng::SeededRng;
+use dynamokv_testkit::{Redis, TestNode, cluster_with, eventually, memory, set_keyspace};
 
 /// `k` stands for a key, `n` for a name, and `v` for a value or an amount.
 const FORMS: &str = "INCR k;DECR k;INCRBY k v;DECRBY k v;GET k;MGET k k;SADD k n n;SREM k n n n;\

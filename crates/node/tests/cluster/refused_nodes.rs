@@ -1,6 +1,6 @@
 //! A node that cannot join is told why.
 
-use crate::support::{TestNode, config};
+use dynamokv_testkit::{TestNode, config};
 
 #[tokio::test(start_paused = true)]
 async fn a_second_node_with_the_same_id_is_refused() {

@@ -1,6 +1,6 @@
 //! A member finds the others again after a restart, without seeds.
 
-use crate::support::{bodies, cluster, eventually};
+use dynamokv_testkit::{bodies, cluster, eventually};
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_restarts_alone_more_than_once_still_knows_the_others() {

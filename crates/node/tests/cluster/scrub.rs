@@ -8,7 +8,7 @@ use dynamokv::storage::bytes::Bytes;
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv::storage::{Batch, Engine, Family, LogEngine, LogOptions, ObjectStore};
 
-use crate::support::{TestNode, bodies, cluster_with, eventually, memory, network, set_keyspace};
+use dynamokv_testkit::{TestNode, bodies, cluster_with, eventually, memory, network, set_keyspace};
 
 fn records(disk: &dyn Engine) -> Vec<(Bytes, Bytes)> {
     let snapshot = disk.snapshot();

@@ -1,6 +1,6 @@
 //! Concurrent writes are all kept, and writes in sequence leave no siblings, also after a restart of their coordinator.
 
-use crate::support::{bodies, cluster, eventually};
+use dynamokv_testkit::{bodies, cluster, eventually};
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_writes_through_one_coordinator_are_all_kept() {

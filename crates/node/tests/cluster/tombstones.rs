@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dynamokv::rpc::pb::HintsRequest;
 
-use crate::support::{TestNode, bodies, cluster, eventually, forgetful, settle};
+use dynamokv_testkit::{TestNode, bodies, cluster, eventually, forgetful, settle};
 
 /// Longer than tombstones are kept.
 const LONG: Duration = Duration::from_secs(4);

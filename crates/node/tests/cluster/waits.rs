@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-use crate::support::{await_count, bodies, cluster, cluster_with, eventually, memory};
+use dynamokv_testkit::{await_count, bodies, cluster, cluster_with, eventually, memory};
 
 /// A disk whose reads of keys that end with `slow` wait until it is released. It foresees
 /// a wait for the keys that contain `known-`.

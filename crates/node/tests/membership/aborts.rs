@@ -9,8 +9,8 @@ use dynamokv::rpc::pb::{CancelResponse, RingResponse};
 use dynamokv::rpc::{AdminError, AdminService};
 use dynamokv::{Error, NodeConfig};
 
-use crate::changes::{joiner, order, order_replicas, transfers};
-use crate::support::{TestNode, cluster_with, eventually, memory, settle};
+use super::changes::{joiner, order, order_replicas, transfers};
+use dynamokv_testkit::{TestNode, cluster_with, eventually, memory, settle};
 
 const KEYS: usize = 64;
 

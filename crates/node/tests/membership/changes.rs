@@ -10,9 +10,9 @@ use dynamokv::rpc::pb::{
 };
 use tonic::Code;
 
-use crate::support::{
-    Client, TestNode, bodies, cluster, cluster_with, config, eventually, memory, on_all_replicas,
-    read_as, set_keyspace, setting_changes, settle,
+use dynamokv_testkit::{
+    Client, TestNode, bodies, by_tier, cluster, cluster_with, config, eventually, memory,
+    on_all_replicas, read_as, set_keyspace, setting_changes, settle,
 };
 
 pub(crate) async fn preview(
@@ -114,9 +114,10 @@ async fn a_single_copy_becomes_three_under_load_once_there_are_three_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn four_copies_become_two_under_load_and_nothing_is_lost() {
+    let keys = by_tier(30, 200);
     let nodes = cluster(4).await;
     let client = nodes[0].client();
-    client.fill(200).await;
+    client.fill(keys).await;
     let refused = order_replicas(&client, 1).await.unwrap_err();
     assert!(refused.message().contains("at least 2"), "{refused}");
     let stop = Arc::new(AtomicBool::new(false));
@@ -137,7 +138,7 @@ async fn four_copies_become_two_under_load_and_nothing_is_lost() {
     for n in 0..written {
         assert_eq!(client.values(&format!("live-{n}")).await, [n.to_string()]);
     }
-    for n in 0..200 {
+    for n in 0..keys {
         assert_eq!(client.values(&format!("key-{n}")).await, ["v"]);
     }
 }
@@ -483,14 +484,15 @@ async fn a_transfer_resumes_after_a_restart_of_either_side() {
         "{before:?} and {after:?} for {gained}"
     );
     assert!(again + 100 > gained, "{again} for {gained}");
-    read_as(&client, 600, &"v".repeat(4_000)).await;
+    read_as(&client, by_tier(60, 600), &"v".repeat(4_000)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_join_a_leave_and_a_removal_are_one_change() {
+    let keys = by_tier(30, 200);
     let mut nodes = cluster(5).await;
     let client = nodes[0].client();
-    client.fill(200).await;
+    client.fill(keys).await;
     let dead = nodes[4].id();
     nodes[4].kill().await;
     nodes.pop();
@@ -511,7 +513,7 @@ async fn a_join_a_leave_and_a_removal_are_one_change() {
     removal.unwrap();
     assert!(matches!(*leaver.ended().await, dynamokv::Error::Left));
     settle(&nodes, 4).await;
-    on_all_replicas(&client, 200).await;
+    on_all_replicas(&client, keys).await;
     let ring = client.ring(None).await;
     assert!(!held(&ring).contains_key(&dead), "{ring:?}");
 }

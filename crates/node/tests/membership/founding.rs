@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use dynamokv::{Error, NodeConfig};
 
-use crate::changes::joiner;
-use crate::support::{
+use super::changes::joiner;
+use dynamokv_testkit::{
     TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
     reserved_address, settle,
 };

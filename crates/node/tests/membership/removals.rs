@@ -9,10 +9,10 @@ use dynamokv::storage::{Family, FaultEngine};
 use dynamokv::{Error, Rejoin, Restore};
 use tonic::Code;
 
-use crate::changes::preview;
-use crate::support::{
-    TestNode, bodies, cluster, config, eventually, is_recovering, memory, now_ms, on_all_replicas,
-    set_keyspace, settle,
+use super::changes::preview;
+use dynamokv_testkit::{
+    TestNode, bodies, by_tier, cluster, config, eventually, is_recovering, memory, now_ms,
+    on_all_replicas, set_keyspace, settle,
 };
 
 /// All members stop, and all but the last restart.
@@ -209,7 +209,7 @@ async fn a_member_restored_during_a_change_does_not_block_it() {
         node.restart().await.unwrap();
     }
     settle(&nodes, 4).await;
-    for attempt in 0..8 {
+    for attempt in 0..by_tier(2, 8) {
         let before = nodes[0].client().ring(None).await.change;
         let order = SetPlaceRequest {
             weight: Some(if attempt % 2 == 0 { 300 } else { 100 }),

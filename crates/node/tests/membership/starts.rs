@@ -10,7 +10,7 @@ use dynamokv::storage::{Batch, Engine, Family, FaultEngine, ObjectStore};
 use dynamokv::{DurabilityMode, Error, NodeConfig};
 use tonic::{Code, Status};
 
-use crate::support::{
+use dynamokv_testkit::{
     Client, PATIENCE, TestNode, bodies, cluster, cluster_with, config, eventually, grow,
     is_recovering, memory, on_all_replicas,
 };

@@ -6,7 +6,7 @@ use dynamokv::rpc::pb::QuorumMode;
 use dynamokv::storage::{Engine, Failing, Family, FaultEngine, FaultPoint, ObjectKey};
 use futures_util::FutureExt;
 
-use crate::support::{TestNode, bodies, cluster, config, eventually, settle};
+use dynamokv_testkit::{TestNode, bodies, cluster, config, eventually, settle};
 
 /// Starts two members, and a third on a disk that can fail.
 async fn cluster_on(disk: &FaultEngine) -> Vec<TestNode> {

@@ -1,31 +1,42 @@
 //! Nodes whose own data has filled their disks take writes again when it expires or is deleted.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dynamokv::rpc::AdminService;
 use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::PutRequest;
 use dynamokv::rpc::pb::cancel_request::Scope;
+use dynamokv::storage::engine::log::Upkeep;
 use dynamokv::storage::testing::SimDisk;
 use dynamokv::storage::{Family, LogEngine, LogOptions};
 use dynamokv_client::Client;
 use futures_util::stream::{self, StreamExt};
 use tonic::Code;
 
-use crate::support::{TestNode, cluster_with, config, eventually, network, set_keyspace, settle};
+use dynamokv_testkit::{
+    TestNode, by_tier, cluster_with, config, eventually, network, set_keyspace, settle,
+};
 
 const RESERVE_BYTES: u64 = 512 << 10;
 const KEYSPACE: &str = "data";
-/// Numbers and sizes of values. Either fills the reserve several times.
+/// The number and size of values that fill the reserve several times.
 const LARGE: (usize, usize) = (200, 8 << 10);
-const SMALL: (usize, usize) = (8_000, 1);
 
 struct World {
     nodes: Vec<TestNode>,
     disks: Vec<SimDisk>,
     /// The keys that were written.
     keys: Vec<String>,
+}
+
+/// Compacts on the clock of the nodes. The engine's own thread keeps real time, so on a busy
+/// machine dead data would fill the reserve.
+async fn run_upkeep(engine: Weak<LogEngine>) {
+    while let Some(engine) = engine.upgrade() {
+        let has_more = engine.run_upkeep().unwrap_or(false);
+        tokio::time::sleep(Duration::from_millis(if has_more { 2 } else { 100 })).await;
+    }
 }
 
 impl World {
@@ -39,7 +50,7 @@ impl World {
         let disks: Vec<SimDisk> = (0..size).map(|seed| SimDisk::new(seed as u64)).collect();
         let nodes = cluster_with(size, |number, config| {
             config.replicas = size.min(3);
-            if (values, bytes) == SMALL {
+            if bytes == 1 {
                 config.hint_age_max_s = 1;
                 config.tombstone_grace_s = 2;
                 config.tombstone_interval_ms = 50;
@@ -47,10 +58,12 @@ impl World {
             let options = LogOptions {
                 segment_bytes_max: 16 << 10,
                 room_bytes_min: reserve_bytes,
-                ..LogOptions::default()
+                upkeep: Upkeep::Manual,
             };
             let disk = Arc::new(disks[number - 1].clone());
-            Arc::new(LogEngine::open_on(disk, Family::CLUSTER, &options).unwrap())
+            let engine = Arc::new(LogEngine::open_on(disk, Family::CLUSTER, &options).unwrap());
+            tokio::spawn(run_upkeep(Arc::downgrade(&engine)));
+            engine
         })
         .await;
         set_keyspace(&nodes, KEYSPACE, settings).await;
@@ -63,17 +76,21 @@ impl World {
     }
 
     /// Starts a cluster, writes values, and then takes the room for further ones away.
-    async fn full(size: usize, settings: &str, values: (usize, usize)) -> Self {
-        let world = Self::filled(size, settings, values, RESERVE_BYTES).await;
-        for (node, disk) in world.nodes.iter().zip(&world.disks) {
-            disk.set_room(disk.used() + RESERVE_BYTES * 9 / 16);
+    async fn full(size: usize, settings: &str) -> Self {
+        let world = Self::filled(size, settings, LARGE, RESERVE_BYTES).await;
+        world.take_room(RESERVE_BYTES).await;
+        world
+    }
+
+    async fn take_room(&self, reserve_bytes: u64) {
+        for (node, disk) in self.nodes.iter().zip(&self.disks) {
+            disk.set_room(disk.used() + reserve_bytes * 9 / 16);
             let status = node.client().status().await;
             let mut problems = status.problems.iter();
             assert!(problems.any(|problem| problem.kind == "disk-full"));
             assert!(status.ready, "deletes must reach the node");
         }
-        assert_eq!(world.write().await, Err(Code::ResourceExhausted));
-        world
+        assert_eq!(self.write().await, Err(Code::ResourceExhausted));
     }
 
     async fn client(&self) -> Client {
@@ -133,7 +150,7 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn expiry_empties_a_full_disk() {
-    let mut world = World::full(1, "ttl-s=120", LARGE).await;
+    let mut world = World::full(1, "ttl-s=120").await;
     let node = &mut world.nodes[0];
     node.stop().await;
     // After a stop of over three minutes, deletion would wait for the clock to be trusted.
@@ -144,21 +161,21 @@ async fn expiry_empties_a_full_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn deletes_empty_the_full_disks_of_all_replicas() {
-    let world = World::full(3, "strict", LARGE).await;
+    let world = World::full(3, "strict").await;
     world.delete_all().await;
     world.recovers().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn deletes_of_linearizable_keys_empty_the_full_disks_of_all_replicas() {
-    let world = World::full(3, "linearizable", LARGE).await;
+    let world = World::full(3, "linearizable").await;
     world.delete_all().await;
     world.recovers().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drop_empties_a_full_disk_after_tombstones_have_taken_their_share_of_the_reserve() {
-    let world = World::full(1, "strict", LARGE).await;
+    let world = World::full(1, "strict").await;
     let disk = &world.disks[0];
     let client = world.nodes[0].client();
     disk.set_room(u64::MAX);
@@ -173,14 +190,17 @@ async fn a_drop_empties_a_full_disk_after_tombstones_have_taken_their_share_of_t
 
 #[tokio::test(start_paused = true)]
 async fn deletes_of_values_that_are_smaller_than_their_tombstones_empty_a_full_disk() {
-    let world = World::full(1, "strict", SMALL).await;
+    // Their tombstones fill the reserve several times.
+    let (values, reserve_bytes) = by_tier((2_000, RESERVE_BYTES / 4), (8_000, RESERVE_BYTES));
+    let world = World::filled(1, "strict", (values, 1), reserve_bytes).await;
+    world.take_room(reserve_bytes).await;
     world.delete_all().await;
     world.recovers().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it_refuses() {
-    let mut world = World::full(3, "strict", LARGE).await;
+    let mut world = World::full(3, "strict").await;
     world.disks[0].set_room(u64::MAX);
     world.disks[1].set_room(u64::MAX);
     let client = world.client().await;
@@ -196,7 +216,7 @@ async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it
 
 #[tokio::test(start_paused = true)]
 async fn a_full_node_passes_writes_on_to_owners_with_room() {
-    let world = World::full(3, "strict", LARGE).await;
+    let world = World::full(3, "strict").await;
     world.disks[1].set_room(u64::MAX);
     world.disks[2].set_room(u64::MAX);
     assert_eq!(world.write().await, Ok(()));
@@ -204,7 +224,7 @@ async fn a_full_node_passes_writes_on_to_owners_with_room() {
 
 #[tokio::test(start_paused = true)]
 async fn a_linearizable_write_is_refused_like_any_other() {
-    let world = World::full(3, "linearizable", LARGE).await;
+    let world = World::full(3, "linearizable").await;
     let request = PutRequest {
         keyspace: KEYSPACE.into(),
         key: "new".into(),
@@ -237,8 +257,14 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
     // A transfer writes whole pages, and the last one can exceed a small reserve.
     let reserve_bytes = LogOptions::default().room_bytes_min;
 
-    for settings in ["strict", "linearizable"] {
-        let world = World::filled(4, settings, (600, 8 << 10), reserve_bytes).await;
+    for settings in by_tier(&["strict"][..], &["strict", "linearizable"]) {
+        let world = World::filled(
+            4,
+            settings,
+            by_tier((75, 64 << 10), (600, 8 << 10)),
+            reserve_bytes,
+        )
+        .await;
         for disk in &world.disks {
             disk.set_room(disk.used() + reserve_bytes + (256 << 10));
         }

@@ -8,8 +8,8 @@ use dynamokv::rpc::pb::{Problem, StatusResponse};
 use dynamokv::storage::{Failing, Family, FaultEngine, FaultPoint, ObjectKey};
 use tokio::time::Instant;
 
-use crate::support::{
-    PATIENCE, TestNode, config, eventually, holds_within, http, setting_changes, settle,
+use dynamokv_testkit::{
+    PATIENCE, TestNode, by_tier, config, eventually, holds_within, http, setting_changes, settle,
 };
 
 const WITHIN: Duration = Duration::from_secs(10);
@@ -254,7 +254,7 @@ async fn assert_told(world: &World, ids: &[(Who, String)], told: &Told, began: I
 #[tokio::test(start_paused = true)]
 async fn each_fault_is_reported_with_what_helps_until_it_is_over() {
     let mut world = World::new().await;
-    for (accident, tellings) in TABLE {
+    for (accident, tellings) in TABLE.iter().step_by(by_tier(3, 1)) {
         let mut ids = vec![(Who::Victim, world.nodes[1].id())];
         let began = Instant::now();
         world.make(*accident).await;

@@ -6,8 +6,8 @@ use dynamokv::rpc::pb::PutRequest;
 use dynamokv_client::{Client, Context};
 use futures_util::future::join_all;
 
-use crate::support::process::three;
-use crate::support::{bodies, eventually};
+use dynamokv_testkit::process::three;
+use dynamokv_testkit::{bodies, eventually};
 
 /// Time after which the client sends the request to another node.
 const ATTEMPT: Duration = Duration::from_secs(1);

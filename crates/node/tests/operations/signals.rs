@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use crate::support::process::{Process, command, program, spawn};
-use crate::support::{PATIENCE, eventually};
+use dynamokv_testkit::process::{Process, command, program, spawn};
+use dynamokv_testkit::{PATIENCE, eventually};
 
 const NODE: [&str; 5] = ["--single", "--engine", "memory", "--listen", "127.0.0.1:0"];
 

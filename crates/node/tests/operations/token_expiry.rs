@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest};
 
-use crate::support::{TestNode, config};
+use dynamokv_testkit::{TestNode, config};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);

@@ -3,19 +3,18 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use dynamokv::rpc::pb::StatusRequest;
-use tokio::sync::RwLock;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::support::process::{Process, three};
-use super::support::{eventually, holds_within};
+use super::support::{by_tier, eventually, holds_within};
 use super::*;
 
 /// Clients that read and write until they are stopped.
 struct Load {
     stop: Arc<AtomicBool>,
-    rest: Arc<RwLock<()>>,
     requests: Arc<AtomicU64>,
-    tasks: Vec<JoinHandle<Vec<String>>>,
+    tasks: JoinSet<Vec<String>>,
 }
 
 impl Load {
@@ -24,17 +23,15 @@ impl Load {
             dynamokv_client::Client::connect_secured(security.clone(), patient_client(), addresses);
         let client = client.await.unwrap();
         let stop = Arc::<AtomicBool>::default();
-        let rest = Arc::<RwLock<()>>::default();
         let requests = Arc::<AtomicU64>::default();
+        let pause = Duration::from_millis(by_tier(50, 2));
         let work = |worker: u64| {
             let client = client.clone();
             let stop = stop.clone();
-            let rest = rest.clone();
             let requests = requests.clone();
-            tokio::spawn(async move {
+            async move {
                 let mut failures = Vec::new();
                 while !stop.load(Relaxed) {
-                    drop(rest.read().await);
                     let key = format!("{worker}-{}", requests.fetch_add(1, Relaxed) % 50);
                     let put = client.put(key.clone(), "value").await;
                     let got = client.get(key).await;
@@ -44,15 +41,14 @@ impl Load {
                             .flatten()
                             .map(|e| e.to_string()),
                     );
-                    tokio::time::sleep(Duration::from_millis(2)).await;
+                    tokio::time::sleep(pause).await;
                 }
                 failures
-            })
+            }
         };
         let tasks = (0..4).map(work).collect();
         Self {
             stop,
-            rest,
             requests,
             tasks,
         }
@@ -67,28 +63,20 @@ impl Load {
         .await;
     }
 
-    /// Begins no requests until then, to save CPU time. The connections stay open.
-    async fn rest_until(&self, end: tokio::time::Instant) {
-        let _resting = self.rest.write().await;
-        tokio::time::sleep_until(end).await;
-    }
-
     async fn finish(self) {
         self.stop.store(true, Relaxed);
-        for task in self.tasks {
-            assert_eq!(task.await.unwrap(), Vec::<String>::new());
-        }
+        assert_eq!(self.tasks.join_all().await.concat(), Vec::<String>::new());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_new_certificates_are_used_without_a_restart_and_no_request_fails() {
+async fn new_certificates_are_used_without_a_restart_and_no_request_fails() {
     let certificates = Certificates::new();
     let nodes = cluster(&certificates).await;
     let addresses = nodes.iter().map(|node| node.address().to_owned()).collect();
     let load = Load::start(&certificates.client("shop write"), addresses).await;
     let operator = certificates.client("operator operate");
-    for change in 1..=10_u32 {
+    for change in 1..=by_tier(2, 10_u32) {
         let valid_for = DAY + change * Duration::from_secs(3_600);
         for name in ["n1", "n2", "n3"] {
             certificates.issue_for(&format!("{name} node"), valid_for);
@@ -107,23 +95,42 @@ async fn ten_new_certificates_are_used_without_a_restart_and_no_request_fails() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_connections_change_to_renewed_certificates_and_no_request_fails() {
-    let certificates = Certificates::new();
-    let short = PATIENCE;
-    // Connections are retired 5 s before their certificates expire.
-    let before_retirement = tokio::time::Instant::now() + short - Duration::from_secs(10);
-    let nodes = cluster_for(&certificates, short).await;
+    // Connections are retired 5 s before their certificates expire. The end of a certificate is
+    // rounded down to a second, and its successor takes up to another one to be loaded.
+    const MARGIN: Duration = Duration::from_secs(7);
+
+    // No test can set the clock of certificates, so a busy machine begins again with more time.
+    for seconds in [3, 12, 48] {
+        let time = Duration::from_secs(seconds);
+        let certificates = Certificates::new();
+        let renewal = renew_under_load(&certificates, time + MARGIN);
+        let Ok((_nodes, load, end)) = timeout(time, renewal).await else {
+            continue;
+        };
+
+        eventually("the first ones expire", async || SystemTime::now() > end).await;
+        load.go_on().await;
+        return load.finish().await;
+    }
+    panic!("the certificates were never renewed in time");
+}
+
+/// Starts nodes and a load with short certificates, and renews these. Returns when they expire.
+async fn renew_under_load(
+    certificates: &Certificates,
+    short: Duration,
+) -> (Vec<TestNode>, Load, SystemTime) {
+    let nodes = cluster_for(certificates, short).await;
     let addresses = nodes.iter().map(|node| node.address().to_owned()).collect();
     let shop = certificates.issue_for("shop write", short);
     let load = Load::start(&with_certificate(&shop, TlsMode::Required), addresses).await;
     let end = SystemTime::now() + short;
     load.go_on().await;
+
     for identity in ["n1 node", "n2 node", "n3 node", "shop write"] {
         certificates.issue(identity);
     }
-    load.rest_until(before_retirement).await;
-    eventually("the first ones expire", async || SystemTime::now() > end).await;
-    load.go_on().await;
-    load.finish().await;
+    (nodes, load, end)
 }
 
 #[tokio::test(flavor = "multi_thread")]

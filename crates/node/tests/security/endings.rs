@@ -9,7 +9,7 @@ use futures_util::stream::pending;
 use tonic::{Code, Request, Streaming};
 
 use super::gateways::{gateway_with, through};
-use super::support::http;
+use super::support::{holds_within, http};
 use super::*;
 
 /// Opens a stream that its client never ends.
@@ -52,19 +52,24 @@ async fn an_expired_certificate_makes_nodes_and_gateways_not_ready_until_it_is_r
     let certificates = Certificates::new();
     let node = single(certificates.issue("n1 node"), |_| {}).await;
     let gateway = gateway_with(&certificates, vec![node.address().to_owned()], |_| {}).await;
-    for identity in ["n1 node", "gw gateway"] {
-        certificates.issue_for(identity, PATIENCE);
-    }
-    // They must load the certificates before these expire, and no test can set that clock.
-    tokio::time::sleep(PATIENCE / 2).await;
     let ports = [node.running().admin_address(), gateway.admin_address()].map(Option::unwrap);
-    for port in ports {
-        eventually("it is not ready", async || {
+
+    // No test can set the clock of certificates. One that expires before it is loaded is ignored,
+    // so a busy machine gets another.
+    let expire = async |identity, port| {
+        let valid_for = Duration::from_secs(3);
+        let has_expired = async || {
             let (status, text) = http::get(port, "/readyz").await;
             status == 503 && text.contains("has expired")
+        };
+        eventually("it is not ready", async || {
+            certificates.issue_for(identity, valid_for);
+            holds_within(2 * valid_for, &has_expired).await
         })
         .await;
-    }
+    };
+    tokio::join!(expire("n1 node", ports[0]), expire("gw gateway", ports[1]));
+
     certificates.issue("n1 node");
     certificates.issue("gw gateway");
     for port in ports {

@@ -1,7 +1,7 @@
 //! TLS over links with a long round trip.
 
 use super::gateways::{gateway_with, through};
-use super::support::{far_link, loopback, reserved_address};
+use super::support::{by_tier, far_link, loopback, reserved_address};
 use super::*;
 
 const ROUND_TRIP: Duration = Duration::from_millis(400);
@@ -11,13 +11,14 @@ async fn far_node(
     certificates: &Certificates,
     name: &str,
     seed: Option<&str>,
+    round_trip: Duration,
 ) -> (TestNode, String) {
     let mut config = loopback(name, seed);
     config.replicas = 2;
     config.partitions = 4;
     config.tls_cert = Some(certificates.issue(&format!("{name} node")));
     config.listen = reserved_address();
-    let address = far_link(&config.listen, ROUND_TRIP).await;
+    let address = far_link(&config.listen, round_trip).await;
     config.advertise = Some(address.clone());
     (TestNode::start(config).await, address)
 }
@@ -25,8 +26,9 @@ async fn far_node(
 #[tokio::test(flavor = "multi_thread")]
 async fn far_nodes_join_and_serve_clients_and_gateways() {
     let certificates = Certificates::new();
-    let (first, seed) = far_node(&certificates, "n1", None).await;
-    let (second, _) = far_node(&certificates, "n2", Some(&seed)).await;
+    let round_trip = by_tier(ROUND_TRIP / 10, ROUND_TRIP);
+    let (first, seed) = far_node(&certificates, "n1", None, round_trip).await;
+    let (second, _) = far_node(&certificates, "n2", Some(&seed), round_trip).await;
     for node in [&first, &second] {
         eventually("both are members", async || members(node) == 2).await;
         assert!(node.running().wait_until_stable(PATIENCE).await);
@@ -64,7 +66,7 @@ async fn far_nodes_join_and_serve_clients_and_gateways() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_and_a_client_say_which_step_was_late() {
     let certificates = Certificates::new();
-    let (_first, seed) = far_node(&certificates, "n1", None).await;
+    let (_first, seed) = far_node(&certificates, "n1", None, ROUND_TRIP).await;
     let late = "no TLS handshake within 400ms";
 
     let mut hasty = config("n2");

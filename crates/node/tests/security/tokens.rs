@@ -5,7 +5,7 @@ use dynamokv_client::{Context, Error, Operation, Reason, Token};
 use tokio::time::timeout;
 use tonic::Code;
 
-use super::support::eventually;
+use super::support::{by_tier, eventually};
 use super::*;
 
 fn request(roles: &[&str]) -> CreateTokenRequest {
@@ -134,11 +134,11 @@ async fn a_node_that_was_down_never_accepts_a_token_that_was_revoked_meanwhile()
     let certificates = Certificates::new();
     let mut nodes = cluster(&certificates).await;
     let mut admin = raw(&certificates.client("operator operate"), nodes[0].address()).admin();
-    // More than gossip has keys for.
-    for _ in 0..260 {
+    // The second is more than gossip has keys for.
+    for _ in 0..by_tier(10, 260) {
         admin.create_token(request(&["read"])).await.unwrap();
     }
-    for _ in 0..3 {
+    for _ in 0..by_tier(1, 3) {
         let created = admin
             .create_token(request(&["read"]))
             .await

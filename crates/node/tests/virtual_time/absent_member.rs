@@ -11,7 +11,7 @@ use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
 use tokio::time::sleep;
 
-use crate::cluster::{Network, members, put, until};
+use super::cluster::{Network, members, put, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -11,7 +11,7 @@ use dynamokv::vclock::CausalContext;
 use dynamokv_testkit::setting_changes;
 use tokio::time::sleep;
 
-use crate::cluster::{Network, Node, keyspace, members, order, put, until};
+use super::cluster::{Network, Node, keyspace, members, order, put, until};
 
 async fn values(through: &Node, key: &ObjectKey) -> Result<usize, Error> {
     let key = key.clone();

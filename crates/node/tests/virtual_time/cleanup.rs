@@ -7,7 +7,7 @@ use dynamokv::rpc::pb::LeaveRequest;
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
 
-use crate::cluster::{Network, members, put, until};
+use super::cluster::{Network, members, put, until};
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_with_a_hint_for_one_owner_is_also_kept_for_an_absent_one() {

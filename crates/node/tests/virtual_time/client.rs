@@ -14,7 +14,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Node, ROUND_TRIP, site_of};
+use super::cluster::{Node, ROUND_TRIP, site_of};
 
 pub(crate) struct ToNodes {
     nodes: Vec<KvFrontEnd>,

@@ -17,9 +17,9 @@ use dynamokv::vclock::CausalContext;
 use dynamokv::{EngineKind, Parts};
 use dynamokv_testkit::{Pipes, Redis, TestNode, loopback, setting_changes};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::faulty_peers::FaultyPeers;
+use super::faulty_peers::FaultyPeers;
 
 /// A running node, whose services the tests call directly.
 pub(crate) struct Node(pub(crate) TestNode);
@@ -186,8 +186,9 @@ pub(crate) async fn start(id: u64, replicas: usize, network: &Network) -> Node {
 
 pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
     let held = timeout(Duration::from_secs(120), async {
+        let began = Instant::now();
         while !holds().await {
-            sleep(Duration::from_millis(100)).await;
+            sleep(Duration::from_millis(100).max(began.elapsed() / 16)).await;
         }
     });
     held.await.unwrap();

@@ -8,10 +8,11 @@ use dynamokv::api::{
     DeleteRange, Deleted, Items, Range, Reason, Request, Store, Trusted, Values, Write,
 };
 use dynamokv_objects::crdt::sort_key;
+use dynamokv_testkit::by_tier;
 use tokio::time::Instant;
 
-use crate::cluster::{set_keyspace, until};
-use crate::shop::{
+use super::cluster::{set_keyspace, until};
+use super::shop::{
     OTHER_OWNER, OWNER, QUORUMS, STAND_IN, STAND_INS, Shop, add, delete, key, put, remove,
 };
 
@@ -294,14 +295,15 @@ async fn a_witness_saves_the_search_for_the_type_only_while_it_exists() {
 #[tokio::test(start_paused = true)]
 async fn an_owner_with_outdated_elements_refuses_their_type() {
     let mut accepted = Vec::new();
-    for (kind, action) in [
+    let calls = [
         (Kind::Map, put("tea", "1", 0)),
         (Kind::Map, add("eggs", 1)),
         (Kind::Map, remove("tea")),
         (Kind::Map, Action::Get(vec!["tea".into()])),
         (Kind::Map, Action::Size { from: Bytes::new() }),
         (Kind::Counter, add("", 1)),
-    ] {
+    ];
+    for (kind, action) in calls.into_iter().step_by(by_tier(5, 1)) {
         let shop = Shop::open().await;
         let name = if kind == Kind::Map { "eggs" } else { "" };
         shop.send(OTHER_OWNER, kind, add(name, 1)).await.unwrap();

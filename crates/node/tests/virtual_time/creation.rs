@@ -9,13 +9,17 @@ use dynamokv::rpc::{AdminError, AdminService, KvService, RecordService};
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
 use dynamokv_api::{ErrorKind, Failure, Outcome, Reason, Request, Store, Trusted, Write};
+use dynamokv_testkit::by_tier;
 use tokio::time::sleep;
 
-use crate::cluster::{Network, Node, keyspace, members, order, put, start, until};
+use super::cluster::{Network, Node, keyspace, members, order, put, start, until};
 
-const KEYS: usize = 100;
 /// Longer than both passes that delete an ended incarnation.
 const PURGE: Duration = Duration::from_secs(90);
+
+fn key_count() -> usize {
+    by_tier(30, 100)
+}
 
 async fn cut_off(network: &Network, nodes: &[Node], away: NodeId) {
     network.apart.lock().insert(away);
@@ -49,20 +53,20 @@ async fn take_lock(through: &Node, key: usize) -> Outcome {
 }
 
 async fn take_all_locks(through: &Node) {
-    for key in 0..KEYS {
+    for key in 0..key_count() {
         take_lock(through, key).await.unwrap();
     }
 }
 
 async fn check_all_locks_held(through: &Node) {
-    for key in 0..KEYS {
+    for key in 0..key_count() {
         let refusal = take_lock(through, key).await.unwrap_err();
         assert_eq!(refusal.reason, Reason::VersionDiffers, "{refusal:?}");
     }
 }
 
 fn keys(keyspace: &str) -> impl Iterator<Item = ObjectKey> {
-    (0..KEYS).map(move |key| ObjectKey::new(keyspace, key.to_string()).unwrap())
+    (0..key_count()).map(move |key| ObjectKey::new(keyspace, key.to_string()).unwrap())
 }
 
 async fn write_alone(through: &Node, keyspace: &str) {
@@ -165,7 +169,7 @@ async fn a_later_creation_neither_awaits_nor_promotes_a_learner() {
 
 #[tokio::test(start_paused = true)]
 async fn a_keyspace_opens_at_any_moment_of_a_join() {
-    for delay_ms in [0, 3, 6, 10, 20, 50, 1_000] {
+    for &delay_ms in by_tier(&[6][..], &[0, 3, 6, 10, 20, 50, 1_000]) {
         let network = Network::with_majorities();
         let nodes: [_; 4] = members(3, &network).await;
         let joiner = start(5, 3, &network).await;
@@ -207,7 +211,8 @@ async fn a_member_votes_in_partitions_that_it_gains_after_its_part_of_a_creation
 
 #[tokio::test(start_paused = true)]
 async fn late_keys_outlast_their_member_until_an_operator_deletes_them() {
-    for (settings, deletion) in [("linearizable", "discard"), ("ttl-max-s=60", "clear")] {
+    let cases = [("linearizable", "discard"), ("ttl-max-s=60", "clear")];
+    for &(settings, deletion) in &cases[..by_tier(1, 2)] {
         let network = Network::with_majorities();
         let nodes: [_; 4] = members(3, &network).await;
         let [first, .., away] = &nodes;
@@ -221,7 +226,7 @@ async fn late_keys_outlast_their_member_until_an_operator_deletes_them() {
         sleep(PURGE).await;
         away.service().leave(LeaveRequest {}).await.unwrap();
         away.ended().await;
-        assert_eq!(exported(first, "late-keys/k").await.unwrap(), KEYS);
+        assert_eq!(exported(first, "late-keys/k").await.unwrap(), key_count());
         assert_eq!(exported(first, "k").await.unwrap(), 0);
 
         let new = ObjectKey::new("k", "new").unwrap();

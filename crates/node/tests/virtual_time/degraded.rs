@@ -11,8 +11,8 @@ use dynamokv::coordinator::{GetRequest, Options};
 use dynamokv::rpc::KvService;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, until};
-use crate::shop::{self, key};
+use super::cluster::{Network, Node, until};
+use super::shop::{self, key};
 
 const FOR_EVER: Duration = Duration::from_secs(600);
 

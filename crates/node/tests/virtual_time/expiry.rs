@@ -7,9 +7,10 @@ use std::time::Duration;
 use dynamokv::ring::NodeId;
 use dynamokv::storage::{Family, ObjectKey};
 use dynamokv_api::{Outcome, Reason, Request, Store, Trusted, Write};
+use dynamokv_testkit::by_tier;
 use tokio::time::{interval, sleep};
 
-use crate::cluster::{Network, Node, members, set_keyspace, start, until};
+use super::cluster::{Network, Node, members, set_keyspace, start, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -57,10 +58,11 @@ fn entries<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> usize {
     count
 }
 
-/// Writes a session into each keyspace every second for a minute, and deletes every other one.
+/// Writes a session into each keyspace every second, for a minute in the second tier, and deletes
+/// every other one.
 async fn write_sessions(through: &Node, minute: usize) {
     let mut seconds = interval(SECOND);
-    for second in 0..60 {
+    for second in 0..by_tier(6, 60) {
         seconds.tick().await;
         let key = format!("{minute}:{second}");
         for (keyspace, _) in KEYSPACES {
@@ -183,7 +185,7 @@ async fn the_tombstone_of_a_lasting_value_waits_and_delays_no_other() {
 }
 
 /// Cuts off the nodes at some places of a session's ranking, with its first owner. They touch the
-/// session for two minutes, while the others have deleted it. Returns the outcome of the last touch.
+/// session for longer than its TTL, while the others have deleted it. Returns the outcome of the last touch.
 async fn touch_apart(places: &[usize]) -> Outcome {
     let network = Network::default();
     let nodes: [_; 5] = cluster(&network).await;
@@ -196,7 +198,7 @@ async fn touch_apart(places: &[usize]) -> Outcome {
     network.apart.lock().extend(apart);
     delete(ranked[2], "sessions", "key").await;
     let mut outcome = touch().await;
-    for _ in 0..12 {
+    for _ in 0..by_tier(4, 12) {
         sleep(10 * SECOND).await;
         outcome = touch().await;
     }

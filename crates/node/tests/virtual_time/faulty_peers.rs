@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::sleep;
 
-use crate::cluster::{Network, ROUND_TRIP, site_of};
+use super::cluster::{Network, ROUND_TRIP, site_of};
 
 pub(crate) struct FaultyPeers {
     pub(crate) peers: Peers,

@@ -10,8 +10,8 @@ use dynamokv::storage::ItemRange;
 use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
-use crate::cluster::{order, until};
-use crate::shop::{
+use super::cluster::{order, until};
+use super::shop::{
     OTHER_OWNER, OWNER, STAND_IN, STAND_INS, Shop, add, delete, expire, key, put, remove,
 };
 

@@ -8,10 +8,11 @@ use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
 use dynamokv_api::{Get, Increment, Outcome, Request, Store, Trusted, Write};
 use dynamokv_register::Action;
+use dynamokv_testkit::by_tier;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, members, put, set_keyspace, start, until};
+use super::cluster::{Network, Node, members, put, set_keyspace, start, until};
 
 async fn cluster(network: &Network) -> [Node; 3] {
     let nodes = members(3, network).await;
@@ -71,7 +72,10 @@ async fn a_rival_gets_a_lock_right_after_its_ttl_through_any_node() {
     let network = Network::default();
     let nodes = cluster(&network).await;
     sleep(Duration::from_secs(30)).await;
-    for (index, ttl_ms) in [1, 20, 900, 5_000, 1, 20].into_iter().enumerate() {
+    for (index, ttl_ms) in [1, 20, by_tier(90, 900), by_tier(50, 5_000), 1, 20]
+        .into_iter()
+        .enumerate()
+    {
         let key = index.to_string();
         let ttl = Duration::from_millis(ttl_ms);
         let mut take = Write::put("holder");

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use dynamokv::storage::{ObjectKey, State};
 use dynamokv::vclock::CausalContext;
+use dynamokv_testkit::by_tier;
 use tokio::time::{Instant, interval, sleep};
 
-use crate::cluster::{Network, Node, ROUND_TRIP, members, put, until};
+use super::cluster::{Network, Node, ROUND_TRIP, members, put, until};
 
 const WRITES_PER_SECOND: usize = 20;
 
@@ -114,17 +115,21 @@ impl Sites {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_in_flight_costs_no_hash_for_each_partition() {
-    let bytes = Sites::start(4_096).await.bytes_per_write(key).await;
+    let bytes = Sites::start(by_tier(1_024, 4_096))
+        .await
+        .bytes_per_write(key)
+        .await;
     assert!(bytes < 500, "{bytes}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_set_is_not_listed() {
+    let size = by_tier(4_000, 10_000);
     let sites = Sites::start(256).await;
-    sites.plant(0..4, 0..10_000);
+    sites.plant(0..4, 0..size);
 
-    // A single list of the set would cost about 2,000 bytes for each write.
-    let bytes = sites.bytes_per_write(new_member(10_000)).await;
+    // A single list of the set would cost 800 to 2,000 bytes for each write.
+    let bytes = sites.bytes_per_write(new_member(size)).await;
     assert!(bytes < 500, "{bytes}");
 }
 
@@ -136,7 +141,7 @@ async fn a_set_that_stays_busy_is_repaired_within_seconds() {
     // One owner has members before, among and behind the common ones. The second time, the
     // partition has just been repaired.
     let repairs = async {
-        for owner in 0..2 {
+        for owner in 0..by_tier(1, 2) {
             let numbers = [1, 2_097, 8_097, 20_001].map(|number| number + 2 * owner);
             sites.plant(owner..owner + 1, numbers);
             let seconds = sites.seconds_to_spread(numbers).await;
@@ -153,7 +158,7 @@ async fn a_set_that_stays_busy_is_repaired_within_seconds() {
 #[tokio::test(start_paused = true)]
 async fn items_behind_an_equal_page_are_found() {
     // The two owners lead different exchanges.
-    for owner in 0..2 {
+    for owner in 0..by_tier(1, 2) {
         let sites = Sites::start(8).await;
         sites.plant(0..4, 0..2_000);
         sites.plant(owner..owner + 1, 2_000..3_100);

@@ -11,10 +11,11 @@ use dynamokv::rpc::pb::RestoreMode::{self, Fill, Merge, Overwrite};
 use dynamokv::rpc::pb::{
     ReadRecordsRequest, Record, RestoreBatchRequest, RestoreBatchResponse, WriteRecordsRequest,
 };
+use dynamokv_testkit::by_tier;
 use dynamokv_testkit::seeded_rng::SeededRng;
 use tokio::time::sleep;
 
-use crate::cluster::{Network, Node, members, order, until};
+use super::cluster::{Network, Node, members, order, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -219,7 +220,7 @@ async fn run_model(seed: u64) {
 /// `SEEDS=1000` in the environment runs more sequences.
 #[test]
 fn nothing_counts_twice_and_what_is_skipped_is_untouched() {
-    let seeds = std::env::var("SEEDS").map_or(20, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("SEEDS").map_or(by_tier(4, 20), |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().start_paused(true).build().unwrap();

@@ -10,7 +10,7 @@ use dynamokv::storage::{ItemRange, Keyspace, ObjectKey, Value};
 use dynamokv::vclock::{CausalContext, HybridTime};
 use tokio::time::Instant;
 
-use crate::cluster::{Network, Node, members, put, set_keyspace, until};
+use super::cluster::{Network, Node, members, put, set_keyspace, until};
 
 /// Starts three nodes whose own R is 1, with a keyspace that has another one.
 async fn cluster(network: &Network, read_quorum: usize) -> [Node; 3] {

@@ -7,7 +7,7 @@ use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Expiry, Kind};
 use dynamokv::api::{Failure, Keys, ListKeys, Reason, Request, Response, Store, Trusted};
 use dynamokv::storage::ObjectKey;
 
-use crate::cluster::{Network, Node, members, set_keyspace, until};
+use super::cluster::{Network, Node, members, set_keyspace, until};
 
 /// The nodes by their places in [`Shop::nodes`].
 pub(crate) const OWNER: usize = 0;

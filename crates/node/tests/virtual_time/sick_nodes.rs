@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use dynamokv::ring::NodeId;
 use dynamokv_api::{Get, Increment, Probe, Request, Response, Store, Trusted, Write};
+use dynamokv_testkit::by_tier;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::client::connect;
-use crate::cluster::{Network, Node, SYNC_EVERY, members, set_keyspace, until};
+use super::client::connect;
+use super::cluster::{Network, Node, SYNC_EVERY, members, set_keyspace, until};
 
 const SICK: NodeId = NodeId(5);
 
@@ -123,7 +124,7 @@ async fn a_gateway_goes_around_a_sick_node_that_it_reaches() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_clients_fails_its_probes_while_it_is_sick() {
-    for fault in Fault::ALL {
+    for fault in Fault::ALL.into_iter().step_by(by_tier(2, 1)) {
         let (network, nodes) = cluster().await;
         let [healthy, .., sick] = &nodes;
         assert!(passes(sick, Probe::Health, "").await);
@@ -134,8 +135,8 @@ async fn a_node_without_clients_fails_its_probes_while_it_is_sick() {
         until(async || sick.is_ready() == serves).await;
 
         // The gossip of the others may still arrive, and must not revive it.
-        sleep(Duration::from_secs(10)).await;
-        for _ in 0..50 {
+        sleep(Duration::from_secs(by_tier(3, 10))).await;
+        for _ in 0..by_tier(5, 50) {
             assert_eq!(sick.is_ready(), serves, "{fault:?}");
             assert_eq!(passes(sick, Probe::Keyspace, "counts").await, serves);
             assert!(passes(healthy, Probe::Health, "").await, "{fault:?}");

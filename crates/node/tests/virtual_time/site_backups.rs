@@ -10,8 +10,8 @@ use dynamokv_proto::gaps::Gap;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, ROUND_TRIP, order, until};
-use crate::site_registers::cluster;
+use super::cluster::{Network, Node, ROUND_TRIP, order, until};
+use super::site_registers::cluster;
 
 const KEYS: usize = 24;
 

@@ -7,7 +7,7 @@ use dynamokv_register::Action;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, ROUND_TRIP, members, order, set_keyspace, until};
+use super::cluster::{Network, Node, ROUND_TRIP, members, order, set_keyspace, until};
 
 /// Starts three nodes in each site, with N = 4 and the keyspaces `locks` and `near`. Neighbours in
 /// the array are in different sites.

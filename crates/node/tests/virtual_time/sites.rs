@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use dynamokv_client::{Client, Context, Options};
+use dynamokv_testkit::by_tier;
 use tokio::time::Instant;
 
-use crate::client::{ToNodes, connect};
-use crate::cluster::{Network, Node, ROUND_TRIP, members, site_of};
+use super::client::{ToNodes, connect};
+use super::cluster::{Network, Node, ROUND_TRIP, members, site_of};
 
 /// Returns a client in each site, with R = W = `quorum`.
 async fn clients(nodes: &[Node], quorum: u32) -> Vec<Client<ToNodes>> {
@@ -22,7 +23,9 @@ async fn clients(nodes: &[Node], quorum: u32) -> Vec<Client<ToNodes>> {
     clients
 }
 
-const KEYS: usize = 50;
+fn keys() -> usize {
+    by_tier(10, 50)
+}
 
 /// Runs a request for each key from each site, and returns how many have waited for the far site.
 async fn far_waits(
@@ -31,7 +34,7 @@ async fn far_waits(
 ) -> usize {
     let mut waits = 0;
     for (site, client) in clients.iter().enumerate() {
-        for number in 0..KEYS {
+        for number in 0..keys() {
             let start = Instant::now();
             request(client, format!("{site} {number}")).await;
             waits += usize::from(start.elapsed() >= ROUND_TRIP / 2);
@@ -61,7 +64,10 @@ async fn clusters() -> [Vec<Node>; 2] {
 async fn no_write_of_two_copies_waits_for_the_far_site() {
     for nodes in clusters().await {
         assert_eq!(far_waits(&clients(&nodes, 2).await, write).await, 0);
-        assert_eq!(far_waits(&clients(&nodes, 3).await, write).await, 2 * KEYS);
+        assert_eq!(
+            far_waits(&clients(&nodes, 3).await, write).await,
+            2 * keys()
+        );
     }
 }
 
@@ -69,7 +75,7 @@ async fn no_write_of_two_copies_waits_for_the_far_site() {
 async fn no_read_of_two_copies_waits_for_the_far_site() {
     for nodes in clusters().await {
         far_waits(&clients(&nodes, 4).await, write).await;
-        assert_eq!(far_waits(&clients(&nodes, 3).await, read).await, 2 * KEYS);
+        assert_eq!(far_waits(&clients(&nodes, 3).await, read).await, 2 * keys());
         assert_eq!(far_waits(&clients(&nodes, 2).await, read).await, 0);
     }
 }

@@ -9,12 +9,12 @@ use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::{ReadRecordsRequest, RestoreMode};
 use dynamokv::storage::ObjectKey;
 use dynamokv::storage::crdt::LIFETIME_SORT;
-use dynamokv_testkit::Redis;
+use dynamokv_testkit::{Redis, by_tier};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Network, Node, ROUND_TRIP, members, order, site_of, until};
-use crate::site_backups::{back_up, restore};
+use super::cluster::{Network, Node, ROUND_TRIP, members, order, site_of, until};
+use super::site_backups::{back_up, restore};
 
 const SETTINGS: &str = "read-quorum=local write-quorum=local non-exclusive-nx non-atomic";
 
@@ -246,7 +246,7 @@ async fn a_command_between_the_two_writes_leaves_no_string_without_its_expiry() 
 #[tokio::test(start_paused = true)]
 async fn a_hot_key_takes_all_writes_and_keeps_few_siblings() {
     let sites = Sites::open("").await;
-    let writers = (0..300).map(async |nth| {
+    let writers = (0..by_tier(90, 300)).map(async |nth| {
         sleep(Duration::from_millis(nth / 30)).await;
         let node = &sites.nodes[nth as usize % 6];
         send(node, "hot", set(9_000 - nth), Some(4)).await.unwrap();

@@ -9,7 +9,7 @@ use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{ControlCall, PreviewChangeRequest, SurvivalRequest, SurvivalResponse};
 use tokio::time::sleep;
 
-use crate::cluster::{Network, Node, members, order, start, until};
+use super::cluster::{Network, Node, members, order, start, until};
 
 async fn survival(node: &Node, after: Option<PreviewChangeRequest>) -> SurvivalResponse {
     let mut request = SurvivalRequest::default();

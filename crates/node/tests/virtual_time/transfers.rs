@@ -9,18 +9,17 @@ use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::rpc::{AdminService, PeerService};
 use dynamokv::storage::{Family, ObjectKey, StateHash, Value};
 use dynamokv::vclock::CausalContext;
-use dynamokv_testkit::{memory, setting_changes};
+use dynamokv_testkit::{by_tier, memory, setting_changes};
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Network, Node, SYNC_EVERY, members, order, put, site_of, start, until};
+use super::cluster::{Network, Node, SYNC_EVERY, members, order, put, site_of, start, until};
 
-const KEYS: usize = 128;
 const VALUE_BYTES: usize = 4_000;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn keys() -> impl Iterator<Item = ObjectKey> {
-    (0..KEYS).map(|number| ObjectKey::new("default", format!("key {number}")).unwrap())
+    (0..by_tier(64, 128)).map(|number| ObjectKey::new("default", format!("key {number}")).unwrap())
 }
 
 /// A cluster with data. Odd ids are in the west, even ones in the east.
@@ -95,7 +94,7 @@ impl Sites {
 
     /// Returns how many times the data has crossed between the sites.
     fn crossings(&self) -> f64 {
-        self.network.far_bytes.load(Relaxed) as f64 / (KEYS * VALUE_BYTES) as f64
+        self.network.far_bytes.load(Relaxed) as f64 / (keys().count() * VALUE_BYTES) as f64
     }
 
     /// Gives each owner a sibling that only a transfer can pass on, while hints are kept.
@@ -246,7 +245,7 @@ async fn a_refill_gets_its_data_in_its_own_site() {
 
 #[tokio::test(start_paused = true)]
 async fn after_the_loss_of_a_node_or_site_an_heir_reads_all_owners_that_are_left() {
-    for lost in [&[6][..], &[1, 3, 5]] {
+    for lost in [&[6][..], &[1, 3, 5]].into_iter().take(by_tier(1, 2)) {
         let mut sites = Sites::filled(&[1, 2, 3, 4, 5, 6], 4).await;
         order(&sites.nodes[0], "carts", "write-quorum=local")
             .await

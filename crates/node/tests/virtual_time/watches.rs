@@ -15,7 +15,7 @@ use dynamokv_objects::crdt::sort_key;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, members, order, set_keyspace, until};
+use super::cluster::{Network, Node, members, order, set_keyspace, until};
 
 /// The nodes by their places in [`Cluster::nodes`].
 const OWNER: usize = 0;

@@ -9,7 +9,7 @@ use dynamokv::api::{
     Response, Values,
 };
 
-use crate::shop::{OWNER, STAND_IN, Shop, add, delete, expire, put, remove};
+use super::shop::{OWNER, STAND_IN, Shop, add, delete, expire, put, remove};
 
 impl Shop {
     async fn write(&self, key: &str, sort: Option<Bytes>) {

@@ -16,11 +16,12 @@ use dynamokv::rpc::pb::{ReadRecordsRequest, RestoreBatchRequest, RestoreMode};
 use dynamokv::rpc::{PeerService, RecordService};
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
+use dynamokv_testkit::by_tier;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Network, Node, ROUND_TRIP, members, order, site_of, start, until};
-use crate::shop::{add, expire, remove};
+use super::cluster::{Network, Node, ROUND_TRIP, members, order, site_of, start, until};
+use super::shop::{add, expire, remove};
 
 const LOCAL: &str = "local";
 const EACH_ZONE: &str = "each-zone";
@@ -162,11 +163,16 @@ fn strict_write(keyspace: &str) -> Request {
 
 #[tokio::test(start_paused = true)]
 async fn no_kind_of_request_waits_for_the_far_site_before_or_during_a_cut() {
-    for sites in [Sites::of::<4>().await, Sites::of::<6>().await] {
+    for nodes in by_tier(&[4][..], &[4, 6]) {
+        // One after the other, since a cluster that waits for its turn costs CPU time too.
+        let sites = match nodes {
+            4 => Sites::of::<4>().await,
+            _ => Sites::of::<6>().await,
+        };
         sites.serve_locally(0).await;
 
         sites.cut();
-        for (round, pause_ms) in (1..).zip([0, 800, 800, 1_500, 4_000, 60_000]) {
+        for (round, pause_ms) in (1..).zip([0, 800, 800, 1_500, 4_000, by_tier(8_000, 60_000)]) {
             sleep(Duration::from_millis(pause_ms)).await;
             sites.serve_locally(round).await;
         }

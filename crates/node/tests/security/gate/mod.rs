@@ -207,12 +207,13 @@ fn ways(front_ends: &[FrontEnd]) -> impl Iterator<Item = (&FrontEnd, Method)> {
 async fn every_operation_by_every_front_end_meets_every_rule() {
     let mut setup = Setup::new(|_| {}).await;
     for way @ (_, method) in ways(&setup.of_node) {
+        let mut requests = setup.counted(method).await;
         for (case, expected) in [(PLAIN, Ok(()))].into_iter().chain(rules(method)) {
-            let before = setup.counted(method).await;
             setup.expect(way, case, expected).await;
+            requests += 1.0;
             assert_eq!(
                 setup.counted(method).await,
-                before + 1.0,
+                requests,
                 "{method:?}: {case:?}"
             );
         }
@@ -312,11 +313,10 @@ async fn every_operation_needs_a_permit() {
         })
         .await;
     }
-    for way in setup.all() {
-        setup
-            .expect(way, PLAIN, Err((Reason::Overloaded, Some(1))))
-            .await;
-    }
+
+    // A gateway retries for a while before it passes a refusal on.
+    let overloaded = Err((Reason::Overloaded, Some(1)));
+    join_all(setup.all().map(|way| setup.expect(way, PLAIN, overloaded))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,6 +10,7 @@ use dynamokv_storage::{
     Engine, Failing, Family, FaultEngine, FaultPoint, Keyspace, ObjectKey, State, StateHash,
     StoreOptions, SyncMode, Value,
 };
+use dynamokv_testkit::by_tier;
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -173,7 +174,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(by_tier(12, 96)))]
 
     #[test]
     fn trees_stand_for_the_disk_whatever_is_written_while_they_are_counted(ops in vec(op(), 0..80)) {

@@ -1,5 +1,4 @@
 //! What operators meet: settings, metrics, reported problems, failing disks and signals.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod configuration;
 mod disk_faults;
@@ -11,5 +10,3 @@ mod pauses;
 #[cfg(unix)]
 mod signals;
 mod token_expiry;
-
-use dynamokv_testkit as support;

@@ -1,6 +1,6 @@
 //! Promises that depend on when an answer arrives. The nodes run in virtual time.
 // `KvService` takes and returns the states that these tests look at.
-#![allow(deprecated, clippy::unwrap_used)]
+#![allow(deprecated)]
 
 mod absent_member;
 mod added_settings;

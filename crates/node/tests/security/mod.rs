@@ -1,5 +1,4 @@
 //! Certificates, tokens and roles on real nodes.
-#![allow(clippy::unwrap_used)]
 
 mod changes;
 mod endings;
@@ -129,13 +128,13 @@ async fn connect(
     dynamokv_client::Client::connect_secured(security.clone(), patient_client(), [address]).await
 }
 
-/// Connects where a refusal is likely. Each attempt is patient, but none begins after 2 s.
+/// Connects where a refusal is likely. Each attempt is patient, but none begins after 100 ms.
 async fn try_connect(
     security: &ClientSecurity,
     address: &str,
 ) -> dynamokv_client::Result<dynamokv_client::Client> {
     let config = ClientConfig {
-        timeout: Duration::from_secs(2),
+        timeout: Duration::from_millis(100),
         ..patient_client()
     };
     dynamokv_client::Client::connect_secured(security.clone(), config, [address]).await

@@ -1,5 +1,4 @@
 //! Clusters of real nodes in this process. Each file proves one promise of the store.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod amendments;
 mod anti_entropy;
@@ -27,5 +26,3 @@ mod scrub;
 mod siblings;
 mod tombstones;
 mod waits;
-
-use dynamokv_testkit as support;
