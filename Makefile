@@ -1,4 +1,4 @@
-.PHONY: demo check test test-first-tier test-processes test-commands test-features test-simulator test-console
+.PHONY: demo check test test-sizes test-processes test-commands test-features test-simulator test-console
 .PHONY: test-clients test-manual test-life test-embedding python-client client-drivers setup verify verify-all release accept fix
 
 # No build may run beside tests that have deadlines.
@@ -16,10 +16,17 @@ check:
 
 # Both tiers. Goes on to the next part after a failure.
 test:
-	@$(MAKE) --no-print-directory --keep-going test-first-tier test-processes test-commands test-features test-simulator
+	@$(MAKE) --no-print-directory --keep-going test-sizes test-processes test-commands test-features test-simulator
 
-test-first-tier:
-	cargo test --no-fail-fast
+# The first tier, and then at full size those of its tests that have chosen a size by `by_tier`.
+sized_tests = $(CURDIR)/target/sized-tests
+test-sizes:
+	@scripts/setup.sh cargo-nextest
+	@mkdir -p target && : >$(sized_tests)
+	DYNAMOKV_SIZED_TESTS=$(sized_tests) cargo test --no-fail-fast
+	DYNAMOKV_FULL_SIZE=1 cargo nextest run -- --exact $$(sort -u $(sized_tests))
+
+test-processes test-features: export DYNAMOKV_FULL_SIZE = 1
 
 # The tests that `cargo test` ignores. They start examples as processes.
 test-processes:
