@@ -23,10 +23,10 @@ sized_tests = $(CURDIR)/target/sized-tests
 test-sizes:
 	@scripts/setup.sh cargo-nextest
 	@mkdir -p target && : >$(sized_tests)
-	DYNAMOKV_SIZED_TESTS=$(sized_tests) cargo test --no-fail-fast
-	DYNAMOKV_FULL_SIZE=1 cargo nextest run -- --exact $$(sort -u $(sized_tests))
+	SIZED_TESTS=$(sized_tests) cargo test --no-fail-fast
+	FULL_SIZE=1 cargo nextest run -- --exact $$(sort -u $(sized_tests))
 
-test-processes test-features: export DYNAMOKV_FULL_SIZE = 1
+test-processes test-features: export FULL_SIZE = 1
 
 # The tests that `cargo test` ignores. They start examples as processes.
 test-processes:

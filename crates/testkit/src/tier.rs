@@ -12,11 +12,11 @@ use std::io::Write;
 /// learns what to run again.
 #[allow(unreachable_pub)] // Only the test kit exports it.
 pub fn by_tier<T>(small: T, full: T) -> T {
-    if var_os("DYNAMOKV_FULL_SIZE").is_some() {
+    if var_os("FULL_SIZE").is_some() {
         return full;
     }
 
-    if let Some(list) = var_os("DYNAMOKV_SIZED_TESTS") {
+    if let Some(list) = var_os("SIZED_TESTS") {
         let line = format!("{}\n", std::thread::current().name().unwrap());
         let mut list = File::options().append(true).open(list).unwrap();
         list.write_all(line.as_bytes()).unwrap();
