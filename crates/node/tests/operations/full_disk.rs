@@ -55,14 +55,22 @@ impl World {
                 config.tombstone_grace_s = 2;
                 config.tombstone_interval_ms = 50;
             }
+            // Only a small reserve needs compaction to keep pace with the nodes' clock.
+            let is_paced = reserve_bytes <= RESERVE_BYTES;
             let options = LogOptions {
                 segment_bytes_max: 16 << 10,
                 room_bytes_min: reserve_bytes,
-                upkeep: Upkeep::Manual,
+                upkeep: if is_paced {
+                    Upkeep::Manual
+                } else {
+                    Upkeep::Thread
+                },
             };
             let disk = Arc::new(disks[number - 1].clone());
             let engine = Arc::new(LogEngine::open_on(disk, Family::CLUSTER, &options).unwrap());
-            tokio::spawn(run_upkeep(Arc::downgrade(&engine)));
+            if is_paced {
+                tokio::spawn(run_upkeep(Arc::downgrade(&engine)));
+            }
             engine
         })
         .await;

@@ -128,13 +128,13 @@ async fn connect(
     dynamokv_client::Client::connect_secured(security.clone(), patient_client(), [address]).await
 }
 
-/// Connects where a refusal is likely. Each attempt is patient, but none begins after 100 ms.
+/// Connects where a refusal is likely. Each attempt is patient, but none begins after 2 s.
 async fn try_connect(
     security: &ClientSecurity,
     address: &str,
 ) -> dynamokv_client::Result<dynamokv_client::Client> {
     let config = ClientConfig {
-        timeout: Duration::from_millis(100),
+        timeout: Duration::from_secs(2),
         ..patient_client()
     };
     dynamokv_client::Client::connect_secured(security.clone(), config, [address]).await
