@@ -11,6 +11,7 @@ use std::io::Write;
 /// Call it on the test's own thread. That has the name of the test, by which `make test-sizes`
 /// learns what to run again.
 #[allow(unreachable_pub)] // Only the test kit exports it.
+#[allow(clippy::unwrap_used)] // What fails here fails a test.
 pub fn by_tier<T>(small: T, full: T) -> T {
     if var_os("FULL_SIZE").is_some() {
         return full;
