@@ -131,9 +131,11 @@ impl World {
 
     /// Starts three nodes and a joiner. The last member is full, and has missed linearizable writes.
     async fn joining_beside_a_full_member() -> Self {
-        let mut world = Self::filled(3, "linearizable", LARGE, RESERVE_BYTES).await;
+        // A catch-up writes its promises in one burst, which can exceed a small reserve.
+        let reserve_bytes = LogOptions::default().room_bytes_min;
+        let mut world = Self::filled(3, "linearizable", LARGE, reserve_bytes).await;
         let full = &world.disks[2];
-        full.set_room(full.used() + RESERVE_BYTES * 9 / 16);
+        full.set_room(full.used() + reserve_bytes * 9 / 16);
 
         let client = world.client().await;
         let put = async |key: &String| client.put(format!("new {key}"), "tea").await.is_ok();
