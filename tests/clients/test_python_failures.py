@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import logging
+import pickle
 import socket
 import sys
 import threading
@@ -10,7 +12,10 @@ import unittest
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import cycle
+from logging.handlers import BufferingHandler
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -18,7 +23,7 @@ from unittest.mock import patch
 import dynamokv as kv
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
-from harness.processes import PATIENCE_S, await_that, free_address
+from harness.processes import PATIENCE_S, await_that, free_address, waiting
 
 Request = BaseHTTPRequestHandler
 
@@ -57,18 +62,23 @@ def deadline(request: Request) -> int:
     return int(request.headers["dynamokv-deadline-ms"])
 
 
-class Failures(unittest.TestCase):
+class Scripted(unittest.TestCase):
     def setUp(self) -> None:
         self.seen: list[Request] = []
 
-    def serve(self, script: Callable[[Request], Answer]) -> str:
+    def serve(
+        self, script: Callable[[Request], Answer], has_probes: bool = False
+    ) -> str:
         seen = self.seen
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                self.rfile.read(int(self.headers["content-length"]))
-                seen.append(self)
-                answer = script(self)
+                self.body = self.rfile.read(int(self.headers["content-length"]))
+                if self.path == "/readyz" and not has_probes:
+                    answer = Answer(200)
+                else:
+                    seen.append(self)
+                    answer = script(self)
 
                 self.send_response_only(answer.status)
                 for name, value in ({"dynamokv-context": ""} | answer.headers).items():
@@ -85,6 +95,8 @@ class Failures(unittest.TestCase):
         self.addCleanup(server.shutdown)
         return f"127.0.0.1:{server.server_port}"
 
+
+class Failures(Scripted):
     def test_a_refused_deadline_is_sent_again_to_the_same_address(self) -> None:
         def script(request: Request) -> Answer:
             return WRITTEN if deadline(request) else TOO_LATE
@@ -201,11 +213,14 @@ class Failures(unittest.TestCase):
             if request.path != "/readyz":
                 calls.append(request)
                 return answers["sick"]
+            # The survey of a new client.
+            if not calls:
+                return Answer(200)
             probes.append(request)
             probe_may_end.wait(PATIENCE_S)
             return answers["probe"]
 
-        addresses = [self.serve(sick), self.serve(lambda _: answers["other"])]
+        addresses = [self.serve(sick, True), self.serve(lambda _: answers["other"])]
         client = connect(addresses, timeout=PATIENCE_S)
 
         def get_and_count(requests: list[Request]) -> int:
@@ -397,6 +412,358 @@ class Failures(unittest.TestCase):
             lock.acquire()
             self.assertTrue(lock.lost.wait(PATIENCE_S))
         self.assertRaises(kv.LockLostError, lock.release)
+
+
+OLD, NEW = "0123456789abcdef", "fedcba9876543210"
+HEADER = "dynamokv-cluster"
+UNKNOWN = problem(504, "unacknowledged")
+
+
+def as_usual(request: Request) -> Answer:
+    if "/crdts" in request.path:
+        return Answer(200, body={"number": "1", "count": 1})
+    return Answer(404) if request.command == "GET" else TAKEN
+
+
+@dataclass
+class Node:
+    """Refuses the requests for other clusters. Without a cluster, it is of an earlier release."""
+
+    cluster: str | None
+    script: Callable[[Request], Answer] = as_usual
+    address: str = ""
+    probes: int = 0
+    refused: int = 0
+    # The node's cluster, and the request.
+    served: list[tuple[str | None, Request]] = field(default_factory=list)
+
+    def __call__(self, request: Request) -> Answer:
+        cluster = self.cluster
+        is_probe = request.path == "/readyz"
+        self.probes += is_probe
+        if cluster and request.headers.get(HEADER, cluster) != cluster:
+            self.refused += not is_probe
+            answer = problem(503, "wrong_cluster")
+        elif is_probe:
+            answer = Answer(200)
+        else:
+            self.served.append((cluster, request))
+            answer = self.script(request)
+        named = {HEADER: cluster} if cluster else {}
+        return Answer(answer.status, answer.headers | named, answer.body)
+
+    def served_in(self, cluster: str) -> list[Request]:
+        return [request for its, request in self.served if its == cluster]
+
+    def restores_after(self, answer: Answer) -> None:
+        """Gives one more answer in the old cluster."""
+
+        def script(_: Request) -> Answer:
+            self.cluster, self.script = NEW, as_usual
+            return answer
+
+        self.script = script
+
+
+class OneCluster(Scripted):
+    connect: Any = kv.Client
+
+    def finish(self, result: Any) -> Any:
+        return result
+
+    def setUp(self) -> None:
+        super().setUp()
+        for name in (
+            "_identity.SURVEY_S",
+            "_identity.PROBE_TIMEOUT_S",
+            "_cluster.PROBE_TIMEOUT_S",
+        ):
+            self.enterContext(patch(f"dynamokv.{name}", PATIENCE_S))
+        self.enterContext(patch("dynamokv._identity.CHANGE_S", 0))
+        for module in ("_cluster", "_watch"):
+            self.enterContext(patch(f"dynamokv.{module}.pause", lambda _: 0.005))
+        self.log = BufferingHandler(1000)
+        self.enterContext(
+            patch.object(logging.getLogger("dynamokv"), "handlers", [self.log])
+        )
+
+    def warnings(self, part: str) -> int:
+        return sum(part in record.getMessage() for record in self.log.buffer)
+
+    def nodes(self, *clusters: str | None) -> list[Node]:
+        nodes = [Node(cluster) for cluster in clusters]
+        for node in nodes:
+            node.address = self.serve(node, has_probes=True)
+        return nodes
+
+    def client(self, nodes: list[Node], *more: str) -> Any:
+        return self.connect(
+            [*(node.address for node in nodes), *more], timeout=PATIENCE_S
+        )
+
+    def fails(self, kind: type[kv.Error], call: Callable[[], Any]) -> kv.Error:
+        with self.assertRaises(kind) as raised:
+            self.finish(call())
+        return raised.exception
+
+    def frozen(self) -> str:
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        return f"127.0.0.1:{silent.getsockname()[1]}"
+
+    def test_one_address_needs_no_survey(self) -> None:
+        [node] = self.nodes(OLD)
+        client = self.client([node])
+        self.finish(client.get("k"))
+        self.finish(client.with_options(keyspace="other").get("k"))
+        self.finish(pickle.loads(pickle.dumps(client)).get("k"))
+
+        self.assertEqual(
+            [sent.headers[HEADER] for sent in self.seen], [None, OLD, None]
+        )
+
+    def test_a_new_client_takes_the_cluster_of_most_addresses_or_of_the_first(
+        self,
+    ) -> None:
+        for clusters in [(NEW, OLD, OLD), (OLD, NEW), (None, OLD, NEW)]:
+            nodes = self.nodes(*clusters)
+            client = self.client(nodes)
+            for _ in range(6):
+                self.finish(client.put("k", "v"))
+
+            named = {sent.headers[HEADER] for node in nodes for _, sent in node.served}
+            self.assertEqual(named, {OLD})
+
+    def test_a_survey_does_not_wait_for_a_frozen_address(self) -> None:
+        self.finish(self.client(self.nodes(OLD, OLD), self.frozen()).put("k", "v"))
+
+        [node] = self.nodes(OLD)
+        with patch("dynamokv._identity.SURVEY_S", 0.05):
+            client = self.client([node], self.frozen())
+            for _ in range(4):
+                self.finish(client.counter("k").add(1))
+        self.assertEqual([sent.headers[HEADER] for _, sent in node.served], [OLD] * 4)
+
+    def test_a_survey_without_an_answer_is_repeated(self) -> None:
+        nodes = [Node(NEW), Node(OLD), Node(OLD)]
+        is_up = threading.Event()
+
+        def script(node: Node, request: Request) -> Answer:
+            if is_up.is_set():
+                return node(request)
+            if request.path != "/readyz":
+                is_up.set()
+            return UNREADABLE
+
+        addresses = [self.serve(partial(script, node), True) for node in nodes]
+        client = self.connect(addresses, timeout=PATIENCE_S)
+        for _ in range(6):
+            self.finish(client.put("k", "v"))
+        self.assertEqual(nodes[0].served, [])
+        self.assertEqual(
+            {sent.headers[HEADER] for _, sent in nodes[1].served + nodes[2].served},
+            {OLD},
+        )
+
+    def test_earlier_releases_get_no_id_until_most_are_upgraded(self) -> None:
+        nodes = self.nodes(None, None, NEW, None)
+        client = self.client(nodes)
+
+        def last_id() -> str | None:
+            self.finish(client.get("k"))
+            return self.seen[-1].headers[HEADER]
+
+        self.assertEqual({last_id() for _ in range(8)}, {None})
+        self.assertEqual(max(node.probes for node in nodes), 1)
+
+        for node in nodes:
+            node.cluster = OLD
+        await_that("the id is sent", lambda: last_id() == OLD)
+
+    def test_a_foreign_address_is_avoided_reported_once_and_probed(self) -> None:
+        nodes = own, other = self.nodes(OLD, OLD)
+        client = self.client(nodes)
+        self.finish(client.get("k"))
+        own.served.clear()
+
+        def add() -> None:
+            self.assertEqual(self.finish(client.counter("k").add(1)), 1)
+
+        other.cluster = NEW
+        with patch("dynamokv._addresses.PROBE_INTERVAL_S", 0.01):
+            for _ in waiting("probes are refused"):
+                add()
+                if other.probes > 3:
+                    break
+            self.assertEqual((other.refused, other.served_in(NEW)), (1, []))
+            self.assertEqual(
+                self.warnings(f"{other.address} belongs to the cluster {NEW}"), 1
+            )
+
+            other.cluster, other.served = OLD, []
+            for _ in waiting("the address is in use"):
+                add()
+                if other.served:
+                    break
+
+    def test_a_gateway_that_passes_a_refusal_on_is_not_foreign(self) -> None:
+        [gateway] = self.nodes(OLD)
+        answers = [TAKEN, problem(503, "wrong_cluster"), TAKEN]
+        gateway.script = lambda _: answers.pop()
+        client = self.client([gateway])
+        for _ in range(2):
+            self.finish(client.put("k", "v"))
+        self.assertEqual(self.log.buffer, [])
+
+    def test_a_balancer_with_a_foreign_backend_changes_nothing(self) -> None:
+        own, foreign = Node(OLD), Node(NEW)
+        backends = cycle([own, *[foreign] * 5])
+        connections: dict[object, Node] = {}
+
+        def balance(request: Request) -> Answer:
+            if request.connection not in connections:
+                connections[request.connection] = next(backends)
+            answer = connections[request.connection](request)
+            # Only the foreign backend keeps its connections.
+            if connections[request.connection] is foreign:
+                request.protocol_version = "HTTP/1.1"
+                request.close_connection = False
+                answer.headers["content-length"] = str(len(json.dumps(answer.body)))
+            return answer
+
+        client = self.connect(self.serve(balance), timeout=PATIENCE_S)
+        for _ in range(5):
+            self.finish(client.put("k", "v"))
+        self.assertEqual((len(own.served), foreign.served), (5, []))
+
+    def test_a_change_needs_time_and_forgets_the_clock(self) -> None:
+        self.enterContext(patch("dynamokv._identity.CHANGE_S", 2))
+        nodes = self.nodes(OLD, OLD)
+        client = self.client(nodes)
+        for node in nodes:
+            node.script = lambda _: WRITTEN
+        self.finish(client.put("k", "v"))
+
+        for node in nodes:
+            node.cluster = NEW
+        began = time.monotonic()
+        error = self.fails(kv.NotAppliedError, lambda: client.put("k", "v"))
+        self.assertGreaterEqual(time.monotonic() - began, 2)
+        self.assertEqual(error.reason, "wrong_cluster")
+        self.assertEqual(self.warnings(f"changed from the cluster {OLD} to {NEW}"), 1)
+
+        self.finish(client.put("k", "v"))
+        served = [sent for node in nodes for sent in node.served_in(NEW)]
+        self.assertEqual(
+            [(sent.headers[HEADER], deadline(sent)) for sent in served], [(NEW, 0)]
+        )
+
+    def test_a_silent_address_blocks_a_change(self) -> None:
+        [node], dead = self.nodes(OLD), free_address()
+        client = self.client([node], dead)
+        self.finish(client.get("k"))
+
+        node.cluster = NEW
+        hasty = client.with_options(timeout=0.5)
+        for _ in waiting("many refusals"):
+            error = self.fails(kv.NotAppliedError, lambda: hasty.get("k"))
+            if node.refused > 20:
+                break
+        self.assertIn(f"{node.address} names {NEW}, {dead} does not answer", str(error))
+        self.assertEqual(self.warnings("changed"), 0)
+
+    def test_an_unknown_write_is_neither_repeated_nor_settled_after_a_change(
+        self,
+    ) -> None:
+        [node] = self.nodes(OLD)
+        client = self.client([node])
+        node.restores_after(UNKNOWN)
+        error = self.fails(kv.UnknownOutcomeError, lambda: client.increment("k"))
+        self.assertEqual(error.reason, "forgotten")
+
+        for call in (client.repeat, client.settle, self.client([node]).repeat):
+            again = self.fails(kv.UnknownOutcomeError, partial(call, error))
+            self.assertEqual(again.reason, "forgotten")
+        self.assertEqual(node.served_in(NEW), [])
+
+    def test_no_step_of_a_call_follows_a_change(self) -> None:
+        """Another call makes the change, before the answer to the first step arrives."""
+
+        def check(first: Answer, call: Callable[[Any], Any]) -> None:
+            [node] = self.nodes(OLD)
+            client = self.client([node])
+            self.finish(client.get("k"))
+
+            def restore(_: Request) -> Answer:
+                node.cluster = NEW
+                with suppress(kv.NotAppliedError):
+                    self.in_thread(client.get("other"))
+                return first
+
+            node.script = restore
+            self.fails(kv.Error, lambda: call(client))
+            self.assertEqual(node.served_in(NEW), [])
+
+        puts = [kv.ops.put("k", value) for value in "ab"]
+        check(Answer(404), lambda client: client.update("k", lambda _: "v"))
+        check(TAKEN, lambda client: client.batch(puts))
+        page = Answer(200, body={"deleted": 1, "count": 1, "cursor": "c"})
+        check(page, lambda client: client.delete_range("k"))
+        check(page, lambda client: client.set("k").delete())
+        check(
+            problem(412, "version_differs"), lambda client: client.lock("k").acquire()
+        )
+
+    def in_thread(self, result: Any) -> None:
+        """Finishes a call in a thread of a server."""
+
+    def test_a_lock_is_lost_by_a_change(self) -> None:
+        [node] = self.nodes(OLD)
+        client = self.client([node])
+        lock = self.finish(client.lock("k", ttl=10 * PATIENCE_S).acquire())
+
+        node.cluster = NEW
+        self.fails(kv.NotAppliedError, lambda: client.get("k"))
+        self.assertFalse(lock.held)
+        self.fails(kv.LockLostError, lock.release)
+        self.assertEqual(node.served_in(NEW), [])
+
+    def test_a_watch_goes_on_without_the_token_of_the_old_cluster(self) -> None:
+        [node] = self.nodes(OLD)
+        node.script = lambda _: changed(key={"values": [{"text": node.cluster}]})
+        watch = self.client([node]).watch("k")
+        self.finish(watch.poll(PATIENCE_S))
+
+        node.cluster = NEW
+        for _ in range(2):
+            self.assertEqual(self.finish(watch.poll(PATIENCE_S)).value.text, NEW)
+        tokens = [
+            json.loads(vars(sent)["body"]).get("token") for sent in node.served_in(NEW)
+        ]
+        self.assertEqual(tokens, [None, "t"])
+
+
+class OneClusterForAsyncio(OneCluster):
+    connect = kv.AsyncClient
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.runner = self.enterContext(asyncio.Runner())
+
+    def finish(self, result: Any) -> Any:
+        return self.runner.run(result)
+
+    def in_thread(self, result: Any) -> None:
+        asyncio.run(result)
+
+    def test_calls_share_one_survey(self) -> None:
+        nodes = self.nodes(OLD, NEW)
+        client = self.client(nodes)
+
+        async def write() -> None:
+            await asyncio.gather(*(client.put("k", "v") for _ in range(4)))
+
+        self.finish(write())
+        self.assertEqual([(len(n.served), n.probes) for n in nodes], [(4, 1), (0, 1)])
 
 
 if __name__ == "__main__":

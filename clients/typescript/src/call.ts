@@ -2,6 +2,7 @@
 
 import * as errors from "./errors.js";
 import { type Fields, MISDIRECTED, ROUTES, type Reply, failed, written } from "./http.js";
+import { WRONG_CLUSTER } from "./http.js";
 import type { Operation } from "./ops.js";
 
 /** Refusals that hold for earlier attempts too. */
@@ -19,6 +20,8 @@ export class Call<T> {
   fields: Fields;
   reply = NOT_SENT;
   began = performance.now();
+  /** The id under which it was first sent, which is empty if none was known. */
+  clusterId?: string;
   /** Counted before they are sent, since the caller can abort while it waits. */
   openAttempts = 0;
   /** Of a watch: until when a node may keep its answer back, and where it was last sent. */
@@ -70,7 +73,8 @@ export class Call<T> {
     const { key, idempotency_key } = this.fields;
     const fields: Fields = { op: "settle", key, idempotency_key };
     const other = new Call(this.keyspace, { fields, result: (reply) => reply.applied === true });
-    return Object.assign(other, { began: this.began, openAttempts: this.openAttempts });
+    const { began, clusterId, openAttempts } = this;
+    return Object.assign(other, { began, clusterId, openAttempts });
   }
 
   answered(reply: Reply, attemptEnds: number): void {
@@ -83,8 +87,22 @@ export class Call<T> {
     if (isGuess && reply.problem?.reason === "keyspace_kind") {
       [this.fields.if_none_match, reply] = [undefined, NOT_SENT];
     }
-    // What a node has said tells more than that another one was not reached.
-    if (reply.status || !(this.reply.status && this.maySucceedLater)) this.reply = reply;
+    // What a node has said tells more than that another one was not reached, or is foreign.
+    const isTelling = reply.status && reply.problem?.reason !== WRONG_CLUSTER;
+    if (isTelling || !(this.reply.status && this.maySucceedLater)) this.reply = reply;
+  }
+
+  /** Fails after a change of cluster. The new one knows nothing of earlier attempts. */
+  abandon(): void {
+    const detail = "the client has changed cluster since the call began: make a new call";
+    const reason = this.openAttempts ? "forgotten" : WRONG_CLUSTER;
+    this.reply = { status: 503, problem: { detail, outcome: "not_applied", reason } };
+  }
+
+  /** Adds to the text of its failure. */
+  explain(cause: string): void {
+    const problem = this.reply.problem!;
+    this.reply = { ...this.reply, problem: { ...problem, detail: `${problem.detail}; ${cause}` } };
   }
 
   /** When the call may end: before, a late attempt could undo the next write. */

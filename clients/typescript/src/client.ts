@@ -92,7 +92,7 @@ export class Client {
    */
   async update(key: Key, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     checkOptions(options, "sort ttlMs allowUnread");
-    return this.#resolved(await update(this.#cluster, key, merge, options));
+    return this.#resolved(await update(this.#cluster.pinned(), key, merge, options));
   }
 
   /** Watches a key, or an item of it. Each state is what `get` returns. */
@@ -141,7 +141,7 @@ export class Client {
 
   /** Runs many `ops` in few requests, in order for each key. A batch is not a transaction. */
   async batch<const T extends readonly ops.Operation<unknown>[]>(all: T): Promise<Results<T>> {
-    const results = (await batch(this.#cluster, all)).map((result) => this.#resolved(result));
+    const results = (await batch(this.#cluster.pinned(), all)).map((each) => this.#resolved(each));
     const errors = results.filter((result) => result instanceof Error);
     if (!errors[0]) return results as Results<T>;
     const message = `${errors.length} of ${results.length} operations failed: ${errors[0].message}`;
@@ -221,9 +221,10 @@ export class Client {
   }
 
   async #deletePages(fields: Fields): Promise<number> {
+    const cluster = this.#cluster.pinned();
     let [deleted, cursor]: [number, string?] = [0];
     do {
-      const page = await this.#cluster.page({ ...fields, cursor });
+      const page = await cluster.page({ ...fields, cursor });
       [deleted, cursor] = [deleted + (page.deleted ?? 0), page.cursor];
     } while (cursor);
     return deleted;
@@ -237,8 +238,9 @@ export class Client {
   }
 
   async *#listing<T>(fields: Fields, read: (page: Reply) => T[]): AsyncGenerator<T> {
+    const cluster = this.#cluster.pinned();
     do {
-      const page = await this.#cluster.page(fields);
+      const page = await cluster.page(fields);
       yield* read(page);
       fields.page = page.next;
     } while (fields.page);

@@ -2,8 +2,9 @@
 
 import { Call, NOT_SENT } from "./call.js";
 import { laterMs } from "./clock.js";
-import { type Fields, type Reply, clockMs, encode, failed, isTooLate } from "./http.js";
-import type { Network } from "./network.js";
+import { type Fields, type Reply, type Request, clockMs, encode, failed } from "./http.js";
+import { isTooLate } from "./http.js";
+import type { Answer, Network } from "./network.js";
 import { type Operation, get } from "./ops.js";
 import type { Resolver } from "./values.js";
 import { TIMER_MS_MAX, pauseMs, pollSockets, sleep } from "./waits.js";
@@ -44,6 +45,8 @@ export class Cluster {
   constructor(
     readonly network: Network,
     readonly options: Options,
+    /** Set only by `pinned`. */
+    readonly id?: string,
   ) {
     this.keyspace = options.keyspace ?? "default";
     this.timeoutMs = options.timeoutMs ?? 10_000;
@@ -53,7 +56,16 @@ export class Cluster {
   }
 
   with(options: Options): Cluster {
-    return new Cluster(this.network, { ...this.options, ...options });
+    return new Cluster(this.network, { ...this.options, ...options }, this.id);
+  }
+
+  /** Returns a cluster for the steps of one call, which all fail after a change of cluster. */
+  pinned(): Cluster {
+    return new Cluster(this.network, this.options, this.id ?? this.network.identity.id);
+  }
+
+  get hasLeft(): boolean {
+    return this.network.identity.hasLeft(this.id);
   }
 
   perform<T>(operation: Operation<T>): Promise<T> {
@@ -97,10 +109,27 @@ export class Cluster {
 
   /** Sends calls for different keys until each has its last reply, and may report it. */
   async send(calls: Call<unknown>[]): Promise<void> {
+    const { identity } = this.network;
+    const deadline = performance.now() + calls[0]!.waitLeftMs + this.timeoutMs;
+    for (const call of calls) {
+      call.reply = NOT_SENT;
+      call.clusterId ??= this.id ?? identity.id;
+    }
+
+    if (identity.needsSurvey) await this.#survey(deadline);
     const order = this.network.inOrder(calls[0]!.address);
     for (const address of order.slice(1)) this.network.probe(address);
 
-    await this.#failOver(calls, order);
+    await this.#failOver(calls, order, deadline);
+    for (const call of calls) {
+      // Its error may be passed to another client, whose first cluster differs.
+      call.clusterId = identity.ofCall(call.clusterId);
+      if (!call.maySucceedLater) continue;
+
+      const obstacle = identity.obstacle();
+      if (identity.hasLeft(call.clusterId)) call.abandon();
+      else if (obstacle) call.explain(obstacle);
+    }
 
     // A proxy may take less in one body than a node does.
     const tooLarge = calls.filter((call) => call.reply.status === 413);
@@ -117,32 +146,38 @@ export class Cluster {
     }
   }
 
-  async #failOver(calls: Call<unknown>[], order: string[]): Promise<void> {
-    const { isWatch, waitLeftMs } = calls[0]!;
-    const deadline = performance.now() + waitLeftMs + this.timeoutMs;
+  #survey(deadline: number): Promise<void> {
+    const leftMs = deadline - this.timeoutMs / 10 - performance.now();
+    return this.network.survey(Math.min(this.timeoutMs / 3, leftMs), this.options.signal);
+  }
+
+  async #failOver(calls: Call<unknown>[], order: string[], deadline: number): Promise<void> {
+    const { identity } = this.network;
+    const { isWatch, clusterId } = calls[0]!;
     const leastMs = this.timeoutMs / 10;
     const misdirected = new Set<string>();
-    for (const call of calls) call.reply = NOT_SENT;
-    for (let attempt = 0; ; attempt++) {
+    for (let attempt = 0; !identity.hasLeft(clusterId); attempt++) {
       const address = order[attempt % order.length]!;
       // A third, so that a node that hangs leaves time for others; at first less.
       let ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
       const isSmall = calls.length === 1 && (calls[0]!.fields.value?.length ?? 0) < SMALL_BYTES;
       if (!attempt && order.length > 1 && isSmall) ms = Math.min(ms, Math.max(leastMs, 1000));
 
+      let answer;
       if (isWatch) {
-        if (await this.#attemptWatch(calls[0]!, address, ms)) misdirected.add(address);
+        answer = await this.#attemptWatch(calls[0]!, address, ms);
       } else if (calls[0]!.isRepeatable) {
-        if (await this.#attempt(calls, address, ms, false)) misdirected.add(address);
+        answer = await this.#attempt(calls, address, ms, false);
         if (calls.length === 1 && (await this.#adaptToOlderNode(calls[0]!))) {
           await this.#attempt(calls, address, ms, true);
         }
       } else {
         const leftMs = Math.max(deadline - performance.now(), ms);
-        if (await this.#attemptOnce(calls[0]!, address, leftMs)) misdirected.add(address);
+        answer = await this.#attemptOnce(calls[0]!, address, leftMs);
       }
 
       calls = calls.filter((call) => call.maySucceedLater);
+      if (answer.isMisdirected) misdirected.add(address);
       if (order.every((each) => misdirected.has(each))) {
         for (const call of calls) call.reply = { ...call.reply, status: 401 };
         return;
@@ -151,38 +186,32 @@ export class Cluster {
       // The caller of a watch decides on a second round: a lock polls instead.
       if (isWatch && attempt + 1 === order.length) return;
 
-      const pause = pauseMs(attempt);
+      let pause = pauseMs(attempt);
+      // Later rounds stay quick, since a change of cluster needs many answers.
+      if (answer.isForeign) pause = attempt + 1 < order.length ? 0 : pauseMs(Math.min(attempt, 3));
       if (!calls.length || performance.now() + pause + leastMs > deadline) return;
       await sleep(pause, this.options.signal);
+      if (identity.needsSurvey) await this.#survey(deadline);
     }
   }
 
-  /**
-   * Asks one address. A write whose deadline it refuses is sent again, by its clock.
-   * Returns whether the address cannot serve the request, however often it is asked.
-   */
+  /** Asks one address. A write whose deadline it refuses is sent again, by its clock. */
   async #attempt(calls: Call<unknown>[], address: string, ms: number, toOlderNode: boolean) {
-    const { clock, health } = this.network;
-    const { signal } = this.options;
-    let deadlineMs = clock.deadlineMs(ms);
+    let deadlineMs = this.network.identity.clock.deadlineMs(ms);
     const ends = performance.now() + ms;
 
     for (let sends = 1; ; sends++) {
-      signal?.throwIfAborted();
+      this.options.signal?.throwIfAborted();
       const request = this.#request(calls, ms, deadlineMs, toOlderNode);
-      const answer = await this.network.exchange(address, calls[0]!.fields.op, request, ms, signal);
+      const answer = await this.#ask(calls[0]!, address, request, ms);
       const given = answer.replies;
       const replies = Array.isArray(given) ? given : calls.map(() => given);
-
-      health.noteRequest(address, replies);
-      const toldMs = Math.max(...replies.map(clockMs));
-      if (toldMs) clock.note(toldMs);
       calls.forEach((call, at) => call.answered(this.#accepted(replies[at]!), ends));
 
       calls = calls.filter((_, at) => isTooLate(replies[at]!));
       ms = ends - performance.now();
-      if (!calls.length || ms <= 0 || sends === SENDS_MAX) return answer.isMisdirected;
-      deadlineMs = laterMs(toldMs, ms);
+      if (!calls.length || ms <= 0 || sends === SENDS_MAX) return answer;
+      deadlineMs = laterMs(toldMs(answer), ms);
     }
   }
 
@@ -200,18 +229,24 @@ export class Cluster {
   }
 
   async #carryOut(call: Call<unknown>, address: string, nodeMs: number, ms: number) {
+    this.options.signal?.throwIfAborted();
+
+    const answer = await this.#ask(call, address, this.#request([call], nodeMs, 0, false), ms);
+    call.answered(this.#accepted([answer.replies].flat()[0]!), performance.now());
+    return answer;
+  }
+
+  /** Carries out an exchange, and learns from it. */
+  async #ask(call: Call<unknown>, address: string, request: Request, ms: number): Promise<Answer> {
+    const { health, identity } = this.network;
     const { signal } = this.options;
-    signal?.throwIfAborted();
+    const id = identity.ofCall(call.clusterId);
+    const answer = await this.network.exchange(address, id, call.fields.op, request, ms, signal);
 
-    const request = this.#request([call], nodeMs, 0, false);
-    const answer = await this.network.exchange(address, call.fields.op, request, ms, signal);
-
-    const replies = [answer.replies].flat();
-    this.network.health.noteRequest(address, replies);
-    const toldMs = clockMs(replies[0]!);
-    if (toldMs) this.network.clock.note(toldMs);
-    call.answered(this.#accepted(replies[0]!), performance.now());
-    return answer.isMisdirected;
+    health.noteRequest(address, [answer.replies].flat());
+    const told = toldMs(answer);
+    if (told && !identity.hasLeft(answer.clusterId)) identity.clock.note(told);
+    return answer;
   }
 
   /** Older nodes refuse a range with a mode, so a strict client checks the answer instead. */
@@ -246,4 +281,9 @@ export class Cluster {
     else call.fields = { ...call.fields, replace: undefined, context: read.reply.context };
     return !read.reply.problem;
   }
+}
+
+/** Returns the clock of the cluster, or 0 if the answer does not tell it. */
+function toldMs({ replies }: Answer): number {
+  return Math.max(...[replies].flat().map(clockMs));
 }

@@ -79,9 +79,9 @@ export class Requests {
     this.#key = toBase64(keyBytes(key));
   }
 
-  async send(op: Op, more: object = {}): Promise<Reply> {
+  async send(op: Op, more: object = {}, cluster = this.cluster): Promise<Reply> {
     const request = { op, type: this.type, key_base64: this.#key, ...more };
-    const reply = await this.cluster.page({
+    const reply = await cluster.page({
       op: CALLS[op],
       value: encoder.encode(JSON.stringify(request)),
       content_type: "application/json",
@@ -93,13 +93,14 @@ export class Requests {
 
   /** Sends each request, follows its cursors, and adds up the counts. */
   async count(op: Op, requests: object[] = [{}]): Promise<number> {
+    const cluster = this.cluster.pinned();
     let count = 0;
     let hasWritten = false;
     try {
       for (const request of requests) {
         let reply: Reply | undefined;
         do {
-          reply = await this.send(op, { ...request, cursor: reply?.cursor });
+          reply = await this.send(op, { ...request, cursor: reply?.cursor }, cluster);
           count += reply.count!;
           hasWritten = CALLS[op] === "crdtWrite";
         } while (reply.cursor);

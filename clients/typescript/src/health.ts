@@ -44,6 +44,10 @@ export class Health {
   }
 }
 
+export function isGood(reply: Reply): boolean {
+  return outcome(reply) === GOOD;
+}
+
 function outcome({ status, problem }: Reply): number {
   if (!status) return SILENT;
   return status < 500 && problem?.reason !== WRONG_SERVER ? GOOD : FAILING;

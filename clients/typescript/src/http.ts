@@ -38,6 +38,8 @@ const NO_CALL = "this server does not know the call: upgrade all nodes and gatew
 const UNKNOWN_CALL = /unknown (field|variant) `(all|delete_all|types|expire|persist|ttl)`/;
 export const FEATURE_OFF = "feature_off";
 export const WRONG_SERVER = "wrong_server";
+export const WRONG_CLUSTER = "wrong_cluster";
+export const CLUSTER_HEADER = "dynamokv-cluster";
 /** The status of a reply after which only another address can help. */
 export const MISDIRECTED = 421;
 /** Of target and headers; nginx takes lines of 8 KiB. A longer request goes as a batch of one. */

@@ -73,13 +73,13 @@ export class Lease implements Lock {
     // A renewal must find time to leave a node that hangs.
     this.#timeoutMs = Math.min(cluster.timeoutMs, Math.max(ttlMs, 1000));
     this.#leastTimeoutMs = cluster.timeoutMs / 3;
-    this.#cluster = cluster.with({ signal: undefined });
+    this.#cluster = cluster.with({ signal: undefined }).pinned();
     [this.#key, this.#holder, this.#ttlMs] = [key, holder, ttlMs];
     this.#onUnavailable = onUnavailable;
   }
 
   get held(): boolean {
-    return performance.now() < this.#validUntil;
+    return performance.now() < this.#validUntil && !this.#cluster.hasLeft;
   }
 
   async hold<T>(work: (lock: Lock) => T, waitMs: number, signal?: AbortSignal): Promise<T> {
@@ -129,6 +129,7 @@ export class Lease implements Lock {
         const isOutage = this.#cluster.network.health.lastAnswer > 0 && reason === WRONG_SERVER;
         if (cause instanceof RefusedError && !isOutage) throw cause;
         failure = Object.assign(new LockUnavailableError(`${NOT_TAKEN}: ${message}`), { reason });
+        if (this.#cluster.hasLeft) throw failure;
       }
 
       if (performance.now() >= deadline) throw failure;
@@ -152,7 +153,7 @@ export class Lease implements Lock {
     if (this.#version && validUntil - performance.now() < this.#ttlMs / 2) {
       validUntil = await this.#write(signal);
     }
-    if (validUntil <= performance.now()) return false;
+    if (validUntil <= performance.now() || this.#cluster.hasLeft) return false;
 
     this.fencingNumber = this.#version;
     this.#extend(validUntil);

@@ -1,16 +1,31 @@
 // The addresses of a cluster, and one exchange with one of them.
 
-import { ClusterClock } from "./clock.js";
+import { NOT_SENT } from "./call.js";
 import type { ClientOptions } from "./cluster.js";
-import { Health } from "./health.js";
-import { type Fields, MISDIRECTED, type Reply, type Request, decode, failed } from "./http.js";
+import { Health, isGood } from "./health.js";
+import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
+import { CLUSTER_HEADER, MISDIRECTED } from "./http.js";
+import { Identity } from "./identity.js";
 import { abortable, onAbort } from "./waits.js";
 
 /** Each is `HOST:PORT` or a URL. In one string, commas separate them. */
 export type Addresses = string | readonly string[];
 
+/** What an exchange has shown. */
+export interface Answer {
+  replies: Reply | Reply[];
+  /** The id in the response, if that has one. */
+  clusterId?: string;
+  /** The reason of a refusal does not tell this, since a gateway passes that of a node on. */
+  isForeign?: boolean;
+  /** Whether the address cannot serve the request, however often it is asked. */
+  isMisdirected: boolean;
+}
+
 const PROBE: Request = { method: "GET", target: "/readyz", headers: {} };
 const PROBE_TIMEOUT_MS = 2000;
+/** How long a survey waits for the other addresses, after its first answer. */
+const SURVEY_MS = 1000;
 /** Each takes a connection, and `Promise.all` of thousands must not use up the descriptors. */
 const CALLS_AT_ONCE = 64;
 /** Codes of Node.js and Bun. After any other failure the request may have arrived. */
@@ -18,7 +33,7 @@ const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_|Conne
 const MISTRUSTED = /CERT|UNKNOWN_CA|ALERT_DECRYPT_ERROR|UNABLE_TO_VERIFY|WRONG_VERSION/;
 
 export class Network {
-  readonly clock = new ClusterClock();
+  readonly identity: Identity;
   readonly health = new Health();
   /** The waiters for locks that have a watch. */
   watchingLeases = 0;
@@ -26,6 +41,7 @@ export class Network {
   readonly #headers: Record<string, string>;
   readonly #fetch?: typeof fetch;
   readonly #waiting = new Set<() => void>();
+  #survey?: Promise<void>;
   #running = 0;
   #turn = Math.floor(Math.random() * 1000);
 
@@ -35,6 +51,7 @@ export class Network {
     this.#addresses = texts.map((text) => parse(text.trim(), token ? "https" : "http"));
     this.#headers = token ? { authorization: `Bearer ${token.trim()}` } : {};
     this.#fetch = fetch;
+    this.identity = new Identity(this.#addresses);
   }
 
   /** Takes turns among the addresses. One that has failed comes last, until it succeeds again. */
@@ -52,11 +69,41 @@ export class Network {
 
   /** Asks an address that has failed whether it is ready, if that is due. No call waits for it. */
   probe(address: string): void {
-    if (!this.health.claimProbe(address)) return;
+    if (this.health.claimProbe(address)) void this.#probe(address);
+  }
 
-    void this.exchange(address, "get", PROBE, PROBE_TIMEOUT_MS).then(({ replies }) =>
-      this.health.noteProbe(address, [replies].flat()),
-    );
+  async #probe(address: string): Promise<void> {
+    const sent = this.exchange(address, this.identity.id, "get", PROBE, PROBE_TIMEOUT_MS);
+    // A token that cannot be sent fails the call itself.
+    const answer = await sent.catch(() => undefined);
+    if (answer) this.health.noteProbe(address, [answer.replies].flat());
+  }
+
+  /** Asks all addresses for their cluster, and waits at most `waitMs`. Calls share one survey. */
+  async survey(waitMs: number, signal?: AbortSignal): Promise<void> {
+    await abortable(signal, (resume) => {
+      this.#survey ??= this.#probeAll().finally(() => (this.#survey = undefined));
+      const timer = setTimeout(resume, Math.max(waitMs, 0));
+      const cancel = () => clearTimeout(timer);
+      void this.#survey.then(cancel).then(resume);
+      return cancel;
+    });
+    this.identity.endSurvey();
+  }
+
+  async #probeAll(): Promise<void> {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    await new Promise((end) => {
+      const probes = this.#addresses.map(async (address) => {
+        // It counts as silent until it answers, so that no call waits for it twice.
+        this.health.noteRequest(address, [NOT_SENT]);
+        await this.#probe(address);
+        if (this.identity.hasMajority) end(undefined);
+        else if (this.identity.hasAnswer) timer ??= setTimeout(end, SURVEY_MS);
+      });
+      void Promise.all(probes).then(end);
+    });
+    clearTimeout(timer);
   }
 
   async inTurn<T>(work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
@@ -76,14 +123,38 @@ export class Network {
     }
   }
 
+  /** Sends a request for the cluster `id`, or any if that is empty. Notes which one answers. */
   async exchange(
+    address: string,
+    id: string,
+    op: Fields["op"],
+    request: Request,
+    waitMs: number,
+    signal?: AbortSignal,
+  ): Promise<Answer> {
+    const headers = { ...request.headers, ...this.#headers };
+    if (id) headers[CLUSTER_HEADER] = id;
+    // Behind a load balancer, only a new connection may lead to another backend.
+    if (this.identity.isForeign(address)) headers.connection = "close";
+
+    const answer = await this.#send(address, op, { ...request, headers }, waitMs, signal);
+    const { clusterId, replies } = answer;
+
+    const isProbe = request === PROBE;
+    const first = Array.isArray(replies) ? replies[0]! : replies;
+    // No answer to a probe is that of a read, so only its status counts.
+    const isOlder = isGood(isProbe ? { status: first.status } : first);
+    this.identity.note(address, id, clusterId ?? (isOlder ? "" : undefined), isProbe);
+    return { ...answer, isForeign: Boolean(id && clusterId) && clusterId !== id };
+  }
+
+  async #send(
     address: string,
     op: Fields["op"],
     { method, target, headers, body }: Request,
     waitMs: number,
     signal?: AbortSignal,
-  ): Promise<{ replies: Reply | Reply[]; isMisdirected: boolean }> {
-    headers = { ...headers, ...this.#headers };
+  ): Promise<Answer> {
     for (const [name, text] of Object.entries(headers)) {
       if (/[^ -~]/.test(text)) throw new TypeError(`${name}: must be visible ASCII`);
     }
@@ -101,7 +172,9 @@ export class Network {
         signal: attempt.signal,
       });
       const replies = decode(op, response, new Uint8Array(await response.arrayBuffer()));
-      return { replies, isMisdirected: !Array.isArray(replies) && replies.status === MISDIRECTED };
+      const clusterId = response.headers.get(CLUSTER_HEADER)?.match(/^[0-9a-f]{16}$/)?.[0];
+      const isMisdirected = !Array.isArray(replies) && replies.status === MISDIRECTED;
+      return { replies, clusterId, isMisdirected };
     } catch (error) {
       signal?.throwIfAborted();
       const cause = ((error as Error).cause ?? error) as Error & Record<string, string | undefined>;

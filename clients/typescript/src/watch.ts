@@ -1,7 +1,8 @@
 // Follows a state by reads that wait.
 //
 // Each request carries the token of the last answer, which any node accepts. The token advances
-// only with a state that is complete, so a request that fails loses no change.
+// only with a state that is complete, so a request that fails loses no change. After a change of
+// cluster, the watch goes on with the present state of the new one.
 
 import { Call } from "./call.js";
 import type { Cluster } from "./cluster.js";
@@ -25,6 +26,7 @@ export class Watcher<T> {
   token?: string;
   /** Whether the node of the last answer lacks a write that the token has seen. */
   isBehind = false;
+  #tokenClusterId?: string;
   #address?: string;
   #quietWaits = 0;
 
@@ -36,7 +38,8 @@ export class Watcher<T> {
 
   /** Waits once, at the first address that answers. Returns `undefined` if nothing has changed. */
   async ask(deadline: number): Promise<T | undefined> {
-    const { cluster, token } = this;
+    const cluster = this.cluster.pinned();
+    const token = cluster.network.identity.hasLeft(this.#tokenClusterId) ? undefined : this.token;
     const fields = { ...this.subject, op: "watch" as const, token };
     const call = new Call(cluster.keyspace, { fields, result: (reply) => reply });
     if (token) {
@@ -62,6 +65,7 @@ export class Watcher<T> {
 
     const state = call.reply.changed ? await this.read(call.reply, cluster) : undefined;
     this.token = call.reply.token;
+    this.#tokenClusterId = call.clusterId;
     return state;
   }
 }

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { Client, UnknownOutcomeError, lastWriter, ops } from "dynamokv";
+import { Client, type Lock, UnknownOutcomeError, lastWriter, ops } from "dynamokv";
 
 /** Far from the wall clock. */
 const CLOCK_MS = 1_000_000;
@@ -22,10 +22,14 @@ const changed = (state: object) => Response.json({ changed: true, token: "t", ..
 const unknownPath = () => problem({ detail: "unknown path", outcome: "not_applied" }, 404);
 const deadline = (request: Request) => Number(request.headers.get("dynamokv-deadline-ms") ?? NaN);
 
-function scripted(script: (request: Request) => Response | Promise<Response>) {
+type Script = (request: Request) => Response | Promise<Response>;
+
+function scripted(script: Script) {
   const seen: Request[] = [];
   const fetch = async (...given: Parameters<typeof globalThis.fetch>) => {
     const request = new Request(...given);
+    // The survey of a new client.
+    if (!seen.length && request.url.endsWith("/readyz")) return answer(200);
     seen.push(request);
     return script(request);
   };
@@ -299,4 +303,278 @@ void test("no argument is ignored", async () => {
 
   assert.throws(() => ops.put("k", "v", { context: '"7"', ifVersion: 8n }), TypeError);
   ops.put("k", "v", { context: '"7"', ifVersion: 7n });
+});
+
+const [OLD, NEW] = ["0123456789abcdef", "fedcba9876543210"];
+const HEADER = "dynamokv-cluster";
+const WRONG_CLUSTER = { ...UNREADABLE, reason: "wrong_cluster" };
+const NOT_APPLIED = { name: "NotAppliedError", reason: "wrong_cluster" };
+const FORGOTTEN = { name: "UnknownOutcomeError", reason: "forgotten" };
+const idOf = (request: Request) => request.headers.get(HEADER);
+
+function asUsual({ url, method }: Request): Response {
+  if (url.includes("/crdts")) return Response.json({ number: "1", count: 1 });
+  return method === "GET" ? answer(404) : answer(204, { etag: '"7"' });
+}
+
+/** Refuses the requests for other clusters. Without a cluster, it is of an earlier release. */
+class Node {
+  script: Script = asUsual;
+  state: "up" | "dead" | "frozen" = "up";
+  probes = 0;
+  refused = 0;
+  served: { cluster?: string; request: Request }[] = [];
+
+  constructor(public cluster?: string) {}
+
+  async answer(request: Request): Promise<Response> {
+    if (this.state === "frozen") await once(request.signal, "abort");
+    if (this.state !== "up") throw Object.assign(new Error("refused"), { code: "ECONNREFUSED" });
+
+    const { cluster } = this;
+    const isProbe = request.url.endsWith("/readyz");
+    let response = answer(200);
+    if (isProbe) this.probes++;
+    if (cluster && (idOf(request) ?? cluster) !== cluster) {
+      if (!isProbe) this.refused++;
+      response = problem(WRONG_CLUSTER);
+    } else if (!isProbe) {
+      this.served.push({ cluster, request });
+      response = await this.script(request);
+    }
+    if (cluster) response.headers.set(HEADER, cluster);
+    return response;
+  }
+
+  servedIn(cluster: string): Request[] {
+    return this.served.filter((each) => each.cluster === cluster).map(({ request }) => request);
+  }
+}
+
+/** The addresses are `n0`, `n1` and so on. */
+function connect(...nodes: Node[]): Client {
+  const fetch = (...given: Parameters<typeof globalThis.fetch>) => {
+    const request = new Request(...given);
+    return nodes[Number(new URL(request.url).hostname.slice(1))]!.answer(request);
+  };
+  return new Client(nodes.map((_, at) => `n${at}`), { fetch, timeoutMs: 600_000 });
+}
+
+type ClusterTest = (warned: (part: string) => number, context: TestContext) => unknown;
+
+/** Runs a test in which the client's clock is `speed` times as fast, and counts its warnings. */
+function clusterTest(name: string, speed: number, run: ClusterTest) {
+  void test(name, { timeout: 120_000 }, async (context) => {
+    const now = performance.now.bind(performance);
+    context.mock.method(performance, "now", () => now() * speed);
+    const { mock } = context.mock.method(console, "warn", () => undefined);
+    const has = (part: string) => mock.calls.filter((c) => String(c.arguments[0]).includes(part));
+    await run((part) => has(part).length, context);
+  });
+}
+
+clusterTest("one address needs no survey", 1, async () => {
+  const node = new Node(OLD);
+  const client = connect(node);
+  await client.get("k");
+  await client.withOptions({ keyspace: "other" }).get("k");
+  assert.deepEqual([node.probes, ...node.servedIn(OLD).map(idOf)], [0, null, OLD]);
+});
+
+clusterTest("a new client takes the cluster of most addresses, or of the first", 1, async () => {
+  for (const clusters of [[NEW, OLD, OLD], [OLD, NEW], [undefined, OLD, NEW]]) {
+    const nodes = clusters.map((cluster) => new Node(cluster));
+    const client = connect(...nodes);
+    await Promise.all([..."abcdef"].map((key) => client.put(key, "v")));
+
+    const named = nodes.flatMap(({ served }) => served.map(({ request }) => idOf(request)));
+    assert.deepEqual(named, new Array(6).fill(OLD));
+    assert.ok(nodes.every(({ probes }) => probes === 1));
+  }
+});
+
+clusterTest("no call goes to an address that is frozen during the survey", 1, async () => {
+  const [frozen, node] = [new Node(OLD), new Node(OLD)];
+  frozen.state = "frozen";
+  const counter = connect(frozen, node).counter("k");
+  for (let round = 0; round < 4; round++) await counter.add(1);
+  assert.deepEqual(node.servedIn(OLD).map(idOf), new Array(4).fill(OLD));
+});
+
+clusterTest("a survey without an answer is repeated", 1, async () => {
+  const nodes = [NEW, OLD, OLD].map((cluster) => new Node(cluster));
+  const client = connect(...nodes);
+  for (const node of nodes) node.state = "dead";
+  await assert.rejects(client.withOptions({ timeoutMs: 100 }).get("k"));
+
+  for (const node of nodes) node.state = "up";
+  for (const key of "abcdef") await client.put(key, "v");
+  assert.deepEqual(nodes.flatMap((node) => node.servedIn(OLD)).map(idOf), new Array(6).fill(OLD));
+});
+
+clusterTest("a token that cannot be sent fails the call, and no probe", 1, async () => {
+  const client = new Client("a,b", { token: "é", fetch: () => assert.fail() });
+  await assert.rejects(client.get("k"), /authorization: /);
+});
+
+clusterTest("earlier releases get no id until most are upgraded", 1, async () => {
+  const nodes = [undefined, undefined, NEW, undefined].map((cluster) => new Node(cluster));
+  const client = connect(...nodes);
+  for (const key of "abcdefgh") await client.get(key);
+  assert.ok(nodes.every(({ served }) => served.every(({ request }) => !idOf(request))));
+  assert.ok(nodes.every(({ probes }) => probes === 1));
+
+  for (const node of nodes) node.cluster = OLD;
+  for (const key of "abcdefgh") await client.get(key);
+  assert.equal(idOf(nodes[0]!.servedIn(OLD).at(-1)!), OLD);
+});
+
+clusterTest("a foreign address is avoided, reported once, and probed", 50, async (warned) => {
+  const other = new Node(OLD);
+  const counter = connect(new Node(OLD), other).counter("k");
+  const addUntil = async (holds: () => unknown) => {
+    while (!holds()) await Promise.all([counter.add(1), setTimeout(5)]);
+  };
+  await counter.get();
+
+  other.cluster = NEW;
+  await addUntil(() => other.probes > 3 || other.servedIn(NEW).length);
+  assert.deepEqual([other.refused, other.servedIn(NEW)], [1, []]);
+  assert.equal(warned(`n1:8080 belongs to the cluster ${NEW}`), 1);
+
+  Object.assign(other, { cluster: OLD, served: [] });
+  await addUntil(() => other.served.length);
+});
+
+clusterTest("a gateway that passes a refusal on is not foreign", 1, async (warned) => {
+  const gateway = new Node(OLD);
+  const answers = [answer(204), problem(WRONG_CLUSTER), answer(204)];
+  gateway.script = () => answers.pop()!;
+  const client = connect(gateway);
+  for (const key of "ab") await client.put(key, "v");
+  assert.equal(warned(""), 0);
+});
+
+clusterTest("a balancer with a foreign backend changes nothing", 20, async (_, context) => {
+  const [backends, applied] = [new Map<unknown, string>(), new Array<string>()];
+  const balancer = createServer(({ socket, headers }, response) => {
+    const cluster = backends.get(socket) ?? (backends.size % 3 ? NEW : OLD);
+    backends.set(socket, cluster);
+    response.setHeader(HEADER, cluster);
+    if ((headers[HEADER] ?? cluster) !== cluster) {
+      response.writeHead(503).end(JSON.stringify(WRONG_CLUSTER));
+      return;
+    }
+
+    applied.push(cluster);
+    // Only the foreign backend keeps its connections.
+    const connection = cluster === OLD ? "close" : "keep-alive";
+    response.writeHead(204, { "dynamokv-context": "", connection }).end();
+  });
+  await once(balancer.listen(0, "127.0.0.1"), "listening");
+  context.after(() => balancer.close());
+
+  const { port } = balancer.address() as AddressInfo;
+  const client = new Client(`127.0.0.1:${port}`, { timeoutMs: 600_000 });
+  for (const key of "abcde") await client.put(key, "v");
+  assert.deepEqual(applied, new Array(5).fill(OLD));
+});
+
+clusterTest("a change of cluster needs time, and forgets the clock", 1, async (warned) => {
+  const nodes = [new Node(OLD), new Node(OLD)];
+  const client = connect(...nodes);
+  for (const node of nodes) node.script = () => answer(204, LAST_WRITER);
+  await client.put("k", "v");
+
+  for (const node of nodes) node.cluster = NEW;
+  const began = performance.now();
+  await assert.rejects(client.put("k", "v"), NOT_APPLIED);
+  assert.ok(performance.now() - began >= 2000);
+  assert.equal(warned(`changed from the cluster ${OLD} to ${NEW}`), 1);
+
+  await client.put("k", "v");
+  const served = nodes.flatMap((node) => node.servedIn(NEW));
+  assert.deepEqual(served.map((request) => [idOf(request), deadline(request)]), [[NEW, 0]]);
+});
+
+clusterTest("a silent address blocks a change of cluster", 20, async (warned) => {
+  const [node, dead] = [new Node(OLD), new Node(OLD)];
+  const client = connect(node, dead);
+  await client.get("k");
+
+  [node.cluster, dead.state] = [NEW, "dead"];
+  const hasty = client.withOptions({ timeoutMs: 5000 });
+  while (node.refused < 20) await assert.rejects(hasty.get("k"), { name: "NotAppliedError" });
+  await assert.rejects(hasty.get("k"), RegExp(`n0:8080 names ${NEW}, http://n1:8080 does not`));
+  assert.equal(warned("changed"), 0);
+});
+
+clusterTest("an unknown write is neither repeated nor settled after a change", 20, async () => {
+  const node = new Node(OLD);
+  const client = connect(node);
+  node.script = () => {
+    Object.assign(node, { cluster: NEW, script: asUsual });
+    return problem({ detail: "", outcome: "unknown" }, 504);
+  };
+  const write = client.put("k", "v");
+  await assert.rejects(write, FORGOTTEN);
+
+  const error = (await write.catch((thrown: unknown) => thrown)) as UnknownOutcomeError;
+  await assert.rejects(client.repeat(error), FORGOTTEN);
+  await assert.rejects(client.settle(error), FORGOTTEN);
+  await assert.rejects(connect(node).repeat(error), FORGOTTEN);
+  assert.deepEqual(node.servedIn(NEW), []);
+});
+
+clusterTest("no step of a call follows a change of cluster", 20, async () => {
+  // Another call makes the change, before the answer to the first step arrives.
+  const check = async (first: Response, call: (client: Client) => Promise<unknown>) => {
+    const node = new Node(OLD);
+    const client = connect(node);
+    await client.get("k");
+    node.script = async () => {
+      Object.assign(node, { cluster: NEW, script: asUsual });
+      await client.get("other").catch(() => undefined);
+      return first;
+    };
+    await assert.rejects(call(client), /changed cluster/);
+    assert.deepEqual(node.servedIn(NEW), []);
+  };
+  const page = () => Response.json({ deleted: 1, count: 1, cursor: "c", keys: [], next: "n" });
+  await Promise.all([
+    check(answer(404), (client) => client.update("k", () => "v")),
+    check(answer(204), (client) => client.batch([ops.put("k", "a"), ops.put("k", "b")])),
+    check(page(), (client) => client.deleteRange("k")),
+    check(page(), (client) => client.set("k").delete()),
+    check(page(), (client) => client.keys().next()),
+    check(problem(UNREADABLE, 412), (client) => client.lock("k", () => 0)),
+  ]);
+});
+
+clusterTest("a lock is lost by a change of cluster", 20, async () => {
+  const node = new Node(OLD);
+  const client = connect(node);
+  const work = async (lock: Lock) => {
+    node.cluster = NEW;
+    await assert.rejects(client.get("k"), NOT_APPLIED);
+    assert.ok(!lock.held);
+  };
+  await assert.rejects(client.lock("k", work, { ttlMs: 6_000_000 }), { name: "LockLostError" });
+  assert.deepEqual(node.servedIn(NEW), []);
+});
+
+clusterTest("a watch goes on without the token of the old cluster", 20, async () => {
+  const node = new Node(OLD);
+  node.script = () => changed({ key: { values: [{ text: node.cluster }] } });
+  const client = connect(node);
+  const watch = client.watch("k");
+  await watch.next();
+
+  node.cluster = NEW;
+  const states = Promise.all([watch.next(), watch.next()]);
+  await assert.rejects(client.get("k"), NOT_APPLIED);
+  assert.deepEqual((await states).map(({ value }) => value?.value?.text()), [NEW, NEW]);
+
+  const bodies = await Promise.all(node.servedIn(NEW).map((request) => request.text()));
+  assert.deepEqual(bodies.map((body) => body.includes('"token"')), [false, true]);
 });

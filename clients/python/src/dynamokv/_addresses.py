@@ -1,7 +1,7 @@
 """Chooses among the addresses of a cluster, by the outcome of requests."""
 
 import random
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from itertools import count
 from time import monotonic
@@ -10,6 +10,7 @@ from ._connection import Address
 from ._http import WRONG_SERVER, Reply
 
 PROBE_INTERVAL_S = 5.0
+PROBE_TIMEOUT_S = 2.0
 
 
 class Health(IntEnum):
@@ -41,6 +42,9 @@ class Addresses:
         self._health = dict.fromkeys(self._all, Health.GOOD)
         self._next_probe = dict.fromkeys(self._all, 0.0)
         self.last_answer = 0.0
+
+    def __iter__(self) -> Iterator[Address]:
+        return iter(self._health)
 
     def in_order(self, preferred: Address | None) -> list[Address]:
         turn = self._all.index(preferred) if preferred else next(self._turns) % len(self._all)

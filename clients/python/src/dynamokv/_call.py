@@ -9,7 +9,7 @@ from time import monotonic
 
 from ._connection import Address
 from ._errors import ConditionError, Error, NotAppliedError, RefusedError, UnknownOutcomeError
-from ._http import MISDIRECTED, ROUTES, Fields, Reply
+from ._http import MISDIRECTED, ROUTES, WRONG_CLUSTER, Fields, Reply
 
 # Refusals that hold for earlier attempts too.
 FINAL = {"version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"}
@@ -36,6 +36,8 @@ class Call:
         self.is_removal = fields["op"] in REMOVALS
         self.began = monotonic()
         self.reply = NOT_SENT
+        # The id under which it was first sent, which is empty if none was known.
+        self.cluster_id: str | None = None
         # Of a watch: until when a node may keep its answer back, and where it was last sent.
         self.waits_until = 0.0
         self.address: Address | None = None
@@ -87,9 +89,23 @@ class Call:
         is_guess = self.fields.get("if_none_match") and self.fields.get("context")
         if is_guess and reply.problem.get("reason") == "keyspace_kind":
             self.fields["if_none_match"], reply = None, NOT_SENT
-        # What a node has said tells more than that another one was not reached.
-        if reply.status or not (self.reply.status and self.may_succeed_later):
+        # What a node has said tells more than that another one was not reached, or is foreign.
+        is_telling = reply.status and reply.problem.get("reason") != WRONG_CLUSTER
+        if is_telling or not (self.reply.status and self.may_succeed_later):
             self.reply = reply
+
+    def abandon(self) -> None:
+        """Fails after a change of cluster. The new one knows nothing of earlier attempts."""
+        detail = "the client has changed cluster since the call began: make a new call"
+        reason = "forgotten" if self.open_attempts else WRONG_CLUSTER
+        problem = {"detail": detail, "outcome": "not_applied", "reason": reason}
+        self.reply = Reply(503, {"problem": problem})
+
+    def explain(self, cause: str) -> None:
+        """Adds to the text of its failure."""
+        problem = self.reply.problem
+        problem["detail"] += f"; {cause}"
+        self.reply = Reply(self.reply.status, self.reply.body | {"problem": problem})
 
     @property
     def held_until(self) -> float:

@@ -14,12 +14,13 @@ from itertools import cycle
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._addresses import Addresses
+from ._addresses import PROBE_TIMEOUT_S, Addresses
 from ._call import NOT_SENT, Call
-from ._clock import ClusterClock, later_ms
+from ._clock import later_ms
 from ._connection import Address, Exchange
 from ._errors import Error
-from ._http import Reply, Request, encode
+from ._http import CLUSTER_HEADER, Reply, Request, encode
+from ._identity import Identity
 from ._tls import Cert, File, own_context, system_context
 from ._values import Entry, Resolver, Seconds, as_value, seconds
 from .ops import Operation, get
@@ -32,10 +33,10 @@ Plan = Generator["Exchange | float | Background", None, T]
 
 MODES = {True: "strict", False: "sloppy", None: None}
 SMALL_BYTES = 64 << 10
-PROBE_TIMEOUT_S = 2.0
+SURVEY_POLL_S = 0.002
 # Of one attempt, while its deadline is refused.
 SENDS_MAX = 3
-NOT_PICKLED = ("_addresses", "_own_tls", "_clock", "_pools", "_watching_leases")
+NOT_PICKLED = ("_addresses", "_own_tls", "_identity", "_pools", "_watching_leases")
 
 
 @dataclass
@@ -51,6 +52,9 @@ def pause(attempt: int) -> float:
 
 class Cluster:
     """What both clients know of their cluster, and the options of their calls."""
+
+    # Set only in the copies that `_pinned` returns.
+    _cluster_id: str | None = None
 
     def __init__(
         self,
@@ -86,7 +90,7 @@ class Cluster:
         """Makes what the clients of `with_options` share, and a pickle leaves out."""
         self._addresses = Addresses(self._address_texts, self._scheme)
         self._own_tls = own_context(self._ca, self._cert)
-        self._clock = ClusterClock()
+        self._identity = Identity(self._addresses)
         self._pools: dict[Any, Any] = {}
         self._watching_leases: set[object] = set()
 
@@ -125,6 +129,20 @@ class Cluster:
         other._quorums = self._quorums | {k: v for k, v in quorums.items() if v is not None}
         return other
 
+    def _pinned(self) -> "Self":
+        """Returns a client for the steps of one call, which all fail after a change of cluster."""
+        other = copy(self)
+        other._cluster_id = self._id_for_calls
+        return other
+
+    @property
+    def _id_for_calls(self) -> str:
+        return self._identity.id if self._cluster_id is None else self._cluster_id
+
+    @property
+    def _has_left(self) -> bool:
+        return self._identity.has_left(self._cluster_id)
+
     def _perform(self, operation: Operation[T]) -> Plan[T]:
         return operation.result((yield from self._one(Call(self._keyspace, operation.fields))))
 
@@ -153,12 +171,29 @@ class Cluster:
 
     def _send(self, calls: list[Call]) -> Plan[None]:
         """Sends calls for different keys until each has its last reply, and may report it."""
+        deadline = monotonic() + calls[0].wait_left + self._timeout
+        cluster_id = self._id_for_calls
+        for call in calls:
+            call.reply = NOT_SENT
+            if call.cluster_id is None:
+                call.cluster_id = cluster_id
+
+        yield from self._survey(deadline)
         order = self._addresses.in_order(calls[0].address)
         for address in order[1:]:
             if self._addresses.claim_probe(address):
-                yield Background(self._probe(address))
+                yield self._probe(address)
 
-        yield from self._fail_over(calls, order)
+        yield from self._fail_over(calls, order, deadline)
+        for call in calls:
+            # Its error may be passed to another client, whose first cluster differs.
+            call.cluster_id = self._identity.of_call(call.cluster_id)
+            if not call.may_succeed_later:
+                continue
+            if self._identity.has_left(call.cluster_id):
+                call.abandon()
+            elif obstacle := self._identity.obstacle():
+                call.explain(obstacle)
 
         # A proxy may take less in one body than a node does.
         too_large = [call for call in calls if call.reply.status == 413]
@@ -171,19 +206,42 @@ class Cluster:
         while (rest := held_until - monotonic()) > 0:
             yield rest
 
-    def _probe(self, address: Address) -> Plan[None]:
-        # The connection must not join the pool of a client that was closed meanwhile.
-        request = Request("probe", "GET", "/readyz", self._headers | {"connection": "close"}, b"")
-        yield (exchange := Exchange(address, request, PROBE_TIMEOUT_S))
-        self._addresses.note_probe(address, exchange.replies[0])
+    def _survey(self, deadline: float) -> Plan[None]:
+        """Asks all addresses for their cluster, unless that is done. Calls share one survey."""
+        if not self._identity.needs_survey:
+            return
 
-    def _fail_over(self, calls: list[Call], order: list[Address]) -> Plan[None]:
-        deadline = monotonic() + calls[0].wait_left + self._timeout
-        for call in calls:
-            call.reply = NOT_SENT
+        if self._identity.claim_survey():
+            for address in self._addresses:
+                # It counts as silent until it answers, so that no call waits for it twice.
+                self._addresses.note_request(address, [NOT_SENT])
+                yield self._probe(address)
+
+        ends = min(monotonic() + self._timeout / 3, deadline - self._timeout / 10)
+        while self._identity.is_surveying and monotonic() < ends:
+            yield SURVEY_POLL_S
+        self._identity.end_survey()
+
+    def _probe(self, address: Address) -> Background:
+        # The connection must not join the pool of a client that was closed meanwhile.
+        headers = self._headers_for(self._identity.id) | {"connection": "close"}
+        request = Request("probe", "GET", "/readyz", headers, b"")
+        exchange = Exchange(address, request, PROBE_TIMEOUT_S)
+
+        def plan() -> Plan[None]:
+            yield exchange
+            self._addresses.note_probe(address, exchange.replies[0])
+            self._identity.note(exchange)
+
+        return Background(plan())
+
+    def _fail_over(self, calls: list[Call], order: list[Address], deadline: float) -> Plan[None]:
         least = self._timeout / 10
         misdirected = set()
         for attempt, address in enumerate(cycle(order)):
+            if self._identity.has_left(calls[0].cluster_id):
+                return
+
             # A third, so that a node that hangs leaves time for others; at first less.
             wait = max(min(self._timeout / 3, deadline - monotonic()), least)
             is_small = len(calls) == 1 and len(calls[0].fields.get("value", b"")) < SMALL_BYTES
@@ -212,23 +270,25 @@ class Cluster:
                 return
 
             rest = pause(attempt)
+            if exchange.is_foreign:
+                # Later rounds stay quick, since a change of cluster needs many answers.
+                rest = 0.0 if attempt + 1 < len(order) else pause(min(attempt, 3))
             if not calls or monotonic() + rest + least > deadline:
                 return
             yield rest
+            yield from self._survey(deadline)
 
     def _attempt(
         self, calls: list[Call], address: Address, wait: float, to_older_node: bool
     ) -> Plan[Exchange]:
         """Asks one address. A write whose deadline it refuses is sent again, by its clock."""
-        deadline_ms = self._clock.deadline_ms(wait)
+        deadline_ms = self._identity.clock.deadline_ms(wait)
         ends = monotonic() + wait
 
         for _ in range(SENDS_MAX):
             request = self._request(calls, wait, deadline_ms, to_older_node)
-            yield (exchange := Exchange(address, request, wait))
-            self._addresses.note_request(address, exchange.replies)
-            if clock_ms := max(reply.clock_ms for reply in exchange.replies):
-                self._clock.note(clock_ms)
+            exchange = Exchange(address, request, wait)
+            clock_ms = yield from self._ask(exchange)
 
             answers = list(zip(calls, cycle(map(self._accepted, exchange.replies))))
             for call, reply in answers:
@@ -261,13 +321,20 @@ class Cluster:
 
     def _carry_out(self, call: Call, exchange: Exchange, connect_timeout: float) -> Plan[Exchange]:
         exchange.connect_timeout = connect_timeout
-        yield exchange
-
-        self._addresses.note_request(exchange.address, exchange.replies)
-        if clock_ms := exchange.replies[0].clock_ms:
-            self._clock.note(clock_ms)
+        yield from self._ask(exchange)
         call.answered(self._accepted(exchange.replies[0]), monotonic())
         return exchange
+
+    def _ask(self, exchange: Exchange) -> Plan[int]:
+        """Carries out an exchange and learns from it. Returns the clock that it tells, or 0."""
+        yield exchange
+        self._addresses.note_request(exchange.address, exchange.replies)
+        self._identity.note(exchange)
+
+        clock_ms = max(reply.clock_ms for reply in exchange.replies)
+        if clock_ms and not self._identity.has_left(exchange.cluster or None):
+            self._identity.clock.note(clock_ms)
+        return clock_ms
 
     def _accepted(self, reply: Reply) -> Reply:
         """Older nodes refuse a range with a mode, so a strict client checks the answer instead."""
@@ -285,10 +352,13 @@ class Cluster:
         fields = [call.attempt(to_older_node) for call in calls]
         options = self._quorums | {"timeout_ms": timeout_ms}
         request = encode(calls[0].keyspace, fields, options, to_older_node)
-        request.headers |= self._headers
+        request.headers |= self._headers_for(self._identity.of_call(calls[0].cluster_id))
         if any(call.is_removal or call.fields["op"] in ("put", "delete") for call in calls):
             request.headers["dynamokv-deadline-ms"] = str(deadline_ms)
         return request
+
+    def _headers_for(self, cluster_id: str) -> dict[str, str]:
+        return self._headers | ({CLUSTER_HEADER: cluster_id} if cluster_id else {})
 
     def _adapt_to_older_node(self, calls: list[Call]) -> Plan[bool]:
         """Returns whether to ask again without what the release 40162e1 lacks: fields, batches."""

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import h11
 
-from ._http import MISDIRECTED, Reply, Request, decode
+from ._http import CLUSTER_HEADER, MISDIRECTED, Reply, Request, decode
 
 # Room for the largest context.
 HEAD_BYTES_MAX = 1 << 20
@@ -40,7 +40,11 @@ class Exchange:
         self.connect_timeout = timeout
         self.is_repeatable = True
         self.is_watch = request.op == "watch"
+        self.is_probe = request.op == "probe"
         self.is_sent = self.is_mistrusted = False
+        # The ids in the request and in the response; empty if that names none.
+        self.asked_cluster = request.headers.get(CLUSTER_HEADER, "")
+        self.cluster = ""
         self.replies: list[Reply] = []
         self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._head: h11.Response | None = None
@@ -58,7 +62,13 @@ class Exchange:
 
     @property
     def is_reusable(self) -> bool:
-        return self._http.their_state is h11.DONE
+        # Behind a load balancer, only a new connection may lead to another backend.
+        return self._http.their_state is h11.DONE and not self.is_foreign
+
+    @property
+    def is_foreign(self) -> bool:
+        """The reason of a refusal does not tell this, since a gateway passes that of a node on."""
+        return bool(self.asked_cluster and self.cluster) and self.cluster != self.asked_cluster
 
     @property
     def is_misdirected(self) -> bool:
@@ -77,6 +87,8 @@ class Exchange:
                 self._chunks.append(event.data)
             elif isinstance(event, h11.EndOfMessage) and (head := self._head):
                 headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
+                if re.fullmatch("[0-9a-f]{16}", named := headers.get(CLUSTER_HEADER, "")):
+                    self.cluster = named
                 self.replies = decode(self._op, head.status_code, headers, b"".join(self._chunks))
                 return
 

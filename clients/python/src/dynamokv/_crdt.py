@@ -55,7 +55,7 @@ class Handle(Generic[C_co]):
         self._client = client
         self._key = _base64(key, "key")
 
-    def _send(self, op: str, **more: object) -> Plan[Fields]:
+    def _send(self, op: str, pinned: Cluster | None = None, /, **more: object) -> Plan[Fields]:
         request = {"op": op, "type": self._type, "key_base64": self._key, **more}
         fields = {
             "op": WRITES.get(op, "crdt_read"),
@@ -63,7 +63,8 @@ class Handle(Generic[C_co]):
             "content_type": "application/json",
         }
 
-        reply = yield from self._client._one(Call(self._client._keyspace, fields))
+        cluster = pinned or self._client
+        reply = yield from cluster._one(Call(cluster._keyspace, fields))
         if reply.is_degraded:
             self.degraded = True
         return reply.body
@@ -208,12 +209,13 @@ def _count(
     handle: Handle[Cluster], op: str, parts: Iterable[list[Fields] | None], **more: object
 ) -> Plan[int]:
     """Sends a request for each part, follows its cursors, and adds up the counts."""
+    cluster = handle._client._pinned()
     counts: list[int] = []
     try:
         for part in parts:
             cursor = None
             while True:
-                result = yield from handle._send(op, elements=part, cursor=cursor, **more)
+                result = yield from handle._send(op, cluster, elements=part, cursor=cursor, **more)
                 counts.append(result["count"])
                 if not (cursor := result.get("cursor")):
                     break

@@ -57,6 +57,8 @@ NO_CALL = "this server does not know the call: upgrade all nodes and gateways"
 UNKNOWN_CALL = re.compile("unknown (field|variant) `(all|delete_all|types|expire|persist|ttl)`")
 FEATURE_OFF = "feature_off"
 WRONG_SERVER = "wrong_server"
+WRONG_CLUSTER = "wrong_cluster"
+CLUSTER_HEADER = "dynamokv-cluster"
 # The status of a reply after which only another address can help.
 MISDIRECTED = 421
 # The release 40162e1 names no reasons.

@@ -41,7 +41,7 @@ class Lease:
         # A renewal must find time to leave a node that hangs.
         self._timeout = min(cluster._timeout, max(ttl, 1))
         self._least_timeout = cluster._timeout / 3
-        self._cluster = cluster
+        self._cluster = cluster._pinned()
         self._key = key
         self._ttl = ttl
         self._holder = holder
@@ -58,7 +58,8 @@ class Lease:
         return self.left() > 0
 
     def left(self) -> float:
-        return 0.0 if self._is_lost else max(self._valid_until - monotonic(), 0.0)
+        is_lost = self._is_lost or self._cluster._has_left
+        return 0.0 if is_lost else max(self._valid_until - monotonic(), 0.0)
 
     def lose(self) -> None:
         self._is_lost = True
@@ -91,6 +92,8 @@ class Lease:
                     raise
                 failure = LockUnavailableError(f"{refusal}: {error}")
                 failure.reason = error.reason
+                if self._cluster._has_left:
+                    raise failure from error
 
             if monotonic() >= self._deadline:
                 raise failure

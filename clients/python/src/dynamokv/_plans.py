@@ -58,6 +58,7 @@ def single(make: Callable[P, Operation[T]]) -> Callable[Concatenate[Cluster, P],
 
 def batch(cluster: Cluster, operations: Iterable[Operation[Any]]) -> Plan[list[Any]]:
     """Runs many `ops` in few requests, in order for each key. A batch is not a transaction."""
+    cluster = cluster._pinned()
     results: list[Any] = []
     is_stopped = False
     for part in _parts(operations):
@@ -145,6 +146,8 @@ def _keys(body: Fields) -> list[str]:
 
 
 def _listing(cluster: Cluster, fields: Fields, read: Callable[[Fields], list[T]]) -> Pages[T]:
+    cluster = cluster._pinned()
+
     def page() -> Plan[Page[T]]:
         body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
         fields["page"] = body.get("next")
@@ -212,6 +215,7 @@ def delete_all(cluster: Cluster, key: Key) -> Plan[int]:
 
 
 def _delete_pages(cluster: Cluster, fields: Fields) -> Plan[int]:
+    cluster = cluster._pinned()
     deleted = 0
     while True:
         body = (yield from cluster._one(Call(cluster._keyspace, fields))).body

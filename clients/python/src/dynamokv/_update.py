@@ -49,6 +49,7 @@ def update(
     also goes on after a failed read, and `merge` gets no values. Where the last writer wins, it
     raises `NotAppliedError` in both cases.
     """
+    cluster = cluster._pinned()
     deadline = monotonic() + cluster._timeout
     attempts = count()
 

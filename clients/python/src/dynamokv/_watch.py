@@ -1,7 +1,8 @@
 """Follows a state by reads that wait.
 
 Each request carries the token of the last answer, which any node accepts. The token advances only
-with a state that is complete, so a request that fails or is cancelled loses no change.
+with a state that is complete, so a request that fails or is cancelled loses no change. After a
+change of cluster, the watch goes on with the present state of the new one.
 """
 
 from collections.abc import Callable
@@ -37,6 +38,7 @@ class Watcher(Generic[T]):
         self._fields = fields | {"op": "watch"}
         self._state = state
         self._token: str | None = None
+        self._token_cluster_id: str | None = None
         self._address: Address | None = None
         self._quiet_waits = 0
 
@@ -64,8 +66,10 @@ class Watcher(Generic[T]):
 
     def ask(self, deadline: float) -> Plan[T | None]:
         """Waits once, at the first address that answers. Returns None if nothing has changed."""
-        call = Call(self._cluster._keyspace, self._fields | {"token": self._token})
-        if self._token:
+        cluster = self._cluster._pinned()
+        token = None if cluster._identity.has_left(self._token_cluster_id) else self._token
+        call = Call(cluster._keyspace, self._fields | {"token": token})
+        if token:
             # Only the end of a wait shows that a node hangs.
             wait = min(max(self._cluster._timeout, WAIT_MIN_S), WAIT_MAX_S)
             call.waits_until = min(deadline, monotonic() + wait)
@@ -73,7 +77,7 @@ class Watcher(Generic[T]):
         # The node of the last answer still has its subscription.
         call.address = self._address
         self._address = None
-        yield from self._cluster._send([call])
+        yield from cluster._send([call])
         if error := call.end():
             raise error
 
@@ -86,6 +90,7 @@ class Watcher(Generic[T]):
 
         state = (yield from self._state(reply)) if reply.body["changed"] else None
         self._token = reply.body["token"]
+        self._token_cluster_id = call.cluster_id
         self.error = _behind() if reply.body["behind"] else None
         return state
 

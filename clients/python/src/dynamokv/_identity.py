@@ -1,0 +1,178 @@
+"""Which cluster a client talks to.
+
+Answers name their cluster, and a node refuses a request that names another one. A client with one
+address takes the first id. With several it surveys them, and takes the id that most of them name.
+It changes cluster only when all addresses keep naming the same new one.
+
+A call keeps the id under which it began, so no write is applied in two clusters.
+"""
+
+import logging
+import os
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from time import monotonic
+
+from ._addresses import PROBE_TIMEOUT_S, Health
+from ._clock import ClusterClock
+from ._connection import Address, Exchange
+from ._http import Reply
+
+# How long a survey waits for the other addresses, after its first answer.
+SURVEY_S = 1.0
+# Least time and number of answers before a change. One address may be a load balancer, whose
+# foreign backend can answer several times in a row.
+CHANGE_S = 2.0
+CHANGE_ANSWERS = 16
+
+log = logging.getLogger("dynamokv")
+
+
+@dataclass
+class Streak:
+    """The answers since all addresses have named the same other cluster."""
+
+    id: str
+    began: float
+    answers: int = 0
+    # Those that have answered after `CHANGE_S`: an earlier answer may be long out of date.
+    confirmed: set[Address] = field(default_factory=set)
+
+
+class Identity:
+    """The id of the cluster, which is empty until it is known, and the clock of that cluster."""
+
+    def __init__(self, addresses: Iterable[Address]) -> None:
+        self.id = self._first_id = ""
+        self.clock = ClusterClock()
+        # By the last answer: empty from an earlier release, and None after a failure without an id.
+        self._named: dict[Address, str | None] = dict.fromkeys(addresses)
+        self._reported: set[tuple[Address, str]] = set()
+        self._streak: Streak | None = None
+
+        self.needs_survey = len(self._named) > 1
+        self._awaited: set[Address] = set()
+        self._survey_ends = 0.0
+        self._survey_process = 0
+
+    def of_call(self, began_under: str | None) -> str:
+        """Returns the id for a call. One that began before any was known gets the first."""
+        return began_under or self._first_id
+
+    def has_left(self, began_under: str | None) -> bool:
+        """Returns whether the client has changed cluster since a call began, if that has begun."""
+        return began_under is not None and self.id not in ("", self.of_call(began_under))
+
+    def claim_survey(self) -> bool:
+        """Returns whether the caller is to probe all addresses now."""
+        if self.is_surveying:
+            return False
+
+        self._awaited = set(self._named)
+        self._survey_ends = monotonic() + PROBE_TIMEOUT_S
+        self._survey_process = os.getpid()
+        return True
+
+    @property
+    def is_surveying(self) -> bool:
+        # A forked child lacks the threads of the probes.
+        is_running = self._survey_process == os.getpid() and monotonic() < self._survey_ends
+        has_majority = 2 * max(self._votes().values(), default=0) > len(self._named)
+        return self.needs_survey and is_running and bool(self._awaited) and not has_majority
+
+    def end_survey(self) -> None:
+        """Chooses the cluster. Without any answer, the next attempt needs another survey."""
+        if self._votes():
+            self._choose()
+            self.needs_survey = False
+
+    def note(self, exchange: Exchange) -> None:
+        # The request was sent before a change, so its answer is out of date.
+        if self.id and exchange.asked_cluster not in ("", self.id):
+            return
+
+        address = exchange.address
+        # No answer to a probe is that of a read, so only its status counts.
+        reply = Reply(exchange.replies[0].status) if exchange.is_probe else exchange.replies[0]
+        is_older = not exchange.cluster and Health.of(reply) is Health.GOOD
+        named = self._named[address] = "" if is_older else exchange.cluster or None
+        if self.id:
+            self._follow(address, named)
+        elif not self.needs_survey or (is_older and not exchange.is_probe):
+            self.end_survey()
+        else:
+            self._awaited.discard(address)
+            if named is not None:
+                self._survey_ends = min(self._survey_ends, monotonic() + SURVEY_S)
+
+    def obstacle(self) -> str | None:
+        """Returns why the client stays with its cluster, if addresses name only other ones."""
+        votes = self._votes()
+        if not self.id or self.id in votes or not any(votes):
+            return None
+
+        answers = ", ".join(
+            f"{address.authority} {_said(named)}" for address, named in self._named.items()
+        )
+        rule = f"until all its addresses have named the same new one for {CHANGE_S:g} s"
+        return f"the client stays with the cluster {self.id} {rule}: {answers}"
+
+    def _votes(self) -> Counter[str]:
+        """Counts the ids, in the order of the addresses."""
+        return Counter(named for named in self._named.values() if named is not None)
+
+    def _choose(self) -> None:
+        votes = self._votes()
+        older = votes.pop("", 0)
+        if not votes:
+            return
+
+        # Among nodes of an earlier release, the few that name an id may be the foreign ones. After
+        # such a survey, the choice waits until most addresses are upgraded.
+        [(chosen, count)] = votes.most_common(1)
+        if 2 * count > len(self._named) or (self.needs_survey and votes.total() >= older):
+            self._first_id = self._first_id or chosen
+            self.id = self.id or self._first_id
+
+    def _follow(self, address: Address, named: str | None) -> None:
+        """Reports a foreign address, and changes cluster at the end of a streak."""
+        if not named or named == self.id:
+            self._streak = None
+            return
+
+        if (address, named) not in self._reported:
+            self._reported.add((address, named))
+            text = "%s belongs to the cluster %s, not to %s: check the client's addresses"
+            log.warning(text, address.authority, named, self.id)
+
+        if set(self._named.values()) != {named}:
+            self._streak = None
+            return
+
+        streak = self._streak
+        if not streak or streak.id != named:
+            streak = self._streak = Streak(named, monotonic())
+        streak.answers += 1
+        if monotonic() >= streak.began + CHANGE_S:
+            streak.confirmed.add(address)
+
+        if streak.answers >= CHANGE_ANSWERS and len(streak.confirmed) == len(self._named):
+            self._change(named)
+
+    def _change(self, new_id: str) -> None:
+        # The clock first, or another thread could take the old one for a call of the new cluster.
+        self.clock = ClusterClock()
+        old_id, self.id = self.id, new_id
+        self._streak = None
+        self._reported.clear()
+        if old_id != new_id:
+            log.warning(
+                "changed from the cluster %s to %s, which all addresses name", old_id, new_id
+            )
+
+
+def _said(named: str | None) -> str:
+    if named is None:
+        return "does not answer"
+    return f"names {named or 'no cluster'}"

@@ -1,0 +1,156 @@
+// Which cluster a client talks to.
+//
+// Answers name their cluster, and a node refuses a request that names another one. A client with
+// one address takes the first id. With several it surveys them, and takes the id that most of them
+// name. It changes cluster only when all addresses keep naming the same new one.
+//
+// A call keeps the id under which it began, so no write is applied in two clusters.
+
+import { ClusterClock } from "./clock.js";
+
+/**
+ * Least time and number of answers before a change. One address may be a load balancer, whose
+ * foreign backend can answer several times in a row.
+ */
+const CHANGE_MS = 2000;
+const CHANGE_ANSWERS = 16;
+
+/** An id; empty from an earlier release, and undefined after a failure without an id. */
+export type Named = string | undefined;
+
+/** The answers since all addresses have named the same other cluster. */
+interface Streak {
+  id: string;
+  began: number;
+  answers: number;
+  /** Those that have answered after `CHANGE_MS`: an earlier answer may be long out of date. */
+  confirmed: Set<string>;
+}
+
+/** The id of the cluster, which is empty until it is known, and the clock of that cluster. */
+export class Identity {
+  id = "";
+  clock = new ClusterClock();
+  needsSurvey: boolean;
+  #firstId = "";
+  /** By the last answer of each address. */
+  readonly #named: Map<string, Named>;
+  readonly #reported = new Set<string>();
+  #streak?: Streak;
+
+  constructor(addresses: string[]) {
+    this.#named = new Map(addresses.map((address) => [address, undefined]));
+    this.needsSurvey = this.#named.size > 1;
+  }
+
+  /** Returns the id for a call. One that began before any was known gets the first. */
+  ofCall(beganUnder?: string): string {
+    return beganUnder || this.#firstId;
+  }
+
+  /** Returns whether the client has changed cluster since a call began, if that has begun. */
+  hasLeft(beganUnder?: string): boolean {
+    return beganUnder !== undefined && !["", this.ofCall(beganUnder)].includes(this.id);
+  }
+
+  isForeign(address: string): boolean {
+    return this.hasLeft(this.#named.get(address) || undefined);
+  }
+
+  get hasAnswer(): boolean {
+    return this.#votes().size > 0;
+  }
+
+  get hasMajority(): boolean {
+    return 2 * Math.max(...this.#votes().values()) > this.#named.size;
+  }
+
+  /** Chooses the cluster. Without any answer, the next attempt needs another survey. */
+  endSurvey(): void {
+    if (this.id || !this.hasAnswer) return;
+
+    const votes = this.#votes();
+    const ids = [...votes].filter(([id]) => id).sort(([, a], [, b]) => b - a);
+    const naming = ids.reduce((sum, [, count]) => sum + count, 0);
+    const [chosen, count] = ids[0] ?? ["", 0];
+
+    // Among nodes of an earlier release, the few that name an id may be the foreign ones. After
+    // such a survey, the choice waits until most addresses are upgraded.
+    if (2 * count > this.#named.size || (this.needsSurvey && naming >= (votes.get("") ?? 0))) {
+      this.id = this.#firstId = chosen;
+    }
+    this.needsSurvey = false;
+  }
+
+  /** `asked` is the id in the request, or empty. */
+  note(address: string, asked: string, named: Named, isProbe: boolean): void {
+    // The request was sent before a change, so its answer is out of date.
+    if (this.hasLeft(asked || undefined)) return;
+
+    this.#named.set(address, named);
+    if (this.id) this.#follow(address, named);
+    else if (!this.needsSurvey || (named === "" && !isProbe)) this.endSurvey();
+  }
+
+  /** Returns why the client stays with its cluster, if addresses name only other ones. */
+  obstacle(): string | undefined {
+    const ids = [...this.#named.values()];
+    if (!this.id || ids.includes(this.id) || !ids.some(Boolean)) return undefined;
+
+    const answers = [...this.#named].map(([address, named]) => `${address} ${said(named)}`);
+    const rule = `until all its addresses have named the same new one for ${CHANGE_MS / 1000} s`;
+    return `the client stays with the cluster ${this.id} ${rule}: ${answers.join(", ")}`;
+  }
+
+  /** Counts the ids, in the order of the addresses. */
+  #votes(): Map<string, number> {
+    const votes = new Map<string, number>();
+    for (const named of this.#named.values()) {
+      if (named !== undefined) votes.set(named, (votes.get(named) ?? 0) + 1);
+    }
+    return votes;
+  }
+
+  /** Reports a foreign address, and changes cluster at the end of a streak. */
+  #follow(address: string, named: Named): void {
+    if (!named || named === this.id) {
+      this.#streak = undefined;
+      return;
+    }
+
+    const report = `${address} belongs to the cluster ${named}, not to ${this.id}`;
+    if (!this.#reported.has(report)) {
+      this.#reported.add(report);
+      console.warn(`dynamokv: ${report}: check the client's addresses`);
+    }
+
+    if (this.#votes().get(named) !== this.#named.size) {
+      this.#streak = undefined;
+      return;
+    }
+
+    if (this.#streak?.id !== named) {
+      this.#streak = { id: named, began: performance.now(), answers: 0, confirmed: new Set() };
+    }
+    const streak = this.#streak;
+    streak.answers++;
+    if (performance.now() >= streak.began + CHANGE_MS) streak.confirmed.add(address);
+
+    if (streak.answers >= CHANGE_ANSWERS && streak.confirmed.size === this.#named.size) {
+      this.#change(named);
+    }
+  }
+
+  #change(id: string): void {
+    const report = `changed from the cluster ${this.id} to ${id}, which all addresses name`;
+    console.warn(`dynamokv: ${report}`);
+    this.id = id;
+    this.clock = new ClusterClock();
+    this.#streak = undefined;
+    this.#reported.clear();
+  }
+}
+
+function said(named: Named): string {
+  return named === undefined ? "does not answer" : `names ${named || "no cluster"}`;
+}
