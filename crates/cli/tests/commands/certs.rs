@@ -156,3 +156,37 @@ async fn a_renewal_keeps_hosts_and_roles_and_a_change_of_them_is_named() {
         assert!(said.contains(warning), "{line}: {said}");
     }
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_renewal_keeps_owner_group_and_mode() {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().to_str().unwrap();
+    let shell = Dynamokv::through([]);
+    let certs = async |line: &str| stderr(&shell, &format!("certs {line} --dir {dir}"), 0).await;
+    let path = |name: &str| folder.path().join(name);
+    let access = |name: &str| {
+        let file = fs::metadata(path(name)).unwrap();
+        format!("{}:{} {:o}", file.uid(), file.gid(), file.mode())
+    };
+
+    certs("create").await;
+    certs("node n1").await;
+    for (name, mode) in [("n1.key", 0o440), ("n1.crt", 0o664)] {
+        // Only root can give a file away.
+        let _ = chown(path(name), Some(4_321), Some(8_765));
+        fs::set_permissions(path(name), Permissions::from_mode(mode)).unwrap();
+    }
+    let wanted = ["n1.key", "n1.crt"].map(access);
+
+    for line in ["renew n1", "node n1 n2"] {
+        let key = fs::read(path("n1.key")).unwrap();
+        certs(line).await;
+        assert_ne!(fs::read(path("n1.key")).unwrap(), key, "{line}");
+        assert_eq!(["n1.key", "n1.crt"].map(access), wanted, "{line}");
+    }
+    assert_eq!(access("n2.key"), access("ca.key"), "a new key is private");
+}

@@ -8,6 +8,7 @@ use dynamokv_security::terms::Terms;
 use dynamokv_security::{Authority, CertificateInfo, Grant, Identity, Issued, Lifetime, Role};
 use serde::Serialize;
 
+use super::access::Access;
 use super::failed;
 use super::folder::{keep_previous, path_of};
 use crate::args::{ClientCertArgs, CreateArgs, NodeCertsArgs, RenewArgs};
@@ -104,21 +105,34 @@ fn server_hosts(folder: &Path, name: &str, given: &[String]) -> Vec<String> {
     }
 }
 
+/// A certificate that may be issued, and what it replaces.
+struct Checked {
+    old: Option<Terms>,
+    access: Vec<Access>,
+    new: Terms,
+}
+
 /// Issues certificates, unless one of them is refused.
 fn issue(folder: &Path, wanted: impl IntoIterator<Item = Result<Terms>>) -> Result<Certificates> {
     let authority = Authority::open(folder).map_err(no_authority)?;
     let mut checked = Vec::new();
     for new in wanted {
         let new = new?;
-        checked.push((replaced(folder, &new.identity)?, new));
+        checked.push(Checked {
+            old: replaced(folder, &new.identity)?,
+            access: Access::of_holder(folder, new.identity.name())?,
+            new,
+        });
     }
 
     let mut issued = Vec::new();
-    for (old, new) in checked {
+    for Checked { old, access, new } in checked {
         let name = new.identity.name();
         let previous = keep_previous(folder, name)?;
         let files = authority.issue(&new.identity, &new.hosts, valid_for(new.valid_for));
-        issued.push(entry(&new.identity, files.map_err(failed)?)?);
+        let files = files.map_err(failed)?;
+        access.iter().try_for_each(Access::restore)?;
+        issued.push(entry(&new.identity, files)?);
 
         if let Some(serial) = previous {
             note(&format!(

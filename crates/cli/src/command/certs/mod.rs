@@ -1,5 +1,6 @@
 //! Commands for certificates.
 
+mod access;
 mod folder;
 mod issue;
 
