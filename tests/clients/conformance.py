@@ -118,6 +118,7 @@ def matches(found: Any, expected: Any, name: str = "") -> bool:
 class Run:
     def __init__(self, nodes: Cluster, driver: Driver, ways: dict[str, Step]) -> None:
         self.nodes, self.driver, self.ways = nodes, driver, ways
+        self.strangers = nodes.stack.enter_context(ExitStack())
         self.losses = lossy.Losses()
         self.delay = lossy.Delay()
         self.background: dict[str, Future[Step]] = {}
@@ -182,7 +183,10 @@ class Run:
                 self.nodes.stop(index)
             elif name == "stop":
                 self.nodes.stop(index, signal.SIGTERM)
+            elif name == "usurp":
+                self.usurp(index)
             elif name == "restart":
+                self.strangers.close()
                 self.nodes.restart(index)
             else:
                 how = {"pause": signal.SIGSTOP, "resume": signal.SIGCONT}[name]
@@ -190,6 +194,16 @@ class Run:
         if name in ("restart", "resume"):
             await_that("all nodes are back", self.nodes.is_formed)
             await_that("all nodes are live", self.nodes.is_live)
+
+    def usurp(self, index: int) -> None:
+        """Kills a node, and gives its HTTP address to a new cluster until the next restart."""
+        self.nodes.stop(index)
+        folder = Path(self.strangers.enter_context(tempfile.TemporaryDirectory()))
+        http = [self.ways["nodes"]["addresses"][index]]
+        options = "--engine log --cluster staging"
+        self.strangers.enter_context(
+            cluster(self.nodes.program, folder, 1, options, http)
+        )
 
 
 @contextmanager
@@ -234,6 +248,10 @@ def started(
                 upstreams = [gateway] if is_grpc else http
                 proxies = [lossy.start(upstream, run.losses) for upstream in upstreams]
                 run.ways["lossy"] = {"addresses": proxies}
+                # The drivers keep one client for each spelling of the addresses.
+                run.ways["first"] = {"addresses": http[:1]}
+                run.ways["first-anew"] = {"addresses": [f"http://{http[0]}"]}
+                run.ways["nodes-anew"] = {"addresses": [f"http://{at}" for at in http]}
             try:
                 yield run
             finally:
@@ -277,6 +295,7 @@ def main() -> None:
                 for case in cases
                 if case.get("secured", False) == is_secured
                 and is_chosen(case, route, options)
+                and not (case.get("http") and client == "rust")
             ]
             if not chosen:
                 continue
