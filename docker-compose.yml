@@ -4,14 +4,17 @@
 # To use an image that is already built, name it in ${DYNAMOKV_IMAGE} and leave out `--build`.
 #
 # Each node has its own volume. `docker compose down` keeps the data; `down --volumes` deletes it.
-# See docs/guides/containers.md for how to add or remove a node, and how to enable TLS.
-#
-# The first seed creates the cluster if none exists. A node that has lost its volume joins again.
+# See docs/guides/containers.md for backups, upgrades, further nodes and TLS.
 x-node: &node
   image: ${DYNAMOKV_IMAGE:-dynamokv}
   environment: &environment
+    # The first seed creates the cluster if none exists.
     DYNAMOKV_BOOTSTRAP: "true"
     DYNAMOKV_SEEDS: first:7070,second:7070,third:7070
+    # A node that has lost its volume replaces the member that it was, and fetches the data again.
+    DYNAMOKV_REPLACE: former-self
+    # For commands in the container.
+    DYNAMOKV_NODES: 127.0.0.1:7070
     # TLS is off, because only the containers in this file can reach the nodes.
     DYNAMOKV_INSECURE: "true"
   networks: [cluster]
@@ -64,6 +67,8 @@ services:
       DYNAMOKV_GATEWAY_SEEDS: first:7070,second:7070,third:7070
       # Prevents DNS rebinding by web pages. localhost is always allowed.
       DYNAMOKV_GATEWAY_ALLOWED_HOSTS: gateway
+      # Only these containers and this machine can reach the gateway.
+      DYNAMOKV_GATEWAY_INSECURE: "true"
     # A gateway has no node status, so check that a request through it succeeds.
     # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/guides/containers.md shows.
     healthcheck:

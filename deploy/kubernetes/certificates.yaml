@@ -6,7 +6,7 @@
 # the names instead. In another namespace, replace `default` in them.
 #
 # Without cert-manager, issue the certificates with `dynamokv certs`, passing the DNS names below as
-# --host. Create the secrets dynamokv-node, dynamokv-gateway and dynamokv-backup like this:
+# --host. Create a secret for each of the four like this:
 #
 #   kubectl create secret generic dynamokv-node --from-file=ca.crt=certs/ca.crt \
 #     --from-file=tls.crt=certs/node.crt --from-file=tls.key=certs/node.key

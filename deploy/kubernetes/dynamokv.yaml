@@ -53,6 +53,13 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: dynamokv, role: node}
+      # To keep the copies of a key in different zones, see docs/guides/containers.md#use-zones.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: dynamokv, role: node}
       containers:
         - name: node
           image: dynamokv
@@ -68,6 +75,10 @@ spec:
             - {name: DYNAMOKV_BOOTSTRAP, value: "true"}
             - name: DYNAMOKV_SEEDS
               value: "dynamokv-0.dynamokv.$(NAMESPACE).svc:7070,dynamokv-1.dynamokv.$(NAMESPACE).svc:7070,dynamokv-2.dynamokv.$(NAMESPACE).svc:7070"
+            # A pod with an empty volume replaces the member that it was, and fetches the data again.
+            - {name: DYNAMOKV_REPLACE, value: former-self}
+            # For commands in the container.
+            - {name: DYNAMOKV_NODES, value: "127.0.0.1:7070"}
             # Other pods cannot reach the console. Use `kubectl port-forward dynamokv-0 7080`.
             - {name: DYNAMOKV_CONSOLE_LISTEN, value: "127.0.0.1:7080"}
           ports:
@@ -81,8 +92,9 @@ spec:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 10
             failureThreshold: 6
+          # Rollouts and drains stop the next pod once this passes, so it waits for the node's data.
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /rolloutz, port: admin}
             periodSeconds: 2
           resources:
             requests: {cpu: 500m, memory: 512Mi}
@@ -131,6 +143,12 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: dynamokv, role: gateway}
       containers:
         - name: gateway
           image: dynamokv
@@ -157,6 +175,10 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 2
+          # A gateway derives its memory budget for requests from the limit.
+          resources:
+            requests: {cpu: 100m, memory: 256Mi}
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

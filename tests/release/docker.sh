@@ -1,33 +1,41 @@
 #!/usr/bin/env bash
-# Containers, for real: builds the image, starts the cluster of docker-compose.yml, cuts and heals it, takes it down and up again, and grows,
-# drains and kills under writes. Checks that every acknowledged write is there, also in a new cluster that is restored from a backup.
+# Containers, for real: builds the image, and follows the Docker recipes of docs/guides/containers.md by recipes.py. In between it cuts
+# and heals the cluster, takes it down and up again, and kills a node. Checks that every acknowledged write is there, also after a restore.
 #
 #   tests/release/docker.sh [BINARY [FILE]]
 #
 # With a binary of `dynamokv` (as `make verify-all` has) nothing is compiled and no image is pulled: the base is made of this system's own libraries.
 # With a file the image is saved there as dynamokv:VERSION, and the test runs on what is loaded from it.
 # Without a binary the image is built as its users build it, which pulls two images. A Docker engine that runs is used; else Debian's
-# is installed and started for the test alone. Exits with 77 where neither can be had.
+# is installed and started for the test alone. Where `docker compose` is missing, as on Debian 12, micromamba fetches conda-forge's.
+# Exits with 77 where one of them cannot be had.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/harness/common.sh
 
+root=$PWD
 binary=${1:-}
 file=${2:-}
 work=$(mktemp -d)
 project=dynamokv-test-$$
 daemon=
-export DYNAMOKV_IMAGE=$project DYNAMOKV_HTTP_PORT=0 DYNAMOKV_REDIS_PORT=0 DYNAMOKV_CONSOLE_PORT=0 DOCKER_BUILDKIT=1
-export BACKUP_FOLDER=$work/backups
+DYNAMOKV_HTTP_PORT=$(cd tests && python3 -c 'from harness.processes import free_address; print(free_address().split(":")[1])')
+export COMPOSE_PROJECT_NAME=$project DYNAMOKV_IMAGE=$project DYNAMOKV_HTTP_PORT DYNAMOKV_REDIS_PORT=0 DYNAMOKV_CONSOLE_PORT=0
+export DOCKER_BUILDKIT=1 COMPOSE_ANSI=never
+unset BACKUP_FOLDER COMPOSE_FILE
+
+# The recipes write their files here.
+mkdir "$work/checkout"
+cp docker-compose.yml "$work/checkout"
 
 as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
 
-files=(--file docker-compose.yml)
-compose() { docker-compose "${files[@]}" --project-name "$project" "$@"; }
+compose() { (cd "$work/checkout" && docker compose --progress quiet "$@"); }
+recipe() { (cd "$work/checkout" && "$root/tests/release/recipes.py" "$1") || fail "$1"; say "as in the guide: $1"; }
 containers() { docker ps --quiet --filter "label=com.docker.compose.project=$project" "$@"; }
 container() { containers --filter "label=com.docker.compose.service=$1"; }
 # A command of the command line, within the container of the first node.
-ask() { docker exec "$first" dynamokv "$@"; }
+ask() { docker exec "$project-first-1" dynamokv "$@"; }
 
 clean_up() {
     local code=$?
@@ -37,8 +45,10 @@ clean_up() {
         done
     fi
     if docker info >/dev/null 2>&1; then
-        compose down --volumes --timeout 2 >/dev/null 2>&1 || true
-        docker image rm --force "$project" "$project-base" "$project-binaries" >/dev/null 2>&1 || true
+        compose down --volumes --remove-orphans --timeout 2 >/dev/null 2>&1 || true
+        docker rm --force --volumes "$project" >/dev/null 2>&1 || true
+        docker volume rm --force "$project" >/dev/null 2>&1 || true
+        docker image rm --force "$project"{,-base,-binaries,-next} >/dev/null 2>&1 || true
     fi
     if [ -n "$daemon" ]; then
         as_root kill "$daemon" 2>/dev/null || true
@@ -51,11 +61,11 @@ trap clean_up EXIT
 # -- The engine
 
 install_tools() {
-    command -v dockerd >/dev/null && command -v docker-compose >/dev/null && return
+    command -v dockerd >/dev/null && return
     command -v apt-get >/dev/null || skip "no Docker engine here, and no apt-get to install one"
-    say "installing Debian's docker.io and docker-compose"
+    say "installing Debian's docker.io"
     as_root apt-get update -qq || skip "packages cannot be had"
-    as_root apt-get install -y -qq --no-install-recommends docker.io docker-compose iptables >/dev/null \
+    as_root apt-get install -y -qq --no-install-recommends docker.io iptables >/dev/null \
         || skip "docker.io cannot be installed"
 }
 
@@ -75,7 +85,17 @@ start_engine() {
     daemon=$(as_root cat "$work/pid")
 }
 
-if docker info >/dev/null 2>&1 && command -v docker-compose >/dev/null; then
+# The recipes need version 2 or later, which is a plugin of the client.
+install_compose() {
+    docker compose version >/dev/null 2>&1 && return
+    micromamba create --yes --quiet --prefix "$work/conda" --channel conda-forge docker-compose >/dev/null 2>&1 \
+        || skip "no \`docker compose\` here, and no micromamba to fetch it"
+    export DOCKER_CONFIG=$work/client
+    mkdir -p "$DOCKER_CONFIG/cli-plugins"
+    ln -s "$(find "$work/conda" -type f -name docker-compose -print -quit)" "$DOCKER_CONFIG/cli-plugins"
+}
+
+if docker info >/dev/null 2>&1; then
     say "using the engine that runs"
 else
     install_tools
@@ -89,7 +109,7 @@ fi
 
 # What the binary is linked to, the authorities that S3 needs, and licences.
 make_base() {
-    local root=$work/root
+    local root=$work/base
     mkdir -p "$root/etc" "$root/tmp"
     ldd "$1" | grep -o '/[^ ]*' | while read -r library; do
         mkdir -p "$root$(dirname "$library")"
@@ -109,7 +129,7 @@ make_base() {
     doc=$(dirname "$1")/../share/doc/dynamokv
     [ ! -d "$doc" ] || { mkdir -p "$root/usr/share/doc"; cp --recursive "$doc" "$root/usr/share/doc"; }
     tar -C "$root" --owner=0 --group=0 -c . | docker import - "$project-base" >/dev/null
-    mkdir -p "$work/binaries/out/data"
+    install -d -m 1777 "$work/binaries/out/root/data"
     strip --strip-debug -o "$work/binaries/out/dynamokv" "$1" 2>/dev/null || cp "$1" "$work/binaries/out/dynamokv"
     tar -C "$work/binaries" -c . | docker import - "$project-binaries" >/dev/null
 }
@@ -142,31 +162,57 @@ if [ -n "$file" ]; then
     docker load --input "$file"
 fi
 
+# -- One container
+
+install_compose
+recipe "One container"
+
+single() { docker run --detach --name "$project" "$@" >/dev/null; }
+remove_single() { docker rm --force --volumes "$project" >/dev/null; }
+is_healthy() { [ "$(docker inspect --format '{{.State.Health.Status}}' "$project")" = healthy ]; }
+check_has_failed() { docker inspect --format '{{range .State.Health.Log}}{{.ExitCode}} {{end}}' "$project" | grep -q '[1-9]'; }
+
+single --volume "$project:/data" "$DYNAMOKV_IMAGE" serve --single --insecure
+until_so 60 "a new container on the same volume is healthy" is_healthy
+expect tea docker exec "$project" dynamokv get drink
+remove_single
+
+single --user 12345:12345 --read-only --cap-drop ALL "$DYNAMOKV_IMAGE" serve --single --insecure
+until_so 60 "a container of another user is healthy" is_healthy
+docker exec "$project" dynamokv put drink tea >/dev/null
+remove_single
+
+single "$DYNAMOKV_IMAGE"
+await_that 60 "the node answers" docker exec "$project" dynamokv status
+until_so 60 "a node without a cluster is not healthy" check_has_failed
+! is_healthy || fail "a node without a cluster is healthy"
+remove_single
+
 # -- The cluster
 
 members() { ask members --output json | grep -c '"in_ring": true'; }
 has_members() { [ "$(members)" -eq "$1" ]; }
 nothing_moves() { ask ring --output json | grep -q '"open": null'; }
 
-start() {
-    compose up --detach --no-build 2>/dev/null
-    first=$(container first)
-    until_so 90 "$1 members" has_members "$1"
-    until_so 60 "no change is open" nothing_moves
+settled() {
+    until_so 120 "$1 members" has_members "$1"
+    await_that 60 "no change is open" nothing_moves
+    await_that 120 "no node reports a problem" ask status --check
 }
 
-start 5
-until_so 60 "all are healthy" bash -c \
-    "[ \$(docker ps --quiet --filter label=com.docker.compose.project=$project --filter health=healthy | wc -l) -ge 5 ]"
+recipe "Docker Compose"
+settled 5
+! compose logs gateway | grep -i 'insecure\|unknown' || fail "the gateway warns of its settings"
 
 # -- Writes, all of which must be there at the end
 
 written=0
 # Writes so many keys; an error ends the test, for no fault here may be seen by clients.
 write() {
-    local until=$((written + $1))
+    local until=$((written + $1)) said
     while [ "$written" -lt "$until" ]; do
-        ask put "key-$written" "value-$written" >/dev/null || fail "key-$written was not taken"
+        said=$(ask put "key-$written" "value-$written" 2>&1) || fail "key-$written was not taken: $said"
+        [[ $said != *warning* ]] || fail "$said"
         written=$((written + 1))
     done
     say "$written keys are written"
@@ -195,31 +241,32 @@ docker network connect --alias second "$network" "$(container second)"
 until_so 90 "all copies are equal again, without a read" all_agree
 until_so 60 "nobody holds anything for others" no_hints
 
-compose down --timeout 60 2>/dev/null
+compose down --timeout 60
 [ -z "$(containers --all)" ] || fail "there are containers after 'down'"
 say "the cluster is down, and its containers are gone"
-start 5
+compose up --wait
+settled 5
 all_there
 
-# As docs/guides/containers.md has it.
-cat >"$work/sixth.yml" <<EOF
-services:
-  sixth:
-    extends: {file: $PWD/docker-compose.yml, service: fifth}
-    hostname: sixth
-    environment: {DYNAMOKV_NAME: sixth}
-    volumes: ["sixth:/data"]
-volumes:
-  sixth: {}
-EOF
-files+=(--file "$work/sixth.yml")
-start 6
-write 10
+id_of() { ask members | awk -v name="$1" '$1 == name && /member/ { print $2 }'; }
+former=$(id_of second)
+recipe "Replace a lost volume"
+settled 5
+[ "$(id_of second)" != "$former" ] || fail "the node has kept its volume"
+all_agree || fail "the new volume lacks keys"
 
-docker exec "$(container fifth)" dynamokv leave --yes >/dev/null
-until_so 120 "a member is drained" has_members 5
-compose rm --stop --force fifth >/dev/null 2>&1
-docker volume rm "${project}_fifth" >/dev/null
+# Another image of the same program stands for the next release.
+echo "FROM $DYNAMOKV_IMAGE" | docker build --quiet --label release=next --tag "$project-next" - >/dev/null
+export DYNAMOKV_IMAGE=$project-next
+recipe "Upgrade"
+[ "$(containers --filter label=release=next | wc -l)" -eq 6 ] || fail "a container still has the old image"
+
+recipe "Add a node"
+settled 6
+write 10
+recipe "Remove a node"
+rm "$work/checkout/docker-compose.override.yml"
+settled 5
 write 10
 
 docker kill --signal KILL "$(container third)" >/dev/null
@@ -227,18 +274,47 @@ say "one node is killed"
 write 20
 all_there
 
-port=$(published gateway 8080)
 for ((key = 0; key < written; key += 10)); do
-    [ "$(curl --silent --fail "http://$port/v1/keyspaces/default/keys/key-$key")" = "value-$key" ] \
-        || fail "the gateway does not have key-$key"
+    expect "value-$key" curl --silent --fail "http://$(published gateway 8080)/v1/keyspaces/default/keys/key-$key"
 done
 say "the gateway has them too"
 
-compose run --rm -T backup >/dev/null 2>&1
-compose down --volumes --timeout 2 2>/dev/null
-start 6
-compose run --rm -T backup restore --from /data --yes >/dev/null 2>&1
-say "a new cluster is restored from a backup"
+# This backup rightly warns of the killed node.
+compose run --rm -T backup >/dev/null
+compose down --volumes --timeout 2
+recipe "Restore"
 all_there
 expect :2 redis "$(published gateway 6379)" INCR visits
+
+# -- TLS
+
+recipe "Enable TLS in Compose"
+settled 5
+certs=$work/checkout/certs
+expect "ca.crt first.crt first.key" bash -c "docker cp $(container first):/certs - | tar -t | grep -o '[^/]*$' | sort | xargs"
+
+serves_its_file() {
+    local served
+    served=$(openssl s_client -connect "$(published "$1" "$2")" </dev/null | openssl x509 -noout -serial)
+    [ "$served" = "$(openssl x509 -noout -serial -in "$certs/$1.crt")" ]
+}
+recipe "Renew the certificates"
+until_so 60 "the gateway serves its new certificate" serves_its_file gateway 8080
+until_so 60 "a node serves its new certificate" serves_its_file first 7080
+
+# A user that may replace a key, but not give the new one to its owner, must leave it alone.
+as_root cp --recursive "$certs" "$work/foreign"
+as_root chown --recursive 12345:12345 "$work/foreign"
+as_root chown 65532 "$work/foreign/first.key"
+said=$(docker run --rm --user 12345:12345 --volume "$work/foreign:/certs" "$DYNAMOKV_IMAGE" certs renew first --dir /certs 2>&1) || true
+[[ $said = *"cannot keep the owner 65532"* ]] || fail "a renewal that cannot keep the owner says: $said"
+as_root cmp "$certs/first.key" "$work/foreign/first.key"
+
+as_root rm -r "$work/checkout/backups"
+recipe "Back up"
+compose down --volumes --timeout 2
+compose up --wait
+settled 5
+recipe "Restore with TLS"
+all_there
 say "passed"
