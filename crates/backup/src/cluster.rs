@@ -132,7 +132,7 @@ impl Mode {
     }
 }
 
-/// What has become of records. Each is in one count, apart from `replaced`.
+/// What has become of records. Each is in one count, apart from `replaced` and `outdated`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Account {
@@ -144,6 +144,10 @@ pub struct Account {
     pub present: u64,
     /// The key keeps a later write or delete, as the mode demands.
     pub kept: u64,
+    /// Those of the kept ones whose key has the value of an earlier backup, and keeps it only
+    /// because it has a TTL.
+    #[doc(hidden)]
+    pub outdated: u64,
     /// The record is a delete, or has expired.
     pub expired: u64,
     /// The cluster has refused the record.

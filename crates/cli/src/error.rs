@@ -4,6 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use dynamokv::api::Reason;
+use dynamokv_rpc::failure_in;
 use serde::Serialize;
 use tonic::{Code, Status};
 
@@ -64,6 +66,11 @@ pub(crate) fn is_unconfirmed(status: &Status) -> bool {
     status.code() == Code::Unknown && status.source().is_none()
 }
 
+/// Returns whether a node of another cluster has refused a call.
+pub(crate) fn is_foreign(status: &Status) -> bool {
+    failure_in(status).is_some_and(|failure| failure.reason == Reason::WrongCluster.name())
+}
+
 impl Error {
     /// Converts the status of a change. Only a refusal by the node proves that nothing was changed;
     /// after a lost connection or a timeout, the change may have been applied. `hint` says how to
@@ -79,7 +86,7 @@ impl Error {
             Code::Internal => std::error::Error::source(status).is_some(),
             _ => false,
         };
-        if !is_lost {
+        if !is_lost || is_foreign(status) {
             return Self::of_status(what, status);
         }
         let message = status.message();

@@ -956,14 +956,16 @@ pub struct SurvivalRequest {
     #[prost(message, optional, tag = "1")]
     pub after: ::core::option::Option<::dynamokv_proto::pb::PreviewChangeRequest>,
 }
-/// What the loss of each zone would cost, while all other nodes are up. Empty if there is one zone.
+/// What the loss of each zone would cost, counting the members that are down now. Empty if there is
+/// one zone, and all members are up.
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SurvivalResponse {
     /// The zones in the order of their names.
     #[prost(message, repeated, tag = "1")]
     pub zones: ::prost::alloc::vec::Vec<ZoneLoss>,
-    /// The same as text, in which zones with like effects share a paragraph.
+    /// The same as text, in which zones with like effects share a paragraph. Others tell the present
+    /// state if a member is down, and what one more node would stop.
     #[prost(message, repeated, tag = "2")]
     pub summary: ::prost::alloc::vec::Vec<Paragraph>,
     /// A sentence for each risk of the layout. `Admin.PreviewChange` returns them too.
@@ -5657,6 +5659,10 @@ pub struct RestoreBatchResponse {
     /// Number of the unchanged records whose key keeps a later write or delete.
     #[prost(uint32, tag = "5")]
     pub kept: u32,
+    /// Number of the kept records whose key has the value of an earlier backup, and keeps it only
+    /// because it has an expiry.
+    #[prost(uint32, tag = "6")]
+    pub outdated: u32,
 }
 /// Generated client implementations.
 pub mod recovery_client {

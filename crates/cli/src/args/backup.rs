@@ -119,9 +119,9 @@ pub(crate) struct RestoreBackupArgs {
     #[arg(long, conflicts_with = "merge")]
     pub(crate) overwrite: bool,
     /// With --overwrite, skip linearizable keys that have a TTL, because they may be held locks.
-    /// This is the default
+    /// Without this flag or --reset-leases they are skipped too, but the restore is incomplete
     #[arg(long, requires = "overwrite")]
-    keep_leases: bool,
+    pub(crate) keep_leases: bool,
     /// With --overwrite, also reset linearizable keys that have a TTL. A held lock returns to its
     /// earlier holder
     #[arg(long, requires = "overwrite", conflicts_with_all = ["keep_leases", "merge"])]

@@ -77,10 +77,11 @@ impl Restoration {
         }
     }
 
-    pub(crate) fn set_outcome<E>(&mut self, outcome: &Outcome<E>) {
+    /// The restore is complete only if it has left the leases as the operator wants them.
+    pub(crate) fn set_outcome<E>(&mut self, outcome: &Outcome<E>, are_leases_decided: bool) {
         let account = outcome.account;
         self.records = Some(RestoredRecords {
-            complete: outcome.is_complete(),
+            complete: outcome.is_complete() && are_leases_decided,
             total: account.total() + outcome.lost,
             written: account.written,
             replaced: account.replaced,

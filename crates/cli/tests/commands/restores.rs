@@ -61,11 +61,39 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
     assert_eq!(lock().await, held);
 
     let (code, said) = fails(&shell, &format!("{restore} --overwrite")).await;
-    assert!(code == 0 && said.contains("--reset-leases"), "{said}");
+    assert!(
+        code == 1 && said.contains("--reset-leases") && said.contains("--keep-leases"),
+        "{said}"
+    );
     assert_eq!(lock().await, held);
 
     run(&shell, &format!("{restore} --overwrite --reset-leases")).await;
     assert_eq!(lock().await, held.replace("bob", "ada"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
+    let (_folder, place) = place();
+    let clusters = [cluster(3).await, cluster(3).await];
+    let [old, new] = [0, 1].map(|at| through(&clusters[at]));
+    let backup = format!("backup create --to {place}");
+    let restore = format!("backup restore --from {place} --yes");
+
+    let create = "keyspace create app --kind linearizable";
+    run_all(&old, &[create, "put -k app ada 1 --ttl 1h", &backup]).await;
+    run(&new, &restore).await;
+    run_all(&old, &["put -k app ada 2 --ttl 1h", &backup]).await;
+
+    let (code, said) = fails(&new, &format!("{restore} --merge")).await;
+    assert!(
+        code == 1 && said.contains("--overwrite --reset-leases"),
+        "{said}"
+    );
+    assert!(!said.contains("clients have written"), "{said}");
+
+    run(&new, "put -k app ada 3 --ttl 1h").await;
+    let (code, said) = fails(&new, &format!("{restore} --merge")).await;
+    assert!(code == 0 && said.contains("clients have written"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,11 +29,18 @@ pub struct Recover {
     #[doc(hidden)]
     #[prost(bool, tag = "5")]
     pub is_continued: bool,
+    /// Whether the caller knows the answer [`OUTDATED`](Self::OUTDATED).
+    #[doc(hidden)]
+    #[prost(bool, tag = "6")]
+    pub tells_outdated: bool,
 }
 
 impl Recover {
     /// The answer if the key keeps another value, or a delete. The others are those of [`Restore`].
     pub const KEPT: Bytes = Bytes::from_static(b"kept");
+    /// The answer if the key keeps the copy of an earlier version, only because it may be a lease.
+    #[doc(hidden)]
+    pub const OUTDATED: Bytes = Bytes::from_static(b"outdated");
 
     /// Decides without regard to earlier copies.
     fn recover(&self, found: &Register) -> Effect {
@@ -71,14 +78,19 @@ impl Function for Recover {
         }
 
         let old = &self.restore.old;
+        let is_outdated = |origin: Origin| {
+            origin.copy_version == found.version && origin.source_version < old.version
+        };
+        let differs = found.body.is_some()
+            && (found.body != old.body || found.content_type != old.content_type);
+
         let effect = match Origin::of(found) {
-            Some(origin)
-                if origin.copy_version == found.version
-                    && origin.source_version < old.version
-                    && found.expires_ms.is_none() =>
-            {
+            Some(origin) if is_outdated(origin) && found.expires_ms.is_none() => {
                 let answer = found.body.as_ref().map(|_| Restore::REPLACED);
                 Effect::Restore(old.clone(), answer.unwrap_or_default())
+            }
+            Some(origin) if is_outdated(origin) && differs && self.tells_outdated => {
+                Effect::Answer(Self::OUTDATED)
             }
             Some(origin)
                 if self.is_continued

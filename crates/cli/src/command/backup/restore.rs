@@ -45,14 +45,22 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
         })?;
     remote.end_progress();
 
-    shown.set_outcome(&outcome);
+    // Only leases are kept by an overwrite.
+    let account = outcome.account;
+    let skipped_leases = match args.overwrite {
+        true if args.keep_leases || args.reset_leases => 0,
+        true => account.kept,
+        false => account.outdated,
+    };
+
+    shown.set_outcome(&outcome, skipped_leases == 0);
     printed(screen.show(&shown))?;
-    if outcome.account.kept > 0 && !args.overwrite {
+    if account.kept > account.outdated && !args.overwrite {
         note(
             "warning: some keys were not restored because clients have written or deleted them; \
              --overwrite restores them too, and undoes those changes",
         );
-    } else if outcome.account.kept > 0 && !args.reset_leases {
+    } else if account.kept > 0 && args.keep_leases {
         note(
             "warning: some linearizable keys were not restored because they have a TTL, and may \
              be held locks; --reset-leases restores them too",
@@ -64,7 +72,28 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
              backup's as siblings, unless its keyspace is last-writer-wins or linearizable",
         );
     }
-    check_complete(outcome)
+    check_complete(outcome)?;
+    check_leases(skipped_leases, args)
+}
+
+/// Fails if keys were skipped for their TTL, although the operator has not decided on leases.
+fn check_leases(skipped: u64, args: &RestoreBackupArgs) -> Result<()> {
+    if skipped == 0 {
+        return Ok(());
+    }
+
+    let keys = counted(skipped, "linearizable key", "linearizable keys");
+    let (state, flag) = match args.overwrite {
+        true => ("", ""),
+        false => (" with the value of an earlier backup", "--overwrite "),
+    };
+    let message = format!(
+        "the restore is incomplete: it has skipped {keys}{state}, because a key with a TTL may be \
+         a held lock"
+    );
+    Err(Error::Failed(message).with_hint(format!(
+        "{flag}--reset-leases restores such keys too; {flag}--keep-leases skips them, and succeeds"
+    )))
 }
 
 /// Names what a restore does not bring from another cluster.
