@@ -1,19 +1,20 @@
-//! What the loss of one zone stops, and which acknowledged writes it can lose. A pure function of
-//! the ring and the quorums.
+//! What the loss of one zone or node stops, and which acknowledged writes the loss of a zone can
+//! lose. A pure function of the ring, the nodes that are down, and the quorums.
 //!
-//! - Requests *stop* if some node outside the zone cannot make their quorum, although all nodes
-//!   outside it are up.
+//! - Requests *stop* if some remaining node cannot make their quorum, although it reaches all
+//!   others that remain.
 //! - A write *can be lost* if all copies that count towards its quorum can be inside the zone, as
 //!   they are when the zone is cut off before it is destroyed.
 //!
 //! Invariant: both are exact for [`PutOp`](crate::PutOp) and [`ReadOp`](crate::ReadOp) on unchanged
 //! members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_ring::{PartitionId, Placement, Zone};
+use dynamokv_ring::{NodeId, PartitionId, Placement, Zone};
 #[cfg(feature = "planted-bugs")]
 use dynamokv_storage::planted::{self, Bug};
+use smallvec::SmallVec;
 
 use crate::QuorumMode;
 use crate::zones::{ZoneQuorum, local_copies, majority, replicas_by_zone};
@@ -75,54 +76,101 @@ impl<T> Loss<T> {
     }
 }
 
-/// The zones of a ring, and what the loss of each would cost.
+/// The zones and nodes of a ring, and what the loss of each would cost.
 pub struct Survival<'a> {
     ring: &'a dyn Placement,
-    zones: BTreeMap<&'a Zone, Share>,
+    zones: BTreeMap<&'a Zone, ZoneShare>,
+    /// The members that are up.
+    live: BTreeMap<NodeId, Share>,
     /// The number of partitions with each spread. A ring has few different spreads.
     spreads: BTreeMap<Spread, u32>,
 }
 
 /// What one zone has of a ring.
 #[derive(Default)]
-struct Share {
+struct ZoneShare {
     members: usize,
-    /// The number of partitions by their spread, and then by their replicas here, if there are any.
-    partitions: BTreeMap<Spread, BTreeMap<usize, u32>>,
+    live: usize,
+    partitions: Share,
 }
 
-/// How many replicas of a partition the zones have, as far as a quorum depends on that.
+/// The partitions that have a replica in a zone or on a node: their number by their spread, and then
+/// by their site in that zone.
+type Share = BTreeMap<Spread, BTreeMap<Site, u32>>;
+
+/// The sites of a partition, in ascending order.
+type Spread = SmallVec<[Site; 4]>;
+
+/// What a zone has of one partition, as far as a quorum depends on that.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Spread {
-    total: usize,
-    most: usize,
-    second_most: usize,
-    fewest: usize,
+struct Site {
+    replicas: usize,
+    /// The replicas that are up.
+    live: usize,
+    /// Other members that are up, counted as far as they can matter.
+    stand_ins: usize,
+}
+
+impl Site {
+    /// Returns the site after so many of its replicas and stand-ins have stopped.
+    fn without(self, replicas: usize, stand_ins: usize) -> Self {
+        Self {
+            live: self.live.saturating_sub(replicas),
+            stand_ins: self.stand_ins.saturating_sub(stand_ins),
+            ..self
+        }
+    }
 }
 
 impl<'a> Survival<'a> {
-    /// Counts the replicas of each zone. O(partitions x N² x log members).
+    /// Counts the replicas of each zone, while all nodes are up. O(partitions x N² x log members).
     pub fn of(ring: &'a dyn Placement) -> Self {
+        Self::with_down(ring, &BTreeSet::new())
+    }
+
+    /// As [`of`](Self::of), while these nodes are down.
+    pub fn with_down(ring: &'a dyn Placement, down: &BTreeSet<NodeId>) -> Self {
         let mut survival = Self {
             ring,
             zones: BTreeMap::new(),
+            live: BTreeMap::new(),
             spreads: BTreeMap::new(),
         };
         for member in ring.members() {
-            survival.zones.entry(&member.zone).or_default().members += 1;
+            let zone = survival.zones.entry(&member.zone).or_default();
+            zone.members += 1;
+            if !down.contains(&member.id) {
+                zone.live += 1;
+                survival.live.insert(member.id, Share::new());
+            }
         }
 
         for partition in ring.partition_ids() {
-            let spread = survival.spread_of(partition);
-            *survival.spreads.entry(spread).or_default() += 1;
-
-            for (zone, replicas) in replicas_by_zone(ring, ring.owners_of(partition)) {
-                let share = survival.zones.entry(zone).or_default();
-                let by_replicas = share.partitions.entry(spread).or_default();
-                *by_replicas.entry(replicas).or_default() += 1;
-            }
+            survival.count(partition);
         }
         survival
+    }
+
+    fn count(&mut self, partition: PartitionId) {
+        let sites = self.sites_of(partition);
+        let spread = spread_of(&sites);
+        let add = |share: &mut Share, site| {
+            *share
+                .entry(spread.clone())
+                .or_default()
+                .entry(site)
+                .or_default() += 1;
+        };
+
+        for (zone, site) in sites {
+            add(&mut self.zones.entry(zone).or_default().partitions, site);
+            for owner in owners_in(self.ring, partition, zone) {
+                if let Some(share) = self.live.get_mut(&owner) {
+                    add(share, site);
+                }
+            }
+        }
+        *self.spreads.entry(spread).or_default() += 1;
     }
 
     /// Returns the zones in the order of their names.
@@ -130,114 +178,230 @@ impl<'a> Survival<'a> {
         self.zones.keys().copied()
     }
 
+    /// Returns the members that are up, by ascending id.
+    pub fn live(&self) -> impl ExactSizeIterator<Item = NodeId> {
+        self.live.keys().copied()
+    }
+
     /// Returns whether admin commands need the zone. They need more than half of the members, or
     /// the half with the lowest id.
     pub fn stops_admin_commands(&self, zone: &Zone) -> bool {
+        let is_lost = |id| self.ring.member(id).is_some_and(|it| it.zone == *zone);
+        self.stops_admin_commands_without(is_lost)
+    }
+
+    /// Returns whether admin commands stop without the nodes that are down, and those that are lost.
+    pub fn stops_admin_commands_without(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
         let members = self.ring.members();
-        let remaining = members.len() - self.members_in(zone);
-        let lowest_remains = members.first().is_some_and(|lowest| lowest.zone != *zone);
+        let remains = |id: NodeId| self.live.contains_key(&id) && !is_lost(id);
+        let remaining = members.iter().filter(|member| remains(member.id)).count();
+        let lowest_remains = members.first().is_some_and(|lowest| remains(lowest.id));
         2 * remaining + usize::from(lowest_remains) <= members.len()
     }
 
     /// Returns what the loss of a zone does to one partition.
     pub fn loss(&self, zone: &Zone, partition: PartitionId, rule: Rule) -> Loss {
-        let mut zones = replicas_by_zone(self.ring, self.ring.owners_of(partition));
-        let own = zones.find(|(other, _)| *other == zone);
-        let inside = own.map_or(0, |(_, replicas)| replicas);
-        self.judge(zone, self.spread_of(partition), inside, rule)
+        let sites = self.sites_of(partition);
+        let own = sites.iter().find(|(other, _)| *other == zone);
+        self.zone_loss(zone, &spread_of(&sites), own.map(|(_, site)| *site), rule)
     }
 
     /// Returns the number of partitions with each effect of [`loss`](Self::loss). Its cost does not
     /// grow with the partitions.
     pub fn total_loss(&self, zone: &Zone, rule: Rule) -> Loss<u32> {
-        let share = self.zones.get(zone);
         let mut total = Loss::default();
-        let mut add = |spread, inside, partitions: u32| {
-            let loss = self.judge(zone, spread, inside, rule);
-            total = total.zip_with(loss, |sum: u32, has| sum + u32::from(has) * partitions);
-        };
-
-        for (spread, all) in &self.spreads {
-            let owned = share.and_then(|share| share.partitions.get(spread));
-            let mut without_replica = *all;
-            for (inside, partitions) in owned.into_iter().flatten() {
-                add(*spread, *inside, *partitions);
-                without_replica -= partitions;
-            }
-            add(*spread, 0, without_replica);
+        for (spread, site, partitions) in self.groups(zone) {
+            add(
+                &mut total,
+                self.zone_loss(zone, spread, site, rule),
+                partitions,
+            );
         }
         total
     }
 
-    /// Returns the effects on a partition that has `inside` of its replicas in the lost zone.
-    fn judge(&self, zone: &Zone, spread: Spread, inside: usize, rule: Rule) -> Loss {
-        let (read, write, mode) = match rule {
-            Rule::Quorums { read, write, mode } => (read, write, mode),
-            Rule::Linearizable => {
-                let quorum = Quorum::Copies(majority(spread.total));
-                (quorum, quorum, QuorumMode::Strict)
+    /// Returns the number of partitions whose requests the nodes that are down stop or degrade.
+    pub fn total_now(&self, rule: Rule) -> Loss<u32> {
+        let mut total = Loss::default();
+        for (spread, partitions) in &self.spreads {
+            add(
+                &mut total,
+                self.requests(spread, self.live.len(), rule),
+                *partitions,
+            );
+        }
+        total
+    }
+
+    /// As [`total_now`](Self::total_now), if this node stops too.
+    pub fn total_without(&self, node: NodeId, rule: Rule) -> Loss<u32> {
+        let Some((owned, member)) = self.live.get(&node).zip(self.ring.member(node)) else {
+            return self.total_now(rule);
+        };
+
+        let mut total = Loss::default();
+        for (spread, site, partitions) in self.groups(&member.zone) {
+            let own = site.and_then(|site| owned.get(spread)?.get(&site).copied());
+            let own = own.unwrap_or(0);
+            let effects = |replicas, stand_ins| {
+                let left = changed(spread, site, |site| site.without(replicas, stand_ins));
+                self.requests(&left, self.live.len() - 1, rule)
+            };
+            add(&mut total, effects(1, 0), own);
+            add(&mut total, effects(0, 1), partitions - own);
+        }
+        total
+    }
+
+    /// Returns the numbers of partitions by their spread, and by their site in a zone if they have one.
+    fn groups(&self, zone: &Zone) -> Vec<(&Spread, Option<Site>, u32)> {
+        let share = self.zones.get(zone).map(|share| &share.partitions);
+        let mut groups = Vec::new();
+        for (spread, all) in &self.spreads {
+            let mut without_replica = *all;
+            for (site, partitions) in share.and_then(|it| it.get(spread)).into_iter().flatten() {
+                groups.push((spread, Some(*site), *partitions));
+                without_replica -= partitions;
             }
-        };
+            groups.push((spread, None, without_replica));
+        }
+        groups
+    }
 
-        // Each stand-in takes the place of one replica.
-        let with_stand_ins = |replicas: usize, members: usize| match mode {
-            QuorumMode::Strict => replicas,
-            QuorumMode::Sloppy => members.min(spread.total),
-        };
-        let members = self.members_in(zone);
-        let outside = spread.total - inside;
-        let nodes_inside = with_stand_ins(inside, members);
-        let nodes_outside = with_stand_ins(outside, self.ring.members().len() - members);
+    /// Returns the effects of the loss of a zone on a partition that has this site there.
+    fn zone_loss(&self, zone: &Zone, spread: &Spread, site: Option<Site>, rule: Rule) -> Loss {
+        let share = self.zones.get(zone);
+        let (members, live) = share.map_or((0, 0), |share| (share.members, share.live));
+        let left = changed(spread, site, |site| site.without(site.live, site.stand_ins));
+        let requests = self.requests(&left, self.live.len() - live, rule);
 
-        // `local` needs the most copies in the remaining zone with the most replicas.
-        let local = |in_zone| local_copies(in_zone, self.ring.replicas_wanted());
-        let most_outside = match inside == spread.most {
-            true => spread.second_most,
-            false => spread.most,
-        };
-        let suffice_outside = |quorum, copies: usize| match quorum {
-            Quorum::Copies(needed) => copies >= needed,
-            Quorum::Named(ZoneQuorum::Local) => copies >= local(most_outside),
-            Quorum::Named(ZoneQuorum::EachZone) => inside == 0,
+        let total = replicas_in(spread);
+        let (_, write, mode) = rule.quorums(total);
+        let inside = site.map_or(0, |site| site.replicas);
+        let nodes_inside = match mode {
+            QuorumMode::Strict => inside,
+            QuorumMode::Sloppy => members.min(total),
         };
 
         // Remote replicas fill in, so the zone may hold the `local` quorum of any other zone.
+        let fewest = spread.first().filter(|_| spread.len() == self.zones.len());
+        let fewest = fewest.map_or(0, |site| site.replicas);
         let suffice_inside = |copies: usize| {
             #[cfg(feature = "planted-bugs")]
             let copies = copies.saturating_sub(planted::is(Bug::SurvivalOverstated).into());
             match write {
                 Quorum::Copies(needed) => copies >= needed,
-                Quorum::Named(ZoneQuorum::Local) => copies >= local(spread.fewest),
-                Quorum::Named(ZoneQuorum::EachZone) => outside == 0,
+                Quorum::Named(ZoneQuorum::Local) => copies >= self.local_copies(fewest),
+                Quorum::Named(ZoneQuorum::EachZone) => inside == total,
             }
         };
 
-        let can_read = outside > 0 && suffice_outside(read, nodes_outside);
         Loss {
-            stops_reads: !can_read,
-            degrades_reads: can_read && !suffice_outside(read, outside),
-            stops_writes: !suffice_outside(write, nodes_outside),
             loses_writes: suffice_inside(inside),
             loses_hinted_writes: suffice_inside(nodes_inside) && !suffice_inside(inside),
+            ..requests
         }
     }
 
-    fn members_in(&self, zone: &Zone) -> usize {
-        self.zones.get(zone).map_or(0, |share| share.members)
-    }
+    /// Returns what becomes of the requests for a partition, while so many members are up.
+    fn requests(&self, spread: &Spread, members_up: usize, rule: Rule) -> Loss {
+        let total = replicas_in(spread);
+        let (read, write, mode) = rule.quorums(total);
+        let replicas: usize = spread.iter().map(|site| site.live).sum();
 
-    fn spread_of(&self, partition: PartitionId) -> Spread {
-        let owners = self.ring.owners_of(partition);
-        let by_zone = replicas_by_zone(self.ring, owners);
-        let mut counts: Vec<usize> = by_zone.map(|(_, replicas)| replicas).collect();
-        counts.sort_unstable_by(|one, other| other.cmp(one));
+        // Each stand-in takes the place of one replica.
+        let is_sloppy = mode == QuorumMode::Sloppy;
+        let nodes = if is_sloppy {
+            members_up.min(total)
+        } else {
+            replicas
+        };
+        let has_majority = |site: &Site| {
+            let stand_ins = if is_sloppy { site.stand_ins } else { 0 };
+            site.live + stand_ins >= majority(site.replicas)
+        };
 
-        let ranked = |rank: usize| counts.get(rank).copied().unwrap_or_default();
-        Spread {
-            total: owners.len(),
-            most: ranked(0),
-            second_most: ranked(1),
-            fewest: ranked(self.zones.len().saturating_sub(1)),
+        // `local` needs the most copies in the remaining zone with the most replicas.
+        let remaining = spread.iter().filter(|site| site.live + site.stand_ins > 0);
+        let most = remaining.map(|site| site.replicas).max().unwrap_or(0);
+        let suffice = |quorum, copies: usize| match quorum {
+            Quorum::Copies(needed) => copies >= needed,
+            Quorum::Named(ZoneQuorum::Local) => copies >= self.local_copies(most),
+            Quorum::Named(ZoneQuorum::EachZone) => spread.iter().all(has_majority),
+        };
+
+        let can_read = replicas > 0 && suffice(read, nodes);
+        Loss {
+            stops_reads: !can_read,
+            degrades_reads: can_read && !suffice(read, replicas),
+            stops_writes: !suffice(write, nodes),
+            ..Loss::default()
         }
     }
+
+    fn local_copies(&self, in_zone: usize) -> usize {
+        local_copies(in_zone, self.ring.replicas_wanted())
+    }
+
+    fn sites_of(&self, partition: PartitionId) -> SmallVec<[(&'a Zone, Site); 4]> {
+        let site = |(zone, replicas): (&'a Zone, usize)| {
+            let owners = owners_in(self.ring, partition, zone);
+            let live = owners.filter(|owner| self.live.contains_key(owner)).count();
+            let members_up = self.zones.get(zone).map_or(0, |share| share.live);
+            let site = Site {
+                replicas,
+                live,
+                // One of them may be the node that stops.
+                stand_ins: (members_up - live).min(replicas + 1),
+            };
+            (zone, site)
+        };
+        let zones = replicas_by_zone(self.ring, self.ring.owners_of(partition));
+        zones.map(site).collect()
+    }
+}
+
+impl Rule {
+    /// Returns R, W and the mode for a partition with so many replicas.
+    fn quorums(self, replicas: usize) -> (Quorum, Quorum, QuorumMode) {
+        match self {
+            Self::Quorums { read, write, mode } => (read, write, mode),
+            Self::Linearizable => {
+                let quorum = Quorum::Copies(majority(replicas));
+                (quorum, quorum, QuorumMode::Strict)
+            }
+        }
+    }
+}
+
+fn owners_in(
+    ring: &dyn Placement,
+    partition: PartitionId,
+    zone: &Zone,
+) -> impl Iterator<Item = NodeId> {
+    let owners = ring.owners_of(partition).iter().copied();
+    owners.filter(move |owner| ring.member(*owner).is_some_and(|it| it.zone == *zone))
+}
+
+fn spread_of(sites: &[(&Zone, Site)]) -> Spread {
+    let mut spread: Spread = sites.iter().map(|(_, site)| *site).collect();
+    spread.sort_unstable();
+    spread
+}
+
+fn replicas_in(spread: &Spread) -> usize {
+    spread.iter().map(|site| site.replicas).sum()
+}
+
+/// Returns a spread in which one such site, if there is one, has changed.
+fn changed(spread: &Spread, site: Option<Site>, change: impl FnOnce(Site) -> Site) -> Spread {
+    let mut spread = spread.clone();
+    if let Some(found) = spread.iter_mut().find(|other| Some(**other) == site) {
+        *found = change(*found);
+    }
+    spread
+}
+
+fn add(total: &mut Loss<u32>, loss: Loss, partitions: u32) {
+    *total = total.zip_with(loss, |sum, has| sum + u32::from(has) * partitions);
 }

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use dynamokv_rpc::pb::{self, Paragraph, SurvivalResponse};
 use serde::Serialize;
 
-/// The effects of the loss of each zone. It is empty if there is one zone, or the node runs an
-/// earlier release.
+/// The effects of the loss of each zone. It is empty if there is one zone and all nodes are up,
+/// or the node runs an earlier release.
 #[derive(Debug, Serialize)]
 pub(super) struct Survival {
     zone_losses: Vec<ZoneLoss>,

@@ -57,7 +57,7 @@ async fn two_sites_are_warned_of_three_replicas_and_told_what_four_survive() {
     order(node, "visits", local).await.unwrap();
 
     let after = survival(node, Some(with_replicas(4))).await;
-    assert_eq!(after.summary.len(), 1);
+    assert_eq!(after.summary.len(), 2);
     assert_eq!(after.summary[0].heading, "if zone east or west is lost");
     assert_eq!(
         after.summary[0].lines,
@@ -89,7 +89,8 @@ async fn a_preview_of_more_replicas_includes_the_nodes_that_wait_to_join() {
 
     assert_eq!(warnings(&nodes[0], 4).await, [""; 0]);
     let after = survival(&nodes[0], Some(with_replicas(4))).await;
-    assert!(after.summary.iter().all(|zone| {
+    let (_, zones) = after.summary.split_last().unwrap();
+    assert!(zones.iter().all(|zone| {
         zone.lines[1] == "linearizable keys: reads and writes stop; no write is lost"
     }));
 }
@@ -106,6 +107,40 @@ async fn a_preview_of_more_replicas_says_that_a_down_member_blocks_the_change() 
     assert!(
         warnings[0].ends_with("would block the change"),
         "{warnings:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_forecast_counts_a_node_that_is_down_and_names_what_one_more_would_stop() {
+    let mut network = Network::with_majorities();
+    network.has_sites = true;
+    let nodes = members::<4>(4, &network).await;
+    until(async || {
+        order(&nodes[0], "orders", "write-quorum=each-zone")
+            .await
+            .is_ok()
+    })
+    .await;
+
+    let text = async || {
+        let summary = survival(&nodes[0], None).await.summary;
+        let paragraphs = summary
+            .iter()
+            .map(|it| format!("{}: {}", it.heading, it.lines.join(" | ")));
+        Vec::from_iter(paragraphs)
+    };
+    let stopped = "orders (R=3 W=each-zone): reads go on, writes stop";
+    assert_eq!(text().await[1], format!("if one node stops: {stopped}"));
+
+    network.apart.lock().insert(nodes[3].id());
+    until(async || nodes[0].view().live.len() == 3).await;
+    let text = text().await;
+    assert!(text[0].starts_with("while ") && text[0].ends_with(&format!(" is down: {stopped}")));
+    let next = text.last().unwrap();
+    assert!(next.starts_with("if one more node stops: "), "{next}");
+    assert!(
+        next.contains("linearizable keys: reads and writes stop"),
+        "{next}"
     );
 }
 

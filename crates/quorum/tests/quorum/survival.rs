@@ -1,4 +1,4 @@
-//! The claims about a lost zone, compared with reads and writes that every node coordinates.
+//! The claims about a lost zone or node, compared with reads and writes that every node coordinates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -112,59 +112,95 @@ fn reads(
     }
 }
 
-/// Tries the requests of a key without the zone, and with only the zone.
-fn observed(ring: &Arc<PartitionRing>, zone: &Zone, token: Token, rule: Rule) -> Loss {
+fn quorums(ring: &PartitionRing, token: Token, rule: Rule) -> (Quorum, Quorum, QuorumMode) {
     let majority = Quorum::Copies(ring.owners(token).len() / 2 + 1);
-    let (read, write, mode) = match rule {
+    match rule {
         Rule::Quorums { read, write, mode } => (read, write, mode),
         Rule::Linearizable => (majority, majority, QuorumMode::Strict),
-    };
+    }
+}
 
-    let ids = || ring.members().iter().map(|member| member.id);
-    let (inside, outside): (BTreeSet<_>, BTreeSet<_>) =
-        ids().partition(|id| ring.member(*id).unwrap().zone == *zone);
-    let view = |me, up: &BTreeSet<NodeId>| {
-        let mut view = View::fixed(me, ring.clone());
-        view.live = Arc::new(up.iter().copied().chain([me]).collect());
-        Arc::new(view)
-    };
+fn view(ring: &Arc<PartitionRing>, me: NodeId, up: &BTreeSet<NodeId>) -> Arc<View> {
+    let mut view = View::fixed(me, ring.clone());
+    view.live = Arc::new(up.iter().copied().chain([me]).collect());
+    Arc::new(view)
+}
 
-    let survivors = Vec::from_iter(outside.iter().map(|me| view(*me, &outside)));
-    let all_read = |degrade| {
-        survivors
-            .iter()
-            .all(|view| reads(view, token, read, mode, degrade))
-    };
-    let all_write = survivors
-        .iter()
-        .all(|view| writes(view, token, write, mode, &outside));
-    let stays_inside =
-        |mode| ids().any(|me| writes(&view(me, &inside), token, write, mode, &inside));
+/// Tries the requests of a key on each node that is up.
+fn requests(ring: &Arc<PartitionRing>, up: &BTreeSet<NodeId>, token: Token, rule: Rule) -> Loss {
+    let (read, write, mode) = quorums(ring, token, rule);
+    let views = Vec::from_iter(up.iter().map(|me| view(ring, *me, up)));
+    let all = |succeeds: &dyn Fn(&Arc<View>) -> bool| !up.is_empty() && views.iter().all(succeeds);
+    let all_read = |degrade| all(&|view| reads(view, token, read, mode, degrade));
 
     let mut loss = Loss::<bool>::default();
     loss.stops_reads = !all_read(Degrade::IfInformed);
     loss.degrades_reads = !loss.stops_reads && !all_read(Degrade::Never);
-    loss.stops_writes = !all_write;
+    loss.stops_writes = !all(&|view| writes(view, token, write, mode, up));
+    loss
+}
+
+/// Tries the requests of a key without the zone, and with only the zone.
+fn observed(
+    ring: &Arc<PartitionRing>,
+    up: &BTreeSet<NodeId>,
+    zone: &Zone,
+    token: Token,
+    rule: Rule,
+) -> Loss {
+    let (_, write, mode) = quorums(ring, token, rule);
+    let ids = || ring.members().iter().map(|member| member.id);
+    let inside: BTreeSet<_> = ids()
+        .filter(|id| ring.member(*id).unwrap().zone == *zone)
+        .collect();
+    let stays_inside =
+        |mode| ids().any(|me| writes(&view(ring, me, &inside), token, write, mode, &inside));
+
+    let mut loss = requests(ring, &(up - &inside), token, rule);
     loss.loses_writes = stays_inside(QuorumMode::Strict);
     loss.loses_hinted_writes = !loss.loses_writes && stays_inside(mode);
     loss
 }
 
-fn check(layout: &[usize], replicas: usize) {
+fn check(layout: &[usize], replicas: usize, down: &[u64]) {
     let ring = ring(layout, replicas);
-    let survival = Survival::of(ring.as_ref());
+    let down = BTreeSet::from_iter(down.iter().copied().map(NodeId));
+    let up = &BTreeSet::from_iter(ring.members().iter().map(|member| member.id)) - &down;
+    let survival = Survival::with_down(ring.as_ref(), &down);
+    let total = |of: &dyn Fn(Token) -> Loss| {
+        let losses = ring.partition_ids().map(|id| of(ring.range_of(id).first));
+        losses.fold(Loss::<u32>::default(), |total, loss| {
+            total.zip_with(loss, |sum, has| sum + u32::from(has))
+        })
+    };
 
-    for zone in survival.zones() {
-        for rule in rules(replicas) {
-            let case = format!("{layout:?}, N = {replicas}, zone {zone}, {rule:?}");
-            let mut total = Loss::<u32>::default();
+    for rule in rules(replicas) {
+        let case = format!("{layout:?}, N = {replicas}, {down:?} down, {rule:?}");
+        let now = total(&|token| requests(&ring, &up, token, rule));
+        assert_eq!(survival.total_now(rule), now, "{case}");
 
-            for partition in ring.partition_ids() {
-                let loss = observed(&ring, zone, ring.range_of(partition).first, rule);
-                assert_eq!(survival.loss(zone, partition, rule), loss, "{case}");
-                total = total.zip_with(loss, |sum, has| sum + u32::from(has));
-            }
-            assert_eq!(survival.total_loss(zone, rule), total, "{case}");
+        for zone in survival.zones() {
+            let expected = total(&|token| {
+                let loss = observed(&ring, &up, zone, token, rule);
+                let claim = survival.loss(zone, ring.partition_of(token), rule);
+                assert_eq!(claim, loss, "{case}, zone {zone}");
+                loss
+            });
+            assert_eq!(
+                survival.total_loss(zone, rule),
+                expected,
+                "{case}, zone {zone}"
+            );
+        }
+
+        for node in survival.live() {
+            let rest = &up - &BTreeSet::from([node]);
+            let expected = total(&|token| requests(&ring, &rest, token, rule));
+            assert_eq!(
+                survival.total_without(node, rule),
+                expected,
+                "{case}, {node}"
+            );
         }
     }
 }
@@ -173,7 +209,9 @@ fn check(layout: &[usize], replicas: usize) {
 fn each_claim_is_what_the_requests_do() {
     for layout in LAYOUTS {
         for replicas in by_tier(3..=4, 1..=7) {
-            check(layout, replicas);
+            for down in by_tier(&[&[][..], &[2]][..], &[&[], &[2], &[1, 2], &[1, 4]]) {
+                check(layout, replicas, down);
+            }
         }
     }
 }

@@ -1,13 +1,17 @@
-//! Tells operators what the loss of each zone would cost the keyspaces of this cluster.
+//! Tells operators what the loss of each zone, or of one more node, would cost the keyspaces.
 
 mod rules;
 mod summary;
 
+use std::collections::BTreeSet;
+
+use dynamokv_coordinator::Membership;
 use dynamokv_coordinator::quorum::survival::{Loss, Rule, Survival};
-use dynamokv_ring::{Placement, Zone};
+use dynamokv_ring::{NodeId, Placement, Zone};
 use dynamokv_rpc::pb;
 
 use self::rules::Group;
+use self::summary::Summary;
 use super::admin_format::count;
 use crate::requests::data_path::DataPath;
 
@@ -24,11 +28,14 @@ struct ZoneLoss<'a> {
     losses: Vec<Loss<u32>>,
 }
 
-/// Returns the report on a ring. It is empty if there is one zone, whose loss costs everything.
+/// Returns the report on a ring. The loss of an only zone costs everything, so the report is then
+/// empty while all nodes are up.
 pub(super) fn report(core: &DataPath, ring: &dyn Placement) -> pb::SurvivalResponse {
     let mut response = pb::SurvivalResponse::default();
-    let survival = Survival::of(ring);
-    if survival.zones().len() < 2 {
+    let down = down(core, ring);
+    let survival = Survival::with_down(ring, &down);
+    let has_zones = survival.zones().len() > 1;
+    if !has_zones && down.is_empty() {
         return response;
     }
 
@@ -44,14 +51,32 @@ pub(super) fn report(core: &DataPath, ring: &dyn Placement) -> pb::SurvivalRespo
                 .map(|group| survival.total_loss(zone, group.rule)),
         ),
     };
-    let zones: Vec<ZoneLoss> = survival.zones().map(judge).collect();
+    let zones: Vec<ZoneLoss> = survival.zones().filter(|_| has_zones).map(judge).collect();
 
     response.zones = zones.iter().map(|zone| zone_message(zone, shown)).collect();
-    response.summary = summary::paragraphs(&zones, shown, omitted, ring.partitions());
+    let summary = Summary {
+        survival: &survival,
+        shown,
+        omitted: omitted.iter().map(|group| group.keyspaces.len()).sum(),
+        partitions: ring.partitions(),
+        down: down.iter().map(|id| core.cluster.names([*id])).collect(),
+    };
+    response.summary = summary.paragraphs(&zones);
+    if has_zones {
+        response
+            .warnings
+            .extend(warning(&survival, ring.partitions()));
+    }
     response
-        .warnings
-        .extend(warning(&survival, ring.partitions()));
-    response
+}
+
+/// Returns the members of a ring that are down now. One that is only planned counts as up.
+fn down(core: &DataPath, ring: &dyn Placement) -> BTreeSet<NodeId> {
+    let view = core.cluster.view();
+    let members = ring.members().iter().map(|member| member.id);
+    members
+        .filter(|id| view.has_member(*id) && *id != view.me && !view.live.contains(id))
+        .collect()
 }
 
 /// Warns if a zone has a majority of some partition. Operators expect a majority to outlast a zone,

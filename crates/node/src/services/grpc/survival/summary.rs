@@ -1,50 +1,130 @@
-//! Puts the losses of zones into a few lines. Zones with like effects share a paragraph, so that the
+//! Puts the losses of zones and nodes into a few lines. Zones with like effects share a paragraph, so that the
 //! text does not grow with the cluster.
 
-use dynamokv_coordinator::quorum::survival::{Loss, Rule};
+use dynamokv_coordinator::quorum::survival::{Loss, Rule, Survival};
 use dynamokv_rpc::pb;
 
 use super::rules::{Group, describe};
 use super::{NAMES_MAX, ZoneLoss};
 
-/// Returns a paragraph for each set of like zones, with a line for each group that is `shown`.
-pub(super) fn paragraphs(
-    zones: &[ZoneLoss],
-    shown: &[Group],
-    omitted: &[Group],
-    partitions: u32,
-) -> Vec<pb::Paragraph> {
-    let omitted: usize = omitted.iter().map(|group| group.keyspaces.len()).sum();
+/// What the paragraphs are made from.
+pub(super) struct Summary<'a> {
+    pub(super) survival: &'a Survival<'a>,
+    /// The groups that get a line.
+    pub(super) shown: &'a [Group<'a>],
+    /// The number of keyspaces in other groups.
+    pub(super) omitted: usize,
+    pub(super) partitions: u32,
+    /// The names of the members that are down.
+    pub(super) down: Vec<String>,
+}
 
-    let paragraph = |alike: Vec<&ZoneLoss>| {
-        let mut paragraph = pb::Paragraph::default();
+impl Summary<'_> {
+    /// Returns the present state if a member is down, a paragraph for each set of like zones, and one
+    /// for the next node.
+    pub(super) fn paragraphs(&self, zones: &[ZoneLoss]) -> Vec<pb::Paragraph> {
+        let alike = like_zones(zones, self.partitions);
+        let of_zones = alike.iter().map(|alike| self.of_zones(alike));
+        let of_node = self.of_next_node();
+        self.of_now()
+            .into_iter()
+            .chain(of_zones)
+            .chain([of_node])
+            .collect()
+    }
+
+    fn of_now(&self) -> Option<pb::Paragraph> {
+        let verb = match self.down.len() {
+            0 => return None,
+            1 => "is",
+            _ => "are",
+        };
+        let names = listed(self.down.iter().map(String::as_str), "and");
+        let lines = self.affected(
+            |group| self.survival.total_now(group.rule),
+            self.survival.stops_admin_commands_without(|_| false),
+        );
+        Some(self.paragraph(format!("while {names} {verb} down"), lines))
+    }
+
+    fn of_zones(&self, alike: &[&ZoneLoss]) -> pb::Paragraph {
+        let line = |(index, group)| {
+            let worst = worst(alike.iter().map(|zone| zone.losses[index]));
+            let requests = requests(worst, self.partitions);
+            let writes = lost_writes(worst, self.partitions);
+            format!("{}: {requests}; {writes}", subject(group))
+        };
+        let mut lines = Vec::from_iter(self.shown.iter().enumerate().map(line));
+        lines.push(admin_commands(alike));
+
         let names = listed(alike.iter().map(|of| of.zone.as_str()), "or");
-        paragraph.heading = format!("if zone {names} is lost");
+        let too = if self.down.is_empty() { "" } else { " too" };
+        self.paragraph(format!("if zone {names} is lost{too}"), lines)
+    }
 
-        for (index, group) in shown.iter().enumerate() {
-            let losses = alike.iter().map(|zone| zone.losses[index]);
-            let worst = losses.fold(Loss::default(), |worst, loss| {
-                worst.zip_with(loss, u32::max)
-            });
-            let requests = requests(worst, partitions);
-            let writes = lost_writes(worst, partitions);
-            paragraph
-                .lines
-                .push(format!("{}: {requests}; {writes}", subject(group)));
-        }
-        if omitted > 0 {
-            paragraph
-                .lines
-                .push(format!("keyspaces with other quorums: {omitted} not shown"));
+    /// Tells the worst that the stop of any one node does.
+    fn of_next_node(&self) -> pb::Paragraph {
+        let survival = self.survival;
+        let stops_admin_commands = |node| survival.stops_admin_commands_without(|id| id == node);
+        let lines = self.affected(
+            |group| {
+                worst(
+                    survival
+                        .live()
+                        .map(|node| survival.total_without(node, group.rule)),
+                )
+            },
+            survival.live().any(stops_admin_commands),
+        );
+
+        let more = if self.down.is_empty() { "" } else { " more" };
+        self.paragraph(format!("if one{more} node stops"), lines)
+    }
+
+    /// Returns a line for each group whose requests are affected, or one that none is.
+    fn affected(
+        &self,
+        loss: impl Fn(&Group) -> Loss<u32>,
+        stops_admin_commands: bool,
+    ) -> Vec<String> {
+        let mut lines = Vec::new();
+        for group in self.shown {
+            let loss = loss(group);
+            if loss != Loss::default() {
+                lines.push(format!(
+                    "{}: {}",
+                    subject(group),
+                    requests(loss, self.partitions)
+                ));
+            }
         }
 
-        paragraph.lines.push(admin_commands(&alike));
+        if stops_admin_commands {
+            lines.push("admin commands: stop".to_owned());
+        }
+        if lines.is_empty() {
+            lines.push("reads, writes and admin commands go on".to_owned());
+        }
+        lines
+    }
+
+    fn paragraph(&self, heading: String, mut lines: Vec<String>) -> pb::Paragraph {
+        if self.omitted > 0 {
+            let line = format!("keyspaces with other quorums: {} not shown", self.omitted);
+            lines.insert(lines.len().min(self.shown.len()), line);
+        }
+
+        let mut paragraph = pb::Paragraph::default();
+        paragraph.heading = heading;
+        paragraph.lines = lines;
         paragraph
-    };
-    like_zones(zones, partitions)
-        .into_iter()
-        .map(paragraph)
-        .collect()
+    }
+}
+
+fn worst(losses: impl Iterator<Item = Loss<u32>>) -> Loss<u32> {
+    losses.fold(Loss::default(), |worst, loss| {
+        worst.zip_with(loss, u32::max)
+    })
 }
 
 /// Groups the zones for which each effect concerns no partition, some or all alike.
@@ -120,11 +200,16 @@ fn effects(counted: &[(&str, u32)], partitions: u32, otherwise: &str) -> String 
     }
 }
 
-/// Says whether admin commands stop. At most one zone of a cluster has a majority of the members.
+/// Says whether admin commands stop.
 fn admin_commands(zones: &[&ZoneLoss]) -> String {
-    match zones.iter().find(|zone| zone.stops_admin_commands) {
-        Some(needed) => format!("admin commands: stop without {}", needed.zone.as_str()),
-        None => "admin commands: go on".to_owned(),
+    let needed = zones.iter().filter(|zone| zone.stops_admin_commands);
+    let needed = Vec::from_iter(needed.map(|zone| zone.zone.as_str()));
+    match needed.is_empty() {
+        true => "admin commands: go on".to_owned(),
+        false => format!(
+            "admin commands: stop without {}",
+            listed(needed.into_iter(), "or")
+        ),
     }
 }
 
