@@ -228,6 +228,9 @@ all_there() {
 }
 
 published() { docker port "$(container "$1")" "$2/tcp"; }
+# The first write creates the keyspace, which may outlast its timeout.
+redis_writes() { [ "$(redis "$(published gateway 6379)" SET started yes)" = +OK ]; }
+await_that 60 "the Redis port takes writes" redis_writes
 expect :1 redis "$(published gateway 6379)" INCR visits
 expect 200 console "$(published first 7080)"
 say "the Redis port and the console answer"

@@ -37,6 +37,14 @@ impl Store for WithFlags<dyn Store> {
     fn takes_mutations(&self) -> bool {
         true
     }
+
+    fn cluster_id(&self) -> Option<u64> {
+        self.0.cluster_id()
+    }
+
+    fn withholds_degraded(&self) -> bool {
+        self.0.withholds_degraded()
+    }
 }
 
 impl Caller for WithFlags<dyn Caller> {

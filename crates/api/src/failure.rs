@@ -129,6 +129,8 @@ reasons! {
     WrongType "wrong_type"
     /// Too many watches wait at the node. Limit: watches.
     TooManyWatches "too_many_watches"
+    /// The request names another cluster than that of the node.
+    WrongCluster "wrong_cluster"
 }
 
 impl Reason {

@@ -3,7 +3,11 @@
 mod adapter;
 #[doc(hidden)]
 pub mod added_settings;
+#[doc(hidden)]
+pub mod announcement;
 mod caller;
+#[doc(hidden)]
+pub mod cluster_id;
 pub mod crdt;
 mod data_type;
 mod failure;

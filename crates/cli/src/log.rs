@@ -4,6 +4,8 @@
 //! `tracing-appender` drops lines too, but does not report them in the log. If its queue is full at
 //! the end, it prints to standard output, which blocks if that is the same pipe.
 
+use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -11,10 +13,16 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dynamokv::api::NodeNames;
-use tracing_subscriber::EnvFilter;
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer};
 
 use crate::error::{Error, Result};
+use crate::output::note;
 
 /// Lines that may wait to be written; further ones are dropped.
 const QUEUE_LINES_MAX: usize = 4_096;
@@ -78,6 +86,33 @@ impl Log {
         if let Ok(mut known) = self.names.lock() {
             *known = names;
         }
+    }
+}
+
+/// Prints the warnings of the client about other clusters, for a command that has no log.
+pub(crate) fn show_client_warnings() {
+    let filter = Targets::new().with_target("dynamokv_client::cluster", Level::WARN);
+    let subscriber = tracing_subscriber::registry().with(Warnings::default().with_filter(filter));
+    // This fails if there is a log already, which then has them.
+    let _ = subscriber.try_init();
+}
+
+/// Prints each message once, as a warning.
+#[derive(Default)]
+struct Warnings(Mutex<BTreeSet<String>>);
+
+impl<S: Subscriber> Layer<S> for Warnings {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        event.record(&mut |_: &Field, message: &dyn Debug| {
+            let warning = format!("warning: {message:?}");
+            if self
+                .0
+                .lock()
+                .is_ok_and(|mut told| told.insert(warning.clone()))
+            {
+                note(&warning);
+            }
+        });
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Once, OnceLock};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use dynamokv_client::{ClientConfig, ClientSecurity};
+use dynamokv_client::{ClientConfig, ClientSecurity, Topology};
 use dynamokv_rpc::host_port;
 use dynamokv_rpc::operator::{self, Link, fail_over};
 use dynamokv_rpc::pb::admin_client::AdminClient;
@@ -25,7 +25,7 @@ use futures_util::future::join_all;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::error::{Error, Result, is_unconfirmed};
+use crate::error::{Error, Result, is_foreign, is_unconfirmed};
 use crate::output::note;
 use crate::security::{CONNECTION_HEADING, SecurityArgs};
 
@@ -61,6 +61,9 @@ pub(crate) struct Connect {
     /// The loaded certificates and token.
     #[arg(skip)]
     loaded: OnceLock<ClientSecurity>,
+    /// The id of the cluster that later connections are bound to.
+    #[arg(skip)]
+    cluster: OnceLock<u64>,
 }
 
 /// The addresses in one argument.
@@ -85,6 +88,8 @@ const DEFAULT_NODE: &str = "127.0.0.1:7070";
 const WAIT_MS: u32 = 5_000;
 /// Time for the answer to an admin command that has waited for all of `--wait-ms`.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// Longest delay of an admin command by a given node that does not name its cluster.
+const FIND_CLUSTER_MAX: Duration = Duration::from_secs(1);
 /// Wait before a request is repeated. A node that was paused closes new connections for 0.1 s.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
@@ -96,6 +101,7 @@ impl Connect {
             wait_ms: WAIT_MS,
             security: SecurityArgs::default(),
             loaded: OnceLock::from(security),
+            cluster: OnceLock::new(),
         }
     }
 
@@ -136,9 +142,52 @@ impl Connect {
         Duration::from_millis(self.wait_ms.into())
     }
 
+    /// Binds later connections to a cluster, unless they are bound already.
+    pub(crate) fn bind_to(&self, topology: &Topology) {
+        if topology.cluster_id() != 0 {
+            self.cluster.get_or_init(|| topology.cluster_id());
+        }
+    }
+
+    /// Binds later connections to the cluster that a client would choose among the given nodes, if
+    /// one answers soon.
+    async fn find_cluster(&self) {
+        let (None, Ok(security)) = (self.cluster.get(), self.security()) else {
+            return;
+        };
+
+        let config = ClientConfig {
+            // One attempt at each node.
+            timeout: Duration::from_millis(1),
+            attempt_timeout: FIND_CLUSTER_MAX,
+            ..ClientConfig::default()
+        };
+        let nodes = self.nodes().cloned();
+        if let Ok(client) = dynamokv_client::Client::connect_secured(security, config, nodes).await
+        {
+            self.bind_to(&client.topology());
+        }
+    }
+
     /// Connects to the admin service of the first node that answers.
     pub(crate) async fn admin(&self) -> Result<Admin> {
         self.admin_among(self.nodes().cloned().collect()).await
+    }
+
+    /// As [`admin`](Self::admin), but goes on to a member if that node is in no ring. Such a node has
+    /// no data from which to estimate a loss.
+    pub(crate) async fn admin_in_ring(&self) -> Result<Admin> {
+        let asked = self.admin().await?;
+        if asked.status().await?.status() == NodeStatus::Up {
+            return Ok(asked);
+        }
+
+        let members = asked.members().await?.into_iter();
+        let addresses = members
+            .filter(|member| member.live && member.in_ring && member.address != asked.address)
+            .map(|member| member.address);
+        self.find_cluster().await;
+        Ok(self.admin_among(addresses.collect()).await.unwrap_or(asked))
     }
 
     /// As [`admin`](Self::admin), for other addresses.
@@ -146,6 +195,10 @@ impl Connect {
         self.security()?;
 
         let has_choice = addresses.len() > 1;
+        if has_choice {
+            self.find_cluster().await;
+        }
+
         let attempt = |address: String| async move {
             let unreached = |reason| format!("cannot connect to {address}: {reason}");
             let admin = self.admin_of(&address).await.map_err(unreached)?;
@@ -166,6 +219,7 @@ impl Connect {
             return self.admin_named(target).await;
         }
 
+        self.find_cluster().await;
         for address in self.nodes() {
             let in_time = self.within_timeout(self.connect(address)).await;
             let connected = in_time.map_err(|reason| {
@@ -228,10 +282,11 @@ impl Connect {
         let security = self.security().map_err(|error| error.to_string())?;
         warn_if_exposed(&security, [address]);
 
+        let link = Link::connect(address, security).await?;
         Ok(Admin {
             address: address.to_owned(),
             timeout: Some(self.timeout()),
-            link: Link::connect(address, security).await?,
+            link: link.in_cluster(self.cluster.get().copied()),
         })
     }
 }
@@ -369,12 +424,16 @@ impl Admin {
         self.link.call(message, self.timeout, method).await
     }
 
-    /// Checks that the node answers, if only with a refusal. The operating system accepts
+    /// Checks that a node of this cluster answers, if only with a refusal. The operating system accepts
     /// connections for a frozen process too.
     async fn probe(&self) -> Result<(), String> {
         let call = async |channel, request| MonitorClient::new(channel).identify(request).await;
         match self.link.call(IdentifyRequest {}, self.timeout, call).await {
-            Err(status) if status.code() == Code::DeadlineExceeded || status.source().is_some() => {
+            Err(status)
+                if status.code() == Code::DeadlineExceeded
+                    || status.source().is_some()
+                    || is_foreign(&status) =>
+            {
                 Err(status.message().to_owned())
             }
             _ => Ok(()),
@@ -491,6 +550,8 @@ pub(crate) async fn query_each<A>(
     members: &[Member],
     query: impl AsyncFn(Admin) -> Result<A>,
 ) -> Vec<(Member, Result<A, String>)> {
+    connect.find_cluster().await;
+
     let present = members
         .iter()
         .filter(|member| member.status() != NodeStatus::Left);

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::call::Started;
+use crate::cluster::CLUSTER;
 use crate::conditional::refusal;
 use crate::prepare::{Prepared, versions, written};
 use crate::probe::SLOW;
@@ -194,7 +195,8 @@ impl<T: Transport> Client<T> {
         let mut open: BTreeMap<NodeId, Message> = BTreeMap::new();
         let mut full = Vec::new();
         for (index, job) in jobs.iter_mut().enumerate() {
-            if !job.started.operation.is_first_due() {
+            if !job.started.operation.is_first_due() || job.started.cluster != topology.cluster_id()
+            {
                 continue;
             }
 
@@ -215,6 +217,7 @@ impl<T: Transport> Client<T> {
             let message = open.entry(node).or_insert_with(|| Message {
                 node,
                 address,
+                cluster: job.started.cluster,
                 timeout: attempt.timeout,
                 indexes: Vec::new(),
                 operations: Vec::new(),
@@ -241,6 +244,7 @@ impl<T: Transport> Client<T> {
         let Message {
             node,
             address,
+            cluster,
             timeout,
             indexes,
             operations,
@@ -248,10 +252,8 @@ impl<T: Transport> Client<T> {
         } = message;
 
         let sent = Instant::now();
-        let answered = self
-            .shared
-            .exchange(node, &address, operations, timeout)
-            .await;
+        let exchange = self.shared.exchange(node, &address, operations, timeout);
+        let answered = CLUSTER.scope(cluster, exchange).await;
         if sent.elapsed() >= SLOW {
             self.shared.suspect(node);
         }
@@ -275,6 +277,7 @@ impl<T: Transport> Client<T> {
 struct Message {
     node: NodeId,
     address: String,
+    cluster: u64,
     timeout: std::time::Duration,
     /// Their indexes in the batch.
     indexes: Vec<usize>,

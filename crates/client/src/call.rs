@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
+use crate::cluster::{CLUSTER, left_behind};
 use crate::deadline::Deadlines;
 use crate::degraded::too_few_replicas;
 use crate::prepare::Prepared;
@@ -33,6 +34,8 @@ pub(crate) struct Started {
     pub(crate) random: u64,
     /// The slot of an automatic idempotency key.
     pub(crate) ticket: Option<Ticket>,
+    /// The id of the cluster that all attempts are meant for.
+    pub(crate) cluster: u64,
     deadlines: Deadlines,
     age: Age,
     kind: Kind,
@@ -103,6 +106,11 @@ impl<T: Transport> Shared<T> {
                 kind = Kind::Write { repeatable: false };
             }
         }
+        let cluster = match is_repeat.then(|| age.now()).flatten() {
+            Some(age) => self.cluster_of_repeat(age),
+            None => self.cluster_id(),
+        };
+
         let mut state = self.state.lock();
         state.retries.earn();
         // This client may reach both sides of a partition. Its reads then go where its writes do.
@@ -145,6 +153,7 @@ impl<T: Transport> Shared<T> {
             operation,
             random,
             ticket,
+            cluster,
             deadlines: Deadlines::default(),
             age,
             kind,
@@ -223,10 +232,10 @@ impl<T: Transport> Shared<T> {
                     let timeout = attempt.timeout;
                     let request = self.stamp(started, prepared, now, timeout);
                     let is_first = started.operation.attempts() == 1;
-                    in_flight.push(async move {
+                    in_flight.push(CLUSTER.scope(started.cluster, async move {
                         let to = (node, address.as_str());
                         (node, self.attempt(to, request, timeout, is_first).await)
-                    });
+                    }));
                     continue;
                 }
             };
@@ -331,6 +340,11 @@ impl<T: Transport> Shared<T> {
     }
 
     pub(crate) fn step(&self, started: &mut Started, now: Instant) -> Step {
+        if started.cluster != self.cluster_id() {
+            let error = left_behind(started.operation.is_uncertain());
+            started.operation.abandon(error);
+        }
+
         let hedges = &mut self.state.lock().hedges;
         started.operation.step(now.into(), hedges)
     }
@@ -457,6 +471,9 @@ impl<T: Transport> Shared<T> {
         failed: AttemptError,
     ) {
         let now = Instant::now().into();
+        if failed.is_foreign() {
+            self.note_foreign(node, true);
+        }
         self.note_failure(node, failed.cause, started.operation.last_timeout());
         if self.state.lock().breakers.is_avoided(node) {
             started.operation.repeat_anywhere();

@@ -108,9 +108,10 @@ impl<T: Transport> Client<T> {
     ) -> Result<Self> {
         config.validate()?;
         let seeds: Vec<String> = seeds.into_iter().map(Into::into).collect();
-        let topology = refresh::fetch_first(&transport, &seeds, &config).await?;
-        let shared = Arc::new(Shared::new(transport, config, seeds, topology));
-        let refresher = tokio::spawn(refresh::refresh_periodically(Arc::downgrade(&shared)));
+        let choice = refresh::fetch_first(&transport, &seeds, &config).await?;
+        let shared = Arc::new(Shared::new(transport, config, seeds, choice.topology));
+        let refreshing = refresh::refresh_periodically(Arc::downgrade(&shared), choice.is_doubtful);
+        let refresher = tokio::spawn(refreshing);
         shared.set_refresher(refresher.abort_handle());
         Ok(Self {
             shared,

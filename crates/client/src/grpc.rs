@@ -14,6 +14,7 @@ use tokio::sync::mpsc::Receiver;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+use crate::cluster::{self, CLUSTER, attach_cluster_id};
 use crate::fallback::{self, Fallback};
 use crate::lone::{LoneCalls, LoneStream};
 use crate::mutex::Mutex;
@@ -76,22 +77,24 @@ impl Grpc {
         }
     }
 
-    /// Returns a request with its timeout, its id and the identity of the caller.
+    /// Returns a request with its timeout, its id, its cluster and the identity of the caller.
     fn request<M>(&self, message: M, timeout: Duration) -> tonic::Request<M> {
         let mut request = tonic::Request::new(message);
         request.set_timeout(timeout);
         attach_request_id(request.metadata_mut());
+        attach_cluster_id(request.metadata_mut());
         self.security.identify(request.metadata_mut());
         request
     }
 
-    /// Returns the request that opens a stream, with the identity of the caller.
+    /// Returns the request that opens a stream, with its cluster and the identity of the caller.
     fn streaming<M>(
         &self,
         mut messages: Receiver<M>,
     ) -> tonic::Request<impl Stream<Item = M> + use<M>> {
         let messages = stream::poll_fn(move |context| messages.poll_recv(context));
         let mut request = tonic::Request::new(messages);
+        attach_cluster_id(request.metadata_mut());
         self.security.identify(request.metadata_mut());
         request
     }
@@ -145,7 +148,8 @@ impl Grpc {
         let slot = connection.lone.lock().slot(|| {
             let channel = connection.channel.clone();
             let security = self.security.clone();
-            LoneStream::open(channel, security, self.message_bytes_max)
+            let open = LoneStream::open(channel, security, self.message_bytes_max);
+            CLUSTER.scope(cluster::current(), open)
         })?;
         LoneStream::attempt(&slot, call, timeout).await
     }

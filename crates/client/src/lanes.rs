@@ -13,6 +13,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::cluster;
 use crate::mutex::Mutex;
 use crate::shared::Shared;
 use crate::transport::{AttemptError, Cause, Transport};
@@ -26,6 +27,7 @@ pub(crate) struct Lanes(Mutex<BTreeMap<NodeId, Lane>>);
 #[derive(Clone)]
 struct Lane {
     address: String,
+    cluster: u64,
     jobs: Sender<Queued>,
     traffic: Arc<Traffic>,
 }
@@ -102,6 +104,7 @@ impl Lanes {
         let mut lanes = self.0.lock();
         if let Some(lane) = lanes.get(&node)
             && lane.address == address
+            && lane.cluster == cluster::current()
             && !lane.jobs.is_closed()
         {
             return lane.clone();
@@ -111,6 +114,7 @@ impl Lanes {
         let incoming = shared.transport.open_stream(address, outgoing);
         let lane = Lane {
             address: address.to_owned(),
+            cluster: cluster::current(),
             jobs,
             traffic: Arc::default(),
         };

@@ -7,6 +7,7 @@ mod batch;
 mod budget;
 mod call;
 mod client;
+mod cluster;
 mod conditional;
 mod config;
 mod crdt;
@@ -52,6 +53,8 @@ mod wire;
 
 pub use batch::{Done, Operation};
 pub use client::Client;
+#[doc(hidden)]
+pub use cluster::attach_cluster_id;
 pub use config::ClientConfig;
 pub use crdt::{Counter, ElementPage, Map, Set};
 pub use error::{Details, Error, Outcome, Result};

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
+use crate::cluster::{self, attach_cluster_id};
 use crate::mutex::Mutex;
 use crate::progress::Progress;
 use crate::security::ClientSecurity;
@@ -38,6 +39,7 @@ pub(crate) struct LoneStream {
     responses: Streaming<pb::Replies>,
     progress: Progress,
     opened: Instant,
+    cluster: u64,
 }
 
 impl LoneCalls {
@@ -86,6 +88,7 @@ impl LoneStream {
         let (requests, mut outgoing) = mpsc::channel(1);
         let outgoing = stream::poll_fn(move |context| outgoing.poll_recv(context));
         let mut call = tonic::Request::new(outgoing);
+        attach_cluster_id(call.metadata_mut());
         security.identify(call.metadata_mut());
         let progress = Progress::new();
         let store = StoreClient::new(progress.watch(channel));
@@ -95,6 +98,7 @@ impl LoneStream {
             responses: store.pipeline(call).await.ok()?.into_inner(),
             progress,
             opened: Instant::now(),
+            cluster: cluster::current(),
         })
     }
 
@@ -109,6 +113,7 @@ impl LoneStream {
         // A write on a stream that broke while it was idle would have an unknown outcome. An old one
         // is left over from a runtime that stood still, and so has not noticed anything.
         if stream.opened.elapsed() >= LIFETIME
+            || stream.cluster != cluster::current()
             || stream.responses.message().now_or_never().is_some()
         {
             return None;

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::batch::{Done, Job, Operation};
+use crate::cluster::CLUSTER;
 use crate::lanes::{Lanes, Response};
 use crate::retry::Step;
 use crate::transport::Transport;
@@ -100,9 +101,11 @@ impl<T: Transport> Pipeline<T> {
         let call = shared
             .stamp(&mut job.started, &job.prepared, now, timeout)
             .into_call();
-        let sent = self
-            .lanes
-            .send(shared, (node, &address), call, timeout, usize::MAX)?;
+        let send = || {
+            self.lanes
+                .send(shared, (node, &address), call, timeout, usize::MAX)
+        };
+        let sent = CLUSTER.sync_scope(job.started.cluster, send)?;
         shared.sent(&mut job.started, node);
         Some((node, sent))
     }

@@ -11,8 +11,9 @@ use dynamokv_quorum::{ErrorKind, PeerHealth, Retry};
 use dynamokv_ring::{NodeId, Placement, Token};
 use tokio::time::Instant;
 
+use crate::cluster::CLUSTER;
 use crate::shared::Shared;
-use crate::transport::{Cause, Request, Transport};
+use crate::transport::{AttemptError, Cause, Request, Transport};
 
 /// Time within which a healthy node answers most requests.
 pub(crate) const SLOW: Duration = Duration::from_millis(200);
@@ -82,7 +83,8 @@ impl<T: Transport> Shared<T> {
             ..pb::GetRequest::default()
         });
         let timeout = self.config.attempt_timeout.max(SLOW);
-        let mut asked = pin!(self.ask(node, &member.address, request, timeout));
+        let asked = self.ask(node, &member.address, request, timeout);
+        let mut asked = pin!(CLUSTER.scope(topology.cluster_id(), asked));
         let answer = match tokio::time::timeout(timeout / 2, &mut asked).await {
             Ok(answer) => answer,
             Err(_) => {
@@ -92,6 +94,7 @@ impl<T: Transport> Shared<T> {
             }
         };
 
+        self.note_foreign(node, answer.as_ref().is_err_and(AttemptError::is_foreign));
         let found = match answer {
             Err(failed) if !matches!(failed.cause, Cause::Said(_)) => PeerHealth::Unreachable,
             Err(failed) if Probe::is_negative(&failed.failure) => PeerHealth::Impaired,

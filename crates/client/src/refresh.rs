@@ -1,5 +1,6 @@
 //! Topology: fetched from a seed first, then refreshed when a response reports a change.
 
+use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 
 use dynamokv_api::{Failure, Reason};
@@ -12,36 +13,36 @@ use crate::error::Details;
 use crate::retry::Pauses;
 use crate::shared::Shared;
 use crate::transport::{AttemptError, Cause, Reply, Request, Transport};
-use crate::{ClientConfig, Error, Result, Topology};
+use crate::{ClientConfig, Error, Result, Topology, cluster};
 
-/// Returns the topology of the cluster behind the seeds. If the seeds belong to different clusters,
-/// the one with the most nodes wins, because a founder that lost its disk is alone in a new one.
+/// The cluster that a client has chosen when it connected.
+pub(crate) struct Choice {
+    pub(crate) topology: Topology,
+    /// Whether at most half of the seeds named it, and it has fewer members than there are seeds. It
+    /// may then be a foreign node, and the client's own nodes were only silent.
+    pub(crate) is_doubtful: bool,
+}
+
+/// Chooses the cluster behind the seeds. If they belong to different clusters, that of most seeds
+/// wins, and then that with the most nodes: a founder that lost its disk is alone.
 /// Repeats until `config.timeout` has passed, since clients may start before the cluster does.
 pub(crate) async fn fetch_first<T: Transport>(
     transport: &T,
     seeds: &[String],
     config: &ClientConfig,
-) -> Result<Topology> {
+) -> Result<Choice> {
     let deadline = Instant::now() + config.timeout;
     let mut pauses = Pauses::new(config, transport.random_seed());
     loop {
         let asked = seeds
             .iter()
             .map(|seed| fetch(transport, seed, None, seeds, config));
-        let mut known = None::<Topology>;
+        let mut found = Vec::new();
         let mut reasons = Vec::new();
         let mut denied = 0;
         for (seed, received) in seeds.iter().zip(join_all(asked).await) {
             match received {
-                Ok(Some(received)) => {
-                    let is_larger = |known: &Topology| {
-                        received.cluster_id() != known.cluster_id()
-                            && received.nodes().len() > known.nodes().len()
-                    };
-                    if known.as_ref().is_none_or(is_larger) {
-                        known = Some(received);
-                    }
-                }
+                Ok(Some(received)) => found.push((seed, received)),
                 Ok(None) => reasons.push((seed.clone(), "the response has no topology".to_owned())),
                 Err(failed) => {
                     denied += usize::from(failed.cause == Cause::Said(ErrorKind::Denied));
@@ -49,8 +50,8 @@ pub(crate) async fn fetch_first<T: Transport>(
                 }
             }
         }
-        if let Some(topology) = known {
-            return Ok(topology);
+        if let Some(choice) = choose(found, seeds) {
+            return Ok(choice);
         }
         // No later attempt would have another identity.
         if denied == seeds.len()
@@ -71,8 +72,45 @@ pub(crate) async fn fetch_first<T: Transport>(
     }
 }
 
+/// Chooses the first topology of the cluster that most seeds name, and reports the other seeds.
+fn choose(mut found: Vec<(&String, Topology)>, seeds: &[String]) -> Option<Choice> {
+    let ids = Vec::from_iter(found.iter().map(|(_, topology)| topology.cluster_id()));
+    let votes = |at: usize| ids.iter().filter(|id| **id == ids[at]).count();
+    let rank = |at: &usize| {
+        let first = ids.iter().position(|id| *id == ids[*at]).unwrap_or(*at);
+        Reverse((votes(*at), found[first].1.nodes().len()))
+    };
+    let chosen = (0..found.len()).min_by_key(rank)?;
+
+    for (seed, topology) in &found {
+        if topology.cluster_id() != ids[chosen] {
+            cluster::report_foreign(seed);
+        }
+    }
+
+    let (seed, topology) = found.swap_remove(chosen);
+    let is_doubtful = 2 * votes(chosen) <= seeds.len() && topology.nodes().len() < seeds.len();
+    if is_doubtful {
+        cluster::report_doubt(seed, seeds.len());
+    }
+    Some(Choice {
+        topology,
+        is_doubtful,
+    })
+}
+
+/// Another cluster that all seeds have named at each refresh since a time.
+struct Successor {
+    id: u64,
+    since: Instant,
+}
+
 /// Refreshes the topology until the client is dropped.
-pub(crate) async fn refresh_periodically<T: Transport>(client: Weak<Shared<T>>) {
+pub(crate) async fn refresh_periodically<T: Transport>(
+    client: Weak<Shared<T>>,
+    mut is_doubtful: bool,
+) {
+    let mut successor = None;
     loop {
         let Some((stale, interval)) = client
             .upgrade()
@@ -80,38 +118,143 @@ pub(crate) async fn refresh_periodically<T: Transport>(client: Weak<Shared<T>>) 
         else {
             return;
         };
+        let interval = if is_doubtful {
+            interval.min(RECONSIDER_EVERY)
+        } else {
+            interval
+        };
+
         // Refresh after a timeout too.
         let _ = tokio::time::timeout(interval, stale.notified()).await;
         let Some(client) = client.upgrade() else {
             return;
         };
-        client.refresh().await;
+        is_doubtful = is_doubtful && client.reconsider().await;
+        successor = match client.refresh().await {
+            Refreshed::OnlyForeign => client.follow_seeds(successor).await,
+            Refreshed::Answered | Refreshed::Silence => None,
+        };
         drop(client);
         // While nodes have different topologies, each response reports a change.
         tokio::time::sleep(REFRESH_PAUSE).await;
     }
 }
 
+/// What a refresh has found.
+enum Refreshed {
+    Answered,
+    /// Only nodes of other clusters have answered.
+    OnlyForeign,
+    Silence,
+}
+
 impl<T: Transport> Shared<T> {
-    async fn refresh(&self) {
+    async fn refresh(&self) -> Refreshed {
         let known = self.topology();
+        let mut found = Refreshed::Silence;
         for address in self.topology_sources(&known) {
-            match fetch(
-                &self.transport,
-                &address,
-                Some(known.version()),
-                &self.seeds,
-                &self.config,
-            )
-            .await
-            {
-                Ok(Some(received)) if received.replaces(&known) => return self.install(received),
-                Ok(_) => return,
+            match self.fetch(&address, &known).await {
+                Ok(Some(received)) if received.cluster_id() != known.cluster_id() => {
+                    found = Refreshed::OnlyForeign;
+                }
+                Ok(received) => {
+                    if let Some(received) = received.filter(|it| it.replaces(&known)) {
+                        self.install(received);
+                    }
+                    return Refreshed::Answered;
+                }
                 Err(failed) => {
                     tracing::debug!(%address, reason = failed.failure.message, "refreshing the topology failed");
                 }
             }
         }
+        found
+    }
+
+    /// Changes from a [doubtful](Choice::is_doubtful) choice to the cluster that most seeds name.
+    /// Returns whether the doubt remains.
+    async fn reconsider(&self) -> bool {
+        let known = self.topology();
+        if known.nodes().len() >= self.seeds.len() {
+            return false;
+        }
+
+        let ask = |seed| fetch(&self.transport, seed, None, &self.seeds, &self.config);
+        let answers = join_all(self.seeds.iter().map(|seed| ask(seed))).await;
+        let found = Vec::from_iter(answers.into_iter().flatten().flatten());
+        let ids = Vec::from_iter(found.iter().map(Topology::cluster_id));
+        let has_majority = |topology: &Topology| {
+            let votes = ids.iter().filter(|id| **id == topology.cluster_id());
+            2 * votes.count() > self.seeds.len()
+        };
+
+        let Some(named) = found.into_iter().find(has_majority) else {
+            return true;
+        };
+        if named.cluster_id() != known.cluster_id() {
+            self.change_cluster(&known, named);
+        }
+        false
+    }
+
+    fn change_cluster(&self, known: &Topology, named: Topology) {
+        let id = named.cluster_id();
+        self.install(named);
+        self.note_cluster_change(known.cluster_id(), id);
+    }
+
+    /// Changes to the cluster that all seeds name, once that has lasted. Returns it until then.
+    async fn follow_seeds(&self, before: Option<Successor>) -> Option<Successor> {
+        let known = self.topology();
+        let named = self.named_by_all_seeds(&known).await?;
+        let id = named.cluster_id();
+        let successor = before
+            .filter(|before| before.id == id)
+            .unwrap_or(Successor {
+                id,
+                since: Instant::now(),
+            });
+
+        if successor.since.elapsed() < SUCCESSOR_WAIT {
+            // A new connection may lead to another server behind the same address.
+            self.transport.keep_only(&[]);
+            self.stale.notify_one();
+            return Some(successor);
+        }
+
+        self.change_cluster(&known, named);
+        None
+    }
+
+    /// Returns the topology of another cluster, if all seeds name it and no member answers for the
+    /// known one.
+    async fn named_by_all_seeds(&self, known: &Topology) -> Option<Topology> {
+        let members = known.nodes().iter().map(|node| &node.address);
+        let members =
+            members.filter(|address| !address.is_empty() && !self.seeds.contains(address));
+        let addresses = self.seeds.iter().chain(members);
+        let mut answers = join_all(addresses.map(|address| self.fetch(address, known))).await;
+
+        let cluster_of = |answer: &Result<Option<Topology>, AttemptError>| {
+            let received = answer.as_ref().ok()?.as_ref();
+            Some(received.unwrap_or(known).cluster_id())
+        };
+        let ids = Vec::from_iter(answers.iter().map(cluster_of));
+        let first = (*ids.first()?)?;
+        let is_agreed = ids[..self.seeds.len()].iter().all(|id| *id == Some(first));
+        if !is_agreed || ids.contains(&Some(known.cluster_id())) {
+            return None;
+        }
+        answers.swap_remove(0).ok()?
+    }
+
+    async fn fetch(
+        &self,
+        address: &str,
+        known: &Topology,
+    ) -> Result<Option<Topology>, AttemptError> {
+        let version = Some(known.version());
+        fetch(&self.transport, address, version, &self.seeds, &self.config).await
     }
 
     /// Addresses to ask for the topology: the node that reported a change, then some others, then
@@ -175,5 +318,9 @@ async fn fetch<T: Transport>(
     }
 }
 
+/// Time for which only another cluster must answer. A seed may be a load balancer, with one foreign
+/// server among many.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(2);
+const RECONSIDER_EVERY: Duration = Duration::from_secs(1);
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
 const SOURCES_MAX: usize = 3;

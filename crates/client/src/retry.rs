@@ -206,6 +206,12 @@ impl RetryState {
         self.finished = true;
     }
 
+    /// Ends the request with this error. Attempts in flight may still be applied.
+    pub(crate) fn abandon(&mut self, error: AttemptError) {
+        self.last = Some(error);
+        self.finished = true;
+    }
+
     /// Gives each attempt three quarters of the time left, for a request that works for as long as
     /// it may.
     pub(crate) fn prolong_attempts(&mut self) {

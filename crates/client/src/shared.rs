@@ -1,5 +1,6 @@
 //! State that all handles of a client share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynamokv_api::Slots;
@@ -11,6 +12,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::budget::Budget;
+use crate::cluster::ClusterChange;
 use crate::deadline::ClusterClock;
 use crate::latency::Percentile;
 use crate::mutex::Mutex;
@@ -49,6 +51,10 @@ pub(crate) struct State {
     pub(crate) reporter: Option<NodeId>,
     /// The zone whose nodes are asked first.
     pub(crate) zone: Option<Zone>,
+    /// The members whose address a node of another cluster has.
+    pub(crate) foreign: BTreeSet<NodeId>,
+    pub(crate) cluster_change: Option<ClusterChange>,
+    pub(crate) cluster_changes: u64,
 }
 
 impl<T: Transport> Shared<T> {
@@ -70,6 +76,9 @@ impl<T: Transport> Shared<T> {
             degraded_at: None,
             reporter: None,
             zone: None,
+            foreign: BTreeSet::new(),
+            cluster_change: None,
+            cluster_changes: 0,
         };
         Self {
             transport,

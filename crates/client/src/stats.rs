@@ -23,6 +23,10 @@ pub struct Stats {
     pub nodes: usize,
     /// Nodes that failed and have not answered since; they are used only if no other is left.
     pub nodes_avoided: usize,
+    /// Members whose address a node of another cluster has.
+    pub nodes_foreign: usize,
+    /// How often the client has followed its seeds to another cluster, as after a restore.
+    pub cluster_changes: u64,
 }
 
 /// Counters of attempts.
@@ -56,6 +60,11 @@ impl<T: Transport> Client<T> {
             retries: attempts.retries.load(Relaxed),
             hedges: attempts.hedges.load(Relaxed),
             nodes: topology.nodes().len(),
+            nodes_foreign: nodes
+                .clone()
+                .filter(|node| state.foreign.contains(&node.id))
+                .count(),
+            cluster_changes: state.cluster_changes,
             nodes_avoided: nodes
                 .filter(|node| state.breakers.is_avoided(node.id))
                 .count(),

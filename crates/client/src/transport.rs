@@ -228,11 +228,16 @@ impl From<Request> for pb::Operation {
 }
 
 impl AttemptError {
-    /// An error that the node reported.
+    /// An error that the node reported. A request that a node of another cluster has refused counts
+    /// as [not sent](Cause::NotSent).
     pub fn said(failure: impl Into<Failure>, topology: Option<u64>) -> Self {
         let failure = failure.into();
+        let cause = match (failure.kind, failure.reason) {
+            (ErrorKind::NotApplied, Reason::WrongCluster) => Cause::NotSent,
+            (kind, _) => Cause::Said(kind),
+        };
         Self {
-            cause: Cause::Said(failure.kind),
+            cause,
             failure,
             topology,
             needs_fallback: false,
@@ -259,6 +264,11 @@ impl AttemptError {
         let message = format!("its release has no {feature}; upgrade all nodes and gateways");
         let failure = Failure::new(ErrorKind::Precondition, Reason::FeatureOff, message);
         Self::said(failure, None)
+    }
+
+    /// Returns whether a node of another cluster has refused the request.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.failure.reason == Reason::WrongCluster
     }
 
     pub(crate) fn at(mut self, node: &str) -> Self {

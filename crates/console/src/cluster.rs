@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dynamokv_rpc::operator::{Link, Links, fail_over};
 use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::kv_client::KvClient;
 use dynamokv_rpc::pb::monitor_client::MonitorClient;
 use dynamokv_rpc::pb::{self, Member, NodeStatus};
 use dynamokv_security::{ClientSecurity, Identity};
@@ -43,6 +44,8 @@ pub struct Cluster {
     links: Links,
     /// Where any node is looked for, the last one that has answered first.
     addresses: Mutex<Vec<String>>,
+    /// The id of the cluster, which keeps the calls from the nodes of other ones.
+    id: Mutex<Option<u64>>,
 }
 
 /// A node that has not answered.
@@ -69,6 +72,7 @@ impl Cluster {
             security,
             timeout: TIMEOUT,
             links: Links::default(),
+            id: Mutex::default(),
         }
     }
 
@@ -89,8 +93,16 @@ impl Cluster {
 
     /// Returns the nodes that have not left, in the order of their names.
     pub(crate) async fn members(&self) -> Result<Vec<Member>, Error> {
+        if self.id.lock().is_none() {
+            let answer = self.ask_any(pb::TopologyRequest::default(), method!(KvClient::topology));
+            let topology = answer.await.ok().and_then(|answer| answer.topology);
+            *self.id.lock() = topology.map(|topology| topology.cluster_id);
+        }
+
+        // If no node answers for this cluster, the seeds may lead to a restored one.
         let answer = self.ask_any(pb::MembersRequest {}, method!(AdminClient::members));
-        let mut members = answer.await?.members;
+        let answer = answer.await.inspect_err(|_| *self.id.lock() = None);
+        let mut members = answer?.members;
         members.retain(|member| member.status() != NodeStatus::Left);
         members.sort_by(|one, other| {
             (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name))
@@ -200,6 +212,7 @@ impl Cluster {
         };
 
         // The timeout stays on this side, to tell a silent connection from a status of the node.
+        let link = link.in_cluster(*self.id.lock());
         let answer = link.call(message, None, call);
         let Ok(answer) = tokio::time::timeout(self.timeout, answer).await else {
             self.links.fail(address);

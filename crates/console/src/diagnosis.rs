@@ -75,7 +75,8 @@ impl Diagnosis {
             let members = reports.iter().map(|report| report.member);
             Vec::from_iter(members.filter(|member| states[&member.node] == wanted))
         };
-        let names = |wanted| Vec::from_iter(in_state(wanted).iter().map(|it| it.name.as_str()));
+        let names =
+            |wanted| Vec::from_iter(in_state(wanted).into_iter().map(|it| label(reports, it)));
         let down = in_state("down").into_iter();
         let down = BTreeSet::from_iter(down.filter_map(|member| member.node.parse().ok()));
 
@@ -83,6 +84,7 @@ impl Diagnosis {
             members: reports.len(),
             replicas: shares.replicas as usize,
             down: names("down"),
+            silent_zones: silent_zones(reports, &states),
             owners_left: ring
                 .filter(|_| !down.is_empty())
                 .map(|ring| ring::owners_left(ring, &down)),
@@ -108,6 +110,32 @@ impl Diagnosis {
     pub fn has_outage(&self) -> bool {
         has_outage(&self.states)
     }
+}
+
+/// Returns the name of a member, or its id if another node has the same name.
+fn label<'a>(reports: &[Report<'_>], member: &'a Member) -> &'a str {
+    let bearers = reports.iter().filter(|it| it.member.name == member.name);
+    match bearers.count() {
+        1 => &member.name,
+        _ => &member.node,
+    }
+}
+
+/// Returns the zones of several members that are all down, while others are not.
+fn silent_zones<'a>(reports: &[Report<'a>], states: &States) -> Vec<&'a str> {
+    let mut zones = BTreeMap::<&str, Vec<&str>>::new();
+    for member in reports.iter().map(|it| it.member).filter(|it| it.in_ring) {
+        zones
+            .entry(&member.zone)
+            .or_default()
+            .push(states[&member.node]);
+    }
+
+    let has_others = zones.len() > 1;
+    zones.retain(|_, states| {
+        has_others && states.len() > 1 && states.iter().all(|it| *it == "down")
+    });
+    zones.into_keys().collect()
 }
 
 fn has_outage(states: &States) -> bool {
@@ -189,7 +217,7 @@ fn unreached<'a>(reports: &'a [Report<'a>], states: &States) -> Vec<Problem> {
         for (member, answer) in running(reports) {
             let mut reported = answer.problems.iter();
             if let Some(down) = reported.find(|it| it.kind == "down" && it.subject == missed.node) {
-                nodes.push(member.name.clone());
+                nodes.push(label(reports, member).to_owned());
                 lasts_ms = down.lasts_ms.max(lasts_ms);
             }
         }
@@ -197,7 +225,10 @@ fn unreached<'a>(reports: &'a [Report<'a>], states: &States) -> Vec<Problem> {
         if !nodes.is_empty() {
             all.push(Problem {
                 kind: "down".to_owned(),
-                what: format!("{} cannot be reached, although it is running", missed.name),
+                what: format!(
+                    "{} cannot be reached, although it is running",
+                    label(reports, missed)
+                ),
                 help: CHECK_NETWORK.to_owned(),
                 lasts_ms,
                 not_ready: false,
@@ -249,7 +280,7 @@ fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
             let (worst, known) = all.entry(&problem.what).or_insert_with(|| (rank, new()));
             *worst = rank.max(*worst);
             known.lasts_ms = problem.lasts_ms.max(known.lasts_ms);
-            known.nodes.push(member.name.clone());
+            known.nodes.push(label(reports, member).to_owned());
 
             // The outage explains nothing between two nodes on the same side of it.
             let is_of_outage = has_outage
@@ -304,6 +335,58 @@ mod tests {
             });
         }
         Diagnosis::new(&reports, &pb::RingResponse::default(), None)
+    }
+
+    fn diagnose_members(members: &[(&str, &str, bool)]) -> Health {
+        let member = |(id, (name, zone, live)): (usize, &(&str, &str, bool))| Member {
+            node: format!("{id:016x}"),
+            name: (*name).to_owned(),
+            zone: (*zone).to_owned(),
+            live: *live,
+            in_ring: true,
+            ..Member::default()
+        };
+        let members = Vec::from_iter(members.iter().enumerate().map(member));
+        let reports = members.iter().map(|member| Report {
+            member,
+            answer: None,
+            is_silent: false,
+        });
+        Diagnosis::new(&Vec::from_iter(reports), &pb::RingResponse::default(), None).health
+    }
+
+    #[test]
+    fn a_silent_zone_is_named_and_its_link_comes_before_a_removal() {
+        let mut members = [
+            ("e1", "east", true),
+            ("w1", "west", false),
+            ("w2", "west", false),
+        ];
+        let health = diagnose_members(&members);
+        assert_eq!(
+            health.sentence,
+            "All of zone west is silent: w1 and w2 are down."
+        );
+        assert!(
+            health
+                .help
+                .unwrap()
+                .starts_with("check the link to west first")
+        );
+
+        members[2].2 = true;
+        assert_eq!(diagnose_members(&members).sentence, "w1 is down.");
+    }
+
+    #[test]
+    fn a_shared_name_gives_way_to_the_id() {
+        let health = diagnose_members(&[("n1", "", true), ("n1", "", false)]);
+        assert!(
+            health
+                .help
+                .unwrap()
+                .contains("`dynamokv remove 0000000000000001`")
+        );
     }
 
     #[test]

@@ -39,6 +39,8 @@ pub(crate) struct Findings<'a> {
     pub(crate) members: usize,
     pub(crate) replicas: usize,
     pub(crate) down: Vec<&'a str>,
+    /// The zones of several nodes that are all among these.
+    pub(crate) silent_zones: Vec<&'a str>,
     /// The least number of owners that a key has without these.
     pub(crate) owners_left: Option<usize>,
     /// Nodes that run, but that most others do not reach.
@@ -58,6 +60,19 @@ impl Findings<'_> {
             let down = down.unwrap_or_default();
             let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
             ("bad", sentence, Some(CHECK_NETWORK.to_owned()))
+        } else if !self.silent_zones.is_empty() {
+            let zones = list(&self.silent_zones);
+            let (level, effect) = self.effect();
+            let sentence = format!(
+                "All of zone {zones} is silent: {} down{effect}.",
+                are(&self.down)
+            );
+            let help = format!(
+                "check the link to {zones} first: its nodes may be running, and hold writes that no \
+                 other node has. Start them if they have stopped; run `dynamokv remove NODE` only \
+                 for those that are permanently lost"
+            );
+            (level, sentence, Some(help))
         } else if !self.down.is_empty() {
             let help = match self.down.as_slice() {
                 [only] => format!(

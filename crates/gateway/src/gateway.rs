@@ -3,6 +3,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_api::Store;
 use dynamokv_http::Server as HttpServer;
 use dynamokv_redis::{FrontEnd, Server as RedisServer};
 use dynamokv_rpc::{KvFrontEnd, PauseDetector, RunningServer, ServerBuilder, machine_clock};
@@ -150,7 +151,9 @@ impl Gateway {
         let routes = dynamokv_http::probes(scrape.clone()).fallback_service(routes);
         let hosts = config.hosts()?;
         let serve_http = |port, routes, max, pauses| {
-            HttpServer::start_on(port, routes, max, pauses, Arc::clone(&guard), hosts.clone())
+            let guard = Arc::clone(&guard);
+            let store: Arc<dyn Store> = Arc::new(upstream.clone());
+            HttpServer::start_on(port, routes, max, pauses, guard, hosts.clone(), Some(store))
         };
         let port = open(ports, &config.http_listen).await?;
         let http = serve_http(

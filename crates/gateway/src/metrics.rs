@@ -24,23 +24,32 @@ pub(crate) struct Scrape {
     pub(crate) redis_connections: Option<Limit>,
 }
 
+impl Scrape {
+    fn certificate_problem(&self) -> Option<String> {
+        let what = self.guard.credentials.as_ref()?.problem()?;
+        Some(format!(
+            "the certificate of this gateway needs attention: {what}"
+        ))
+    }
+}
+
 impl AdminTarget for Scrape {
     async fn ready(&self) -> Result<(), String> {
         if self.guard.has_expired() || self.guard.lacks_server_auth() {
-            return Err(self.warnings().concat());
+            return Err(self.certificate_problem().unwrap_or_default());
         }
         let answered = self.upstream.check_ready().await;
         answered.map_err(|failure| failure.message)
     }
 
     fn warnings(&self) -> Vec<String> {
-        let problem = self
-            .guard
-            .credentials
-            .iter()
-            .filter_map(|own| own.problem());
-        let sentence = |what| format!("the certificate of this gateway needs attention: {what}");
-        problem.map(sentence).collect()
+        let foreign = (self.upstream.stats().nodes_foreign > 0).then(|| {
+            "a node of another cluster has the address of a member; the log names it".to_owned()
+        });
+        self.certificate_problem()
+            .into_iter()
+            .chain(foreign)
+            .collect()
     }
 
     fn confirming(&self) -> Option<&dyn Store> {
@@ -63,10 +72,14 @@ impl AdminTarget for Scrape {
             hedges,
             nodes,
             nodes_avoided,
+            nodes_foreign,
+            cluster_changes,
             ..
         } = self.upstream.stats();
         page.gauge(&NODES, nodes)?;
         page.gauge(&NODES_AVOIDED, nodes_avoided)?;
+        page.gauge(&NODES_FOREIGN, nodes_foreign)?;
+        page.counter(&CLUSTER_CHANGES, cluster_changes)?;
         self.upstream
             .requests()
             .write(page, &REQUESTS, &REQUEST_SECONDS)?;
@@ -104,6 +117,8 @@ metrics! {
         in this gateway's certificate chain; absent without TLS"
     NODES: Gauge "nodes" "Known members of the cluster; 0 until the gateway has connected"
     NODES_AVOIDED: Gauge "nodes_avoided" "Known members that failed recently; they are used only if no other is left"
+    NODES_FOREIGN: Gauge "nodes_foreign" "Known members whose address a node of another cluster has"
+    CLUSTER_CHANGES: Counter "cluster_changes" "Times that the gateway has followed its seeds to another cluster"
     REQUESTS: Counter "requests" "Requests forwarded by the gateway, by operation and outcome"
     REQUEST_SECONDS: Histogram "request_duration_seconds" "Latency of requests in seconds, including all attempts, by operation"
     REDIS_CONNECTIONS: Gauge "redis_connections" "Open connections of Redis clients"

@@ -4,8 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_api::announcement::Announcement;
 use dynamokv_api::{
-    Caller, ErrorKind, Failure, Outcomes, Probe, Reason, Request, Response, Store, Trusted,
+    Caller, ErrorKind, Failure, Outcomes, Probe, Reason, Request, Response, Store, Trusted, Values,
     concurrently,
 };
 use dynamokv_client::{Client, ClientSecurity, Stats};
@@ -29,53 +30,31 @@ struct Connected {
     client: Client,
     /// Names the gateway alone, because its clients may not reach the nodes.
     topology: Arc<Topology>,
+    /// The cluster that `topology` names.
+    cluster_id: Option<u64>,
+    withholds_degraded: bool,
 }
 
 impl Upstream {
-    /// Returns an unconnected upstream, and the future that connects it. The caller must run the
-    /// future.
+    /// Returns an unconnected upstream, and the future that connects it and follows the cluster. The
+    /// caller must run the future.
     pub(crate) fn new(
         config: &GatewayConfig,
         security: ClientSecurity,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
-        let seeds = config.seeds.clone();
-        let zone = config.zone.clone();
-        let config = config.client();
         let (sender, client) = watch::channel(None);
-        let connecting = async move {
-            loop {
-                let security = security.clone();
-                let config = config.clone();
-                match Client::connect_secured(security, config, seeds.iter().cloned()).await {
-                    Ok(mut client) => {
-                        tracing::info!("connected to the cluster");
-                        if let Some(zone) = &zone {
-                            client = client.with_zone(zone);
-                        }
-                        let topology = Arc::new(Topology::of_proxy(client.topology().cluster_id()));
-                        sender.send_replace(Some(Arc::new(Connected { client, topology })));
-                        break;
-                    }
-                    // Nodes and gateways may be started in any order.
-                    Err(error) => {
-                        tracing::warn!(%error, "connecting to the cluster failed; will retry")
-                    }
-                }
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
-            // The task ends when the gateway is dropped.
-            std::future::pending().await
+        let upstream = Self {
+            client,
+            requests: Arc::default(),
+            waiters: Waiters::default(),
         };
-        let requests = Arc::default();
-        let waiters = Waiters::default();
-        (
-            Self {
-                client,
-                requests,
-                waiters,
-            },
-            connecting,
-        )
+
+        let config = config.clone();
+        let running = async move {
+            let client = connect(&config, security).await;
+            follow(client, announcement(&config), sender).await;
+        };
+        (upstream, running)
     }
 
     /// Returns whether the client is connected.
@@ -115,13 +94,94 @@ impl Upstream {
     }
 
     pub(crate) fn topology(&self) -> Result<Arc<Topology>, Failure> {
-        Ok(Arc::clone(&self.client()?.topology))
+        let connected = self.client()?;
+        Ok(match connected.client.cluster_id() {
+            id if id == connected.cluster_id => Arc::clone(&connected.topology),
+            changed => topology_of(changed),
+        })
     }
 
     fn client(&self) -> Result<Arc<Connected>, Failure> {
         let message = "the gateway has not connected to the cluster yet; retry later";
         let early = || Failure::new(ErrorKind::NotApplied, Reason::Unavailable, message);
         self.client.borrow().clone().ok_or_else(early)
+    }
+}
+
+/// Tries until a seed answers, since nodes and gateways may be started in any order.
+async fn connect(config: &GatewayConfig, security: ClientSecurity) -> Client {
+    loop {
+        let seeds = config.seeds.iter().cloned();
+        match Client::connect_secured(security.clone(), config.client(), seeds).await {
+            Ok(client) => {
+                tracing::info!("connected to the cluster");
+                return match &config.zone {
+                    Some(zone) => client.with_zone(zone),
+                    None => client,
+                };
+            }
+            Err(error) => tracing::warn!(%error, "connecting to the cluster failed; will retry"),
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+fn topology_of(cluster_id: Option<u64>) -> Arc<Topology> {
+    Arc::new(Topology::of_proxy(cluster_id.unwrap_or(0)))
+}
+
+fn announcement(config: &GatewayConfig) -> Announcement {
+    let mut announcement = Announcement::default();
+    if let Some((_, port)) = config
+        .redis_listen
+        .as_ref()
+        .and_then(|it| it.rsplit_once(':'))
+    {
+        let host = gethostname::gethostname();
+        announcement.redis_address = format!("{}:{port}", host.to_string_lossy());
+        announcement
+            .redis_databases
+            .clone_from(&config.redis_databases);
+    }
+    announcement
+}
+
+/// Publishes the client, and exchanges settings with the nodes for as long as the gateway runs.
+async fn follow(
+    client: Client,
+    announcement: Announcement,
+    sender: watch::Sender<Option<Arc<Connected>>>,
+) {
+    let publish = |withholds_degraded| {
+        let cluster_id = client.cluster_id();
+        sender.send_replace(Some(Arc::new(Connected {
+            client: client.clone(),
+            topology: topology_of(cluster_id),
+            cluster_id,
+            withholds_degraded,
+        })));
+    };
+
+    let mut withholds_degraded = true;
+    let mut due = Instant::now();
+    publish(withholds_degraded);
+    loop {
+        if due <= Instant::now() {
+            match client
+                .send::<Values>(&Trusted, announcement.request())
+                .await
+            {
+                Ok(response) => withholds_degraded = Announcement::withholds_degraded(&response),
+                // A node of an earlier release counts or logs each announcement as an error.
+                Err(failure) if matches!(failure.kind, ErrorKind::Invalid | ErrorKind::Denied) => {
+                    due = Instant::now() + ANNOUNCE_AFTER_REFUSAL;
+                }
+                Err(_) => {}
+            }
+        }
+
+        publish(withholds_degraded);
+        tokio::time::sleep(ANNOUNCE_EVERY).await;
     }
 }
 
@@ -153,6 +213,15 @@ impl Store for Upstream {
         true
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        self.client.borrow().as_ref()?.client.cluster_id()
+    }
+
+    fn withholds_degraded(&self) -> bool {
+        let connected = self.client.borrow();
+        connected.as_ref().is_none_or(|it| it.withholds_degraded)
+    }
+
     fn confirm<'a>(
         &'a self,
         caller: &'a dyn Caller,
@@ -172,6 +241,8 @@ impl Store for Upstream {
     }
 }
 
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(3);
+const ANNOUNCE_AFTER_REFUSAL: Duration = Duration::from_secs(60);
 /// Time between attempts to connect.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter than the usual timeout of an orchestrator's readiness probe.

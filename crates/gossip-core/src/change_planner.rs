@@ -411,6 +411,8 @@ pub enum WaitReason {
     Probation,
     /// The replacement of this member has failed or was cancelled.
     Replacement(NodeId),
+    /// The node has the address of this member, and would be its twin.
+    Twin(NodeId),
 }
 
 impl fmt::Display for WaitReason {
@@ -424,6 +426,7 @@ impl fmt::Display for WaitReason {
                 f.write_str("its last join has failed, so it must first stay up for a while")
             }
             WaitReason::Replacement(dead) => write!(f, "{dead} waits for another replacement"),
+            WaitReason::Twin(member) => write!(f, "it has the address of the member {member}"),
             WaitReason::StillLive(dead) => write!(f, "{dead} is live: stop it first"),
             WaitReason::Unknown(dead) => {
                 write!(
@@ -441,7 +444,8 @@ impl fmt::Display for WaitReason {
                 remaining, members, ..
             } => write!(
                 f,
-                "only {remaining} of {members} members would remain, but more than half are needed"
+                "only {remaining} of {members} members would remain, but more than half are \
+                 needed, or the half with the lowest id"
             ),
             WaitReason::Owners { removed } => write!(
                 f,

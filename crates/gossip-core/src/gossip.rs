@@ -18,6 +18,7 @@ mod reconcile;
 mod removal;
 mod rounds;
 mod stopping;
+mod twins;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
@@ -46,6 +47,7 @@ use probing::Probing;
 use stopping::SentState;
 
 pub use self::abort::HeldRequests;
+pub use self::twins::Twin;
 pub use clock::ClockCheck;
 pub use cluster_time::ClusterTime;
 pub use contacts::Contact;

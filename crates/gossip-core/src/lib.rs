@@ -34,9 +34,9 @@ pub use deprecated::*;
 pub use error::{Error, Refusal};
 pub use event::Event;
 pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
-#[doc(hidden)]
-pub use gossip::HeldRequests;
 pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KnownNode, Outgoing};
+#[doc(hidden)]
+pub use gossip::{HeldRequests, Twin};
 pub use ids::{format_ids, parse_ids};
 pub use message::{
     Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, FactsPart, FactsState, Header, Heartbeat,

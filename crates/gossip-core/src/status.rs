@@ -10,7 +10,7 @@ use crate::Error;
 ///
 /// | from \ to     | Joining | Up  | Leaving | Removing | Replacing | Left |
 /// |---------------|---------|-----|---------|----------|-----------|------|
-/// | **Joining**   | .       | yes | .       | yes      | .         | yes  |
+/// | **Joining**   | .       | yes | .       | yes      | yes       | yes  |
 /// | **Up**        | .       | .   | yes     | yes      | .         | .    |
 /// | **Leaving**   | .       | yes | .       | yes      | .         | yes  |
 /// | **Removing**  | .       | .   | .       | .        | .         | yes  |
@@ -52,7 +52,8 @@ impl Status {
         use Status::{Joining, Leaving, Left, Removing, Replacing, Up};
         match self {
             _ if self == next => true,
-            Joining | Replacing => matches!(next, Up | Removing | Left),
+            Joining => matches!(next, Up | Removing | Replacing | Left),
+            Replacing => matches!(next, Up | Removing | Left),
             Up => matches!(next, Leaving | Removing),
             Leaving => matches!(next, Up | Removing | Left),
             Removing => next == Left,

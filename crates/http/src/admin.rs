@@ -18,6 +18,13 @@ pub trait AdminTarget: Clone + Send + Sync + 'static {
     /// Returns the reason if it does not serve requests.
     fn ready(&self) -> impl Future<Output = Result<(), String>> + Send;
 
+    /// Returns the reason why a rollout must not go on to the next node yet. By default that is
+    /// the reason of [`ready`](Self::ready).
+    #[doc(hidden)]
+    fn next_may_go(&self) -> impl Future<Output = Result<(), String>> + Send {
+        self.ready()
+    }
+
     /// Problems that do not prevent serving, one line each.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
@@ -36,7 +43,7 @@ pub trait AdminTarget: Clone + Send + Sync + 'static {
     fn metrics(&self, page: &mut Page<'_>) -> fmt::Result;
 }
 
-/// Returns the routes `/livez`, which succeeds while the process runs, and `/readyz`.
+/// Returns the routes `/livez`, which succeeds while the process runs, `/readyz` and `/rolloutz`.
 pub fn probes(target: impl AdminTarget) -> Router {
     probe_routes().with_state(target)
 }
@@ -52,6 +59,14 @@ fn probe_routes<W: AdminTarget>() -> Router<W> {
     Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(readyz::<W>))
+        .route("/rolloutz", get(rolloutz::<W>))
+}
+
+async fn rolloutz<W: AdminTarget>(State(target): State<W>) -> (StatusCode, String) {
+    match target.next_may_go().await {
+        Ok(()) => (StatusCode::OK, "the next node may go\n".to_owned()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("wait: {reason}\n")),
+    }
 }
 
 async fn readyz<W: AdminTarget>(State(target): State<W>) -> (StatusCode, String) {

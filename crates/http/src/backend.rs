@@ -49,13 +49,17 @@ impl Backend {
     where
         R: TryFrom<Response, Error = Failure>,
     {
-        if let Some(read) = self.withheld.read_before(&request) {
+        let withheld = match self.shared.store.withholds_degraded() {
+            true => self.withheld,
+            false => Withheld::Nothing,
+        };
+        if let Some(read) = withheld.read_before(&request) {
             Box::pin(self.check_by(read, &mut request)).await?;
         }
 
         let method = request.method();
         let response: Response = self.store.send(&self.caller, request).await?;
-        self.withheld.check(method, &response)?;
+        withheld.check(method, &response)?;
         response.try_into()
     }
 

@@ -15,7 +15,8 @@ use axum::http::header::CACHE_CONTROL;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, Reason, RequestId};
+use dynamokv_api::cluster_id::{self, CLUSTER_HEADER};
+use dynamokv_api::{ErrorKind, Failure, Reason, RequestId, Store};
 use dynamokv_proto::request_id;
 use dynamokv_security::{Need, TlsMode, audit};
 use dynamokv_serve::{Account, Codec, Connection, Limit, Session};
@@ -41,6 +42,8 @@ pub(crate) struct Http {
     pub(crate) routes: Router,
     pub(crate) front: Front,
     pub(crate) waiters: Waiters,
+    /// The store whose cluster the responses name.
+    pub(crate) store: Option<Arc<dyn Store>>,
 }
 
 /// What keeps the pages of other hosts from a port.
@@ -75,7 +78,7 @@ impl Codec for Http {
 }
 
 /// Probes and the description of the interface are open to everyone.
-const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
+const OPEN: [&str; 4] = ["/livez", "/readyz", "/rolloutz", "/openapi.json"];
 
 impl Http {
     /// Serves until the connection ends, or can be [parked](parking) for the returned watch. `due`
@@ -157,15 +160,29 @@ impl Http {
         }
 
         let rest = request.body().clone();
-        let answer = match &self.front {
-            Front::Hosts(hosts) => self.authorized(session, Some(hosts), routes, request),
-            Front::Site(site) => self.of_site(session, site.as_ref(), routes, request),
+
+        // The cluster is checked before the caller, whose token another cluster would not know.
+        let cluster = self.store.as_ref().and_then(|store| store.cluster_id());
+        let named = request
+            .headers()
+            .get(CLUSTER_HEADER)
+            .map(|id| id.as_bytes());
+        let answer = match (cluster_id::check(named, || cluster), &self.front) {
+            (Err(failure), _) => {
+                std::future::ready(Ok(Problem::from(failure).into_response())).boxed()
+            }
+            (_, Front::Hosts(hosts)) => self.authorized(session, Some(hosts), routes, request),
+            (_, Front::Site(site)) => self.of_site(session, site.as_ref(), routes, request),
         };
+
         async move {
             let Ok(mut answer) = answer.await;
             rest.discard(under_way);
             if let Some(account) = account {
                 answer = Box::pin(charged(answer, &account)).await;
+            }
+            if let Some(id) = cluster.and_then(|id| cluster_id::format(id).try_into().ok()) {
+                answer.headers_mut().insert(CLUSTER_HEADER, id);
             }
             without_caching(answer)
         }

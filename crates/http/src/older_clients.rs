@@ -99,7 +99,9 @@ pub(crate) fn is_withheld_read(failure: &Failure) -> bool {
 }
 
 const WITHHELD: &str = "too few replicas have answered; retry later. To get a degraded result, \
-    upgrade the client, or send `Accept: application/json, application/problem+json`";
+    upgrade the client, or send `Accept: application/json, application/problem+json`. Once no \
+    client of preview 3 or earlier remains, `dynamokv settings withhold-degraded=off` gives one to \
+    all reads, ranges, deletes and batches";
 /// The clients name the first key of a batch within these.
 const FIRST_KEY_BYTES: usize = 64;
 /// The older clients make a batch of one operation only if its key does not fit a URL.

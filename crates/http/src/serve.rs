@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use dynamokv_api::Store;
 use dynamokv_security::Guard;
 use dynamokv_serve::ports::{Port, Ports, Tcp};
 use dynamokv_serve::{Listener, PauseDetector, Running};
@@ -85,10 +86,12 @@ impl Server {
             pauses,
             guard,
             hosts,
+            None,
         ))
     }
 
-    /// Like [`start_for_hosts`](Self::start_for_hosts), on a port that is open.
+    /// Like [`start_for_hosts`](Self::start_for_hosts), on a port that is open. Responses name the
+    /// cluster of `store`, and requests for another one are refused.
     #[doc(hidden)]
     pub fn start_on(
         port: Port<impl Listener>,
@@ -97,9 +100,16 @@ impl Server {
         pauses: Option<Arc<PauseDetector>>,
         guard: Arc<Guard>,
         hosts: AllowedHosts,
+        store: Option<Arc<dyn Store>>,
     ) -> Self {
         let server = dynamokv_serve::Server::new(connections_max).close_after_pauses(pauses);
-        Self::spawn(server.guard(guard), port, routes, Front::Hosts(hosts))
+        Self::spawn(
+            server.guard(guard),
+            port,
+            routes,
+            Front::Hosts(hosts),
+            store,
+        )
     }
 
     /// Serves browsers on a listener. `site` sees each request first, and `guard` those for `routes`.
@@ -117,7 +127,7 @@ impl Server {
         let address = listener.local_addr()?.to_string();
         let port = Port { listener, address };
         let front = Front::Site(site);
-        Ok(Self::spawn(server.guard(guard), port, routes, front))
+        Ok(Self::spawn(server.guard(guard), port, routes, front, None))
     }
 
     fn spawn(
@@ -125,12 +135,14 @@ impl Server {
         Port { listener, address }: Port<impl Listener>,
         routes: Router,
         front: Front,
+        store: Option<Arc<dyn Store>>,
     ) -> Self {
         let waiters = Waiters::new(server.connections().usage().max);
         let http = Http {
             routes,
             front,
             waiters,
+            store,
         };
 
         let running = Running::spawn(|stop| server.serve(listener, http, stop));

@@ -11,7 +11,10 @@ use crate::pb::{self, call::Operation, reply::Outcome};
 /// wins. Its callers may not know the mark: they take each range for strict, and their updates would
 /// replace unseen values.
 pub fn too_degraded_for_kv() -> Failure {
-    let message = "too few replicas have answered; retry later, or use the service `Store`, which returns a degraded result";
+    let message = "too few replicas have answered; retry later, or use the service `Store`, which \
+        returns a degraded result. `Kv.Get`, `Range`, `Batch` and `Pipeline` return one too after \
+        `dynamokv settings withhold-degraded=off`, which is safe once no client of preview 3 or \
+        earlier remains";
     Failure::new(ErrorKind::NotApplied, Reason::Unreadable, message)
 }
 

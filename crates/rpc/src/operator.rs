@@ -3,18 +3,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dynamokv_api::cluster_id::{self, CLUSTER_HEADER};
 use dynamokv_proto::{AddressError, endpoint};
 use dynamokv_security::{Access, ClientSecurity};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 use crate::deadline::less_response_time;
 use crate::pb;
 pub use crate::shortage::Shortage;
+
+/// Gossip key for the time at which a feature switch will end the time for a rollback, in seconds
+/// since the Unix epoch. The details of a member have it.
+pub const KEY_ROLLBACK_ENDS: &str = "rollback-ends-s";
 
 /// A node that is silent for this time while a response is awaited is probed.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -26,6 +32,8 @@ const HEAD_START: Duration = Duration::from_secs(1);
 pub struct Link {
     channel: Channel,
     security: ClientSecurity,
+    /// The id of the cluster for which the calls are meant.
+    cluster: Option<AsciiMetadataValue>,
 }
 
 impl Link {
@@ -38,7 +46,7 @@ impl Link {
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
 
         match security.connect(&endpoint).await {
-            Ok(channel) => Ok(Self { channel, security }),
+            Ok(channel) => Ok(Self::new(channel, security)),
             Err(error) => Err(root_cause(&error)),
         }
     }
@@ -49,7 +57,23 @@ impl Link {
     /// The address is invalid.
     pub fn lazy(address: &str, security: ClientSecurity) -> Result<Self, AddressError> {
         let channel = security.channel(&Self::endpoint(address)?);
-        Ok(Self { channel, security })
+        Ok(Self::new(channel, security))
+    }
+
+    fn new(channel: Channel, security: ClientSecurity) -> Self {
+        Self {
+            channel,
+            security,
+            cluster: None,
+        }
+    }
+
+    /// Makes a node of another cluster refuse the calls. The link reconnects by itself, to whichever
+    /// node then has its address.
+    #[must_use]
+    pub fn in_cluster(self, id: Option<u64>) -> Self {
+        let cluster = id.and_then(|id| cluster_id::format(id).parse().ok());
+        Self { cluster, ..self }
     }
 
     fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
@@ -78,6 +102,9 @@ impl Link {
         // Never in the name of the console's present viewer: viewers share the answers, and its
         // routes check their roles.
         Access::default().enter(|| self.security.identify(request.metadata_mut()));
+        if let Some(cluster) = self.cluster.clone() {
+            request.metadata_mut().insert(CLUSTER_HEADER, cluster);
+        }
 
         let Some(timeout) = timeout else {
             return Ok(method(self.channel(), request).await?.into_inner());

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use dynamokv_api::announcement::Announcement;
 use dynamokv_api::{Credential, ErrorKind, Failure, Reason, Request, RequestId, Store};
 
 use crate::{Caller, Identity, Role, audit};
@@ -29,7 +30,8 @@ impl dynamokv_api::Caller for Access {
         let Some(identity) = self.identity() else {
             return Ok(());
         };
-        if dynamokv_api::Probe::of(request).is_some() {
+        let is_of_gateway = || Announcement::of(request).is_some() && identity.has(Role::Gateway);
+        if dynamokv_api::Probe::of(request).is_some() || is_of_gateway() {
             return Ok(());
         }
 

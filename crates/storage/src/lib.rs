@@ -16,6 +16,8 @@ mod tier;
 pub mod waiting;
 
 pub use deprecated::*;
+#[doc(hidden)]
+pub use engine::DiskSpace;
 pub use engine::raw::{RawOptions, RawPage, RawStore};
 pub use engine::sync::{Durability, SyncMode, SyncWait, WriteSeq};
 pub use engine::{Batch, Engine, EngineStatistics, Family, MemoryEngine, Snapshot};

@@ -71,6 +71,10 @@ bugs! {
     ChangeNotVotedOn = "change-not-voted-on",
     /// Reads move to the next ring before the change is committed.
     CommitNotAwaited = "commit-not-awaited",
+    /// A node that has lost its disk joins beside the member whose address it has.
+    TwinAdmitted = "twin-admitted",
+    /// A node serves the requests that name another cluster.
+    ClusterIgnored = "cluster-ignored",
     /// A change is aborted although it was committed.
     CommitOverruled = "commit-overruled",
     /// The outcome of a change needs a majority of the next ring too.

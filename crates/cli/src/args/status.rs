@@ -26,4 +26,7 @@ pub(crate) enum Check {
     /// Each node serves all of its data and sees all others, and the members are not changing:
     /// the next node can be restarted
     Ready,
+    /// The node that answers, or NODE, serves reads and writes, as for `/readyz`: for the health
+    /// check of a container
+    Serving,
 }

@@ -51,6 +51,8 @@ pub(crate) struct Loaded<T> {
     pub(crate) unchanged: u64,
     /// Those of the unchanged ones whose key keeps a later write or delete.
     pub(crate) kept: u64,
+    /// Those of the kept ones whose key has the value of an earlier backup, and a TTL.
+    pub(crate) outdated: u64,
     pub(crate) expired: u64,
     /// Those that the cluster will never take, with the reason. The caller takes them out.
     pub(crate) refused: Vec<(Record, T, String)>,
@@ -63,6 +65,7 @@ impl<T> Default for Loaded<T> {
             replaced: 0,
             unchanged: 0,
             kept: 0,
+            outdated: 0,
             expired: 0,
             refused: Vec::new(),
         }
@@ -189,6 +192,7 @@ impl<T: Send + 'static> Loader<T> {
         sum.replaced += loaded.replaced;
         sum.unchanged += loaded.unchanged;
         sum.kept += loaded.kept;
+        sum.outdated += loaded.outdated;
         sum.expired += loaded.expired;
         sum.refused.extend(loaded.refused);
         Ok(())
@@ -209,6 +213,7 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
         loaded.replaced += u64::from(answer.replaced);
         loaded.unchanged += u64::from(answer.unchanged);
         loaded.kept += u64::from(answer.kept);
+        loaded.outdated += u64::from(answer.outdated);
         loaded.expired += u64::from(answer.expired);
 
         let failures = answer.failures.into_iter();

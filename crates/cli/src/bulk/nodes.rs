@@ -200,7 +200,7 @@ impl Nodes {
     async fn open(&self, address: &str) -> Result<Link, String> {
         let admin = self.connect.admin_of(address).await?;
 
-        // Another cluster may have taken over the address, or have it on this machine.
+        // A node of another cluster refuses the calls, unless it runs an earlier release.
         let found = admin.status().await.map_err(|error| error.to_string())?;
         if found.cluster_id != self.status.cluster_id {
             return Err("the node at that address is not part of this cluster".to_owned());

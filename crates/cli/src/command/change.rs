@@ -60,7 +60,7 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin().await?;
+    let admin = args.connect.admin_in_ring().await?;
     let members = admin.members().await?;
     let subject = find_dead(&members, &args.target)?.clone();
     if subject.live {

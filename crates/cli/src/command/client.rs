@@ -8,6 +8,7 @@ use dynamokv_client::{Client, ClientConfig, Options, QuorumMode};
 use super::failure::failure;
 use crate::args::{Key, KeyBytes, Quorum};
 use crate::error::{Error, Result};
+use crate::log;
 use crate::node::{Connect, warn_if_exposed};
 use crate::output::note;
 
@@ -88,9 +89,11 @@ async fn connected_with(connect: &Connect, attempt_min: Duration) -> Result<Clie
         ..default
     };
     let security = connect.security()?;
+    log::show_client_warnings();
     match Client::connect_secured(security.clone(), config, connect.nodes().cloned()).await {
         Ok(client) => {
             let topology = client.topology();
+            connect.bind_to(&topology);
             let addresses = topology.nodes().iter().map(|node| node.address.as_str());
             warn_if_exposed(&security, addresses.filter(|address| !address.is_empty()));
             Ok(client)

@@ -163,7 +163,11 @@ fn planned(config: &NodeConfig, dead: Option<&Member>) -> PlannedNode {
         node: String::new(),
         weight: Some(place.weight.get()),
         zone: Some(place.zone.to_string()),
-        replaces: config.replace.clone().unwrap_or_default(),
+        replaces: config
+            .replace
+            .clone()
+            .filter(|_| config.replaces_by_id())
+            .unwrap_or_default(),
     }
 }
 

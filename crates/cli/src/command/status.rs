@@ -5,7 +5,7 @@ use dynamokv_rpc::pb::TopologyRequest;
 use dynamokv_rpc::pb::kv_client::KvClient;
 
 use super::printed;
-use crate::args::StatusArgs;
+use crate::args::{Check, StatusArgs};
 use crate::error::{Error, Result};
 use crate::node::{Admin, query_each};
 use crate::output::Screen;
@@ -14,7 +14,8 @@ use crate::view::Statuses;
 pub(super) async fn status(args: &StatusArgs, screen: &Screen) -> Result<()> {
     let nodes = &args.nodes;
     let admin = nodes.connect.admin_named(nodes.target.as_deref()).await?;
-    let statuses = if nodes.all || (args.check.is_some() && nodes.target.is_none()) {
+    let checks_cluster = args.check.is_some_and(|check| check != Check::Serving);
+    let statuses = if nodes.all || (checks_cluster && nodes.target.is_none()) {
         of_cluster(args, &admin).await?
     } else {
         Statuses::one(admin.status().await?)

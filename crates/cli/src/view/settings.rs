@@ -36,7 +36,8 @@ struct Setting {
 impl Setting {
     /// Returns whether it turns on a feature after an upgrade.
     fn is_switch(&self) -> bool {
-        ["on", "off"].contains(&self.value.as_str()) && self.name != "require-keyspaces"
+        ["on", "off"].contains(&self.value.as_str())
+            && !["require-keyspaces", "withhold-degraded"].contains(&self.name.as_str())
     }
 
     fn is(&self, feature: Feature) -> bool {

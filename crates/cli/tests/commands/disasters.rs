@@ -249,7 +249,7 @@ async fn a_node_that_returns_empty_is_told_from_the_member_that_it_was() {
 
     let status = shell.text(&["status", "--all"]).await;
     assert!(
-        status.contains(&format!("remove {old}` if its data is lost")),
+        status.contains(&format!("or run `dynamokv remove {old}`")),
         "{status}"
     );
     assert!(

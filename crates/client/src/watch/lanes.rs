@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::Node;
+use crate::cluster::CLUSTER;
 use crate::lanes::{MESSAGE_BYTES, MESSAGES_MAX, OPERATIONS_MAX};
 use crate::mutex::Mutex;
 use crate::security::forwarded_credential;
@@ -130,7 +131,8 @@ impl<T: Transport> Lane<T> {
     fn open(client: &Arc<Shared<T>>, node: &Node) -> UnboundedSender<Event> {
         let (sender, events) = mpsc::unbounded_channel();
         let (messages, outgoing) = mpsc::channel(MESSAGES_MAX);
-        let replies = client.transport.open_stream(&node.address, outgoing);
+        let open = || client.transport.open_stream(&node.address, outgoing);
+        let replies = CLUSTER.sync_scope(client.cluster_id(), open);
 
         let mut lane = Self {
             client: Arc::downgrade(client),

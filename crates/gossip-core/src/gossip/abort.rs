@@ -25,6 +25,8 @@ pub struct HeldRequests {
     pub joiners: BTreeMap<NodeId, WaitReason>,
     /// The removed members that wait for another replacement. No change is planned only for them.
     pub vacant: BTreeSet<NodeId>,
+    /// Whether a node may not join while its [twin](Gossip::twin_of) is in a ring.
+    pub twins: bool,
 }
 
 impl Gossip {
@@ -101,7 +103,12 @@ impl Gossip {
         let id = request.node;
         match request.wish {
             MembershipRequest::Remove => self.is_vacant(id).then_some(WaitReason::Replacement(id)),
-            _ if request.waits_for == Some(WaitReason::Down) => self.held.joiners.get(&id).copied(),
+            _ if request.waits_for == Some(WaitReason::Down) => {
+                let state = self.member(id).filter(|_| self.is_live(id));
+                let twin = state.and_then(|state| self.held_by_twin(state));
+                twin.map(WaitReason::Twin)
+                    .or(self.held.joiners.get(&id).copied())
+            }
             _ => None,
         }
     }

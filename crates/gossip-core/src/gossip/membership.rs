@@ -209,11 +209,15 @@ impl Gossip {
         let candidate = |state: &NodeState| Candidate {
             member: state.member(),
             status: state.profile.status,
-            live: self.is_live(state.id) && !self.held.joiners.contains_key(&state.id),
+            live: self.is_live(state.id)
+                && !self.held.joiners.contains_key(&state.id)
+                && self.held_by_twin(state).is_none(),
             replaces: state.replaces(),
         };
         let may_own = |state: &&NodeState| self.in_a_ring(state.id) || self.may_enter(state.id);
-        let candidates = self.members().filter(may_own).map(candidate);
+        let is_present = |state: &&NodeState| !(self.held.twins && self.is_superseded(state));
+        let states = self.members().filter(may_own).filter(is_present);
+        let candidates = states.map(candidate);
         candidates
             .filter_map(|candidate| self.without_withdrawn(candidate))
             .collect()

@@ -45,6 +45,7 @@ async fn send(store: Arc<Still>, requests: &str, wait_ms: &str) -> (Server, Dupl
         None,
         Arc::default(),
         AllowedHosts::default(),
+        None,
     );
 
     let requests = requests.replace("WAIT", wait_ms);

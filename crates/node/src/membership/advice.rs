@@ -30,6 +30,7 @@ pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason) -> String {
                  place, or run `dynamokv remove {dead}` to go on without"
             );
         }
+        WaitReason::Twin(_) => return format!("{wait}, and an empty data directory"),
         WaitReason::Silent => return format!("{wait}: check its firewall and `advertise`"),
         WaitReason::Majority { removed, .. } => (removed, wait.to_string()),
         WaitReason::Owners { removed } => (removed, OWNERS.to_owned()),

@@ -108,7 +108,7 @@ impl Plan {
         address: &str,
         random_seed: u64,
     ) -> Result<Self, Error> {
-        if !config.founds() || config.replace.is_some() {
+        if !config.founds() || config.replaces_by_id() {
             return Ok(Self::Join);
         }
 

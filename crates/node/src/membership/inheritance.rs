@@ -3,7 +3,7 @@
 //! A new node learns them only from the cluster, and must not be admitted before. Until then it
 //! asks to replace itself, which no proposer of any release grants to a live node.
 
-use dynamokv_gossip::{KEY_REPLACES, NodeState};
+use dynamokv_gossip::{KEY_REPLACES, NodeState, Status};
 use dynamokv_ring::NodeId;
 
 use crate::base::Base;
@@ -25,7 +25,7 @@ pub(crate) fn first_request(
     }
 }
 
-/// Takes the place of the dead member and asks to replace it, once the cluster is known.
+/// Asks to replace the member that the settings name, once the cluster is known.
 pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
     let Some(dead) = base.config.replaced_id()?.filter(|dead| *dead != base.me) else {
@@ -33,9 +33,15 @@ pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
     };
     let is_due = gossip
         .with(|gossip| gossip.facts().is_some() && gossip.local().replaces() == Some(base.me));
-    if !is_due {
-        return Ok(());
+    match is_due {
+        true => replace(base, dead).await,
+        false => Ok(()),
     }
+}
+
+/// Takes the place of a dead member, and then asks to replace it.
+pub(super) async fn replace(base: &Base, dead: NodeId) -> Result<(), Error> {
+    let gossip = base.cluster.gossip();
 
     // A node that died while it joined is in no ring.
     let known = gossip.with(|gossip| {
@@ -56,7 +62,12 @@ pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
         tracing::warn!(%dead, help, "zone of replaced member unknown");
     }
 
-    gossip.with(|gossip| gossip.set_kv(KEY_REPLACES, dead.to_string()))?;
+    gossip.with(|gossip| {
+        if gossip.local().profile.status == Status::Joining {
+            gossip.set_status(Status::Replacing)?;
+        }
+        gossip.set_kv(KEY_REPLACES, dead.to_string())
+    })?;
     gossip.gossip_now();
     Ok(())
 }

@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dynamokv_api::Store;
 use dynamokv_coordinator::WallClock;
 use dynamokv_http::Server as HttpServer;
 use dynamokv_redis::{FrontEnd, Server as RedisServer};
@@ -33,6 +34,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::base::transport::{DynTransport, Transport};
+use crate::local::config::FORMER_SELF;
 use crate::local::engine;
 use crate::local::memory::MemoryLimit;
 use crate::local::open_files::OpenFiles;
@@ -41,7 +43,7 @@ use crate::membership::first_seed;
 use crate::process::parts::{Addresses, Parts};
 use crate::process::startup::Surroundings;
 use crate::services::scrape::Scrape;
-use crate::{Error, Network, NodeConfig};
+use crate::{EngineKind, Error, Network, NodeConfig};
 
 /// Configures and starts a [`Node`].
 pub struct NodeBuilder {
@@ -218,8 +220,11 @@ impl NodeBuilder {
         guard: Guard,
         connect: impl FnOnce(Addresses) -> Peers,
     ) -> Result<Node, Error> {
-        let config = self.config;
+        let mut config = self.config;
         let brought = self.engine.is_some();
+        if config.engine == EngineKind::Memory && !brought {
+            config.replace.get_or_insert_with(|| FORMER_SELF.to_owned());
+        }
         let address = advertised(&config, &port.address);
         let around = Surroundings {
             engine,
@@ -369,7 +374,9 @@ impl Node {
         };
         let serve = |port, routes, max, pauses| -> Result<HttpServer, Error> {
             let guard = self.parts.guard();
-            let server = HttpServer::start_on(port, routes, max, pauses, guard, config.hosts()?);
+            let hosts = config.hosts()?;
+            let store: Arc<dyn Store> = self.parts.service();
+            let server = HttpServer::start_on(port, routes, max, pauses, guard, hosts, Some(store));
             tracing::info!(address = server.address(), "listening for HTTP");
             Ok(server)
         };

@@ -19,6 +19,7 @@ use crate::base::saved_state;
 use crate::base::transport::{DynTransport, Transport};
 use crate::base::view::ViewPublisher;
 use crate::membership::bootstrap::Bootstrap;
+use crate::membership::place::Place;
 use crate::process::assembly::{Loaded, assemble};
 use crate::process::service::Service;
 use crate::process::startup::{Surroundings, load_membership, open_store, start_gossip};
@@ -176,6 +177,12 @@ impl<T: Transport> Parts<T> {
         health::not_ready(&self.service.services.health).is_empty()
     }
 
+    /// Returns whether the probe `/rolloutz` succeeds: the node is ready, a full member and refilled,
+    /// and no former self of it is in the ring.
+    pub fn next_may_go(&self) -> bool {
+        health::rollout::next_may_go(&self.service.services.health).is_ok()
+    }
+
     /// Number of operations that this node coordinates now, including those that were answered and
     /// continue in the background.
     pub fn operations(&self) -> usize {
@@ -303,12 +310,14 @@ fn start(
     let saved = load_membership(&store, me, &bootstrap)?;
     let liveness = saved_state::load_liveness(&store)?;
     let ticket = restart_ticket::load(&store)?;
+    let place = Place::at_start(config, &store, &saved)?;
 
     // Build the view of the cluster from that.
     let gossip = start_gossip(
         config,
         &store,
         &saved,
+        place.requested.clone(),
         liveness.map_or(0, |record| record.heartbeats),
         &around.address,
         around.random_seed,
@@ -340,6 +349,7 @@ fn start(
     let service = Arc::new(assemble(config, loaded, around, transport, progress)?);
     quarantine::begin(&service.health.quarantine)?;
     engine_restart::report_loss(&service.core);
+    place.report(&service.core.problems);
 
     // From here on the node talks to others.
     let events = gossip.events();

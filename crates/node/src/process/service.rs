@@ -50,6 +50,14 @@ impl<T: Transport> Store for Service<T> {
     fn takes_mutations(&self) -> bool {
         true
     }
+
+    fn cluster_id(&self) -> Option<u64> {
+        self.services.gate.cluster_id()
+    }
+
+    fn withholds_degraded(&self) -> bool {
+        self.services.gate.withholds_degraded()
+    }
 }
 
 /// Passes asynchronous methods on to [`Services`]. The inner function is not generic, so the body

@@ -97,6 +97,7 @@ pub(crate) fn start_gossip(
     config: &NodeConfig,
     store: &ObjectStore,
     saved: &SavedMembership,
+    place: WeightAndZone,
     heartbeats: u64,
     address: &str,
     random_seed: u64,
@@ -111,7 +112,6 @@ pub(crate) fn start_gossip(
     } else {
         config.name.clone()
     };
-    let place = saved_state::load_weight_and_zone(store, &WeightAndZone::configured(config))?;
     let replaced = config.replaced_id()?;
     let status = status_at_start(saved, id, replaced.is_some());
     let replaces = replaced

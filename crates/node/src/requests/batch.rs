@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use dynamokv_api::announcement::Announcement;
 use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request, concurrently};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms, View};
@@ -80,6 +81,13 @@ impl Sorter<'_> {
         {
             let answered = gate.answer_probe(request, probe);
             self.others.push(Progress::alone(index, answered));
+            return;
+        }
+        if authorized.is_ok()
+            && let Some(announcement) = Announcement::of(&request)
+        {
+            let outcome = gate.greet(announcement);
+            self.others.push(Progress::Done((index, outcome)));
             return;
         }
         if authorized.is_ok()

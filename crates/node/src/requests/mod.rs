@@ -31,6 +31,7 @@ mod data_types;
 mod delete_key;
 mod delete_range;
 mod gate;
+pub(crate) mod gateways;
 mod group;
 mod inquiry;
 pub(crate) mod items;
@@ -53,6 +54,7 @@ use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Response
 use dynamokv_coordinator::{Degrade, Error, Membership};
 use dynamokv_objects::{Call, Reply};
 use dynamokv_redis::inquiry::is_validation;
+use dynamokv_storage::planted::{self, Bug};
 use tokio::time::Instant;
 
 use crate::local::metrics::{Label, Requests};
@@ -64,6 +66,7 @@ pub(crate) struct Gate {
     pub(crate) started: Instant,
     pub(crate) requests: Requests,
     pub(crate) watches: watch::Watches,
+    pub(crate) gateways: gateways::Gateways,
     refusals: Arc<refusals::Refusals>,
     sizes: sizes::Sizes,
 }
@@ -75,6 +78,7 @@ impl Gate {
             core,
             started: Instant::now(),
             requests: Requests::default(),
+            gateways: gateways::Gateways::default(),
             refusals,
             sizes: sizes::Sizes::default(),
         }
@@ -133,6 +137,15 @@ impl Store for Gate {
 
     fn takes_mutations(&self) -> bool {
         true
+    }
+
+    fn cluster_id(&self) -> Option<u64> {
+        let id = self.core.cluster.view().fence.cluster;
+        (id != 0 && !planted::is(Bug::ClusterIgnored)).then_some(id)
+    }
+
+    fn withholds_degraded(&self) -> bool {
+        self.core.metadata.withholds_degraded()
     }
 }
 

@@ -3,5 +3,7 @@
 mod aborts;
 mod changes;
 mod founding;
+mod places;
 mod removals;
 mod starts;
+mod twins;

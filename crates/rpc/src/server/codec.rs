@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::Failure;
+use dynamokv_api::cluster_id::CLUSTER_HEADER;
 use dynamokv_security::Protocol;
 use dynamokv_serve::{Codec, Connection, Session};
 use futures_util::future::{Either, FutureExt};
@@ -14,7 +15,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tonic::body::Body;
-use tonic::codegen::http::Request;
+use tonic::codegen::http::{HeaderMap, Request};
 use tonic::service::Routes;
 use tonic::{Status, TimeoutExpired};
 
@@ -65,6 +66,17 @@ impl Grpc {
         }
     }
 
+    /// Precedes the check of the caller, which would end its retries: another cluster does not know
+    /// its token.
+    fn check_cluster(&self, headers: &HeaderMap) -> Result<(), Status> {
+        let Some(front_end) = &self.front_end else {
+            return Ok(());
+        };
+        let header = headers.get(CLUSTER_HEADER).map(|id| id.as_bytes());
+        let checked = front_end.check_cluster(header);
+        checked.map_err(|failure| status_of(failure.into()))
+    }
+
     /// Answers a call, or cancels it at its deadline.
     fn call(
         &self,
@@ -77,7 +89,8 @@ impl Grpc {
         }
 
         let timeout = deadline::of_call(request.headers());
-        let budgeted = match budgeted.admit(request.uri().path()) {
+        let checked = self.check_cluster(request.headers());
+        let budgeted = match checked.and_then(|()| budgeted.admit(request.uri().path())) {
             Ok(budgeted) => budgeted,
             Err(status) => return Either::Left(async { Ok(status.into_http()) }.boxed()),
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::cluster_id::{self, CLUSTER_HEADER};
 use dynamokv_api::{
     Caller, Deleted, ErrorKind, Failure, Items, Keys, Method, Operation, Reason, Store, Values,
     adapt_caller, adapt_store,
@@ -17,6 +18,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Permit;
+use super::batch::release_degraded;
 use super::budgeted::Charges;
 use super::call::{stop_if_cancelled, within};
 use super::pipeline::{Charged, Input, Pipeline};
@@ -91,6 +93,19 @@ impl KvFrontEnd {
         Self { local, ..self }
     }
 
+    /// Refuses a call whose header names another cluster.
+    #[doc(hidden)]
+    pub fn check_cluster(&self, header: Option<&[u8]>) -> Result<(), Failure> {
+        // A program may publish a topology with an id of its own, which its clients then name.
+        cluster_id::check(header, || self.store.cluster_id()).or_else(|refusal| {
+            let published = (self.topology)()
+                .ok()
+                .and_then(|it| it.answer(None).topology);
+            let id = published.ok_or(refusal)?.cluster_id;
+            cluster_id::check(header, || Some(id))
+        })
+    }
+
     fn caller<M>(&self, request: &mut Request<M>) -> Result<Arc<dyn Caller>, Failure> {
         if let Some(access) = request.extensions_mut().remove::<Access>() {
             return Ok(Arc::new(access));
@@ -123,7 +138,15 @@ impl KvFrontEnd {
             let store = self.store(&request);
             let stopping = stopping_of(&mut request);
             let interruption = interruption_of(&request);
-            let input = request.into_inner();
+
+            // A node may enter a cluster, and a gateway may change it, while the stream is open.
+            let header = request.metadata().get(CLUSTER_HEADER).cloned();
+            let front_end = self.clone();
+            let input = request.into_inner().map(move |message| {
+                let checked = front_end.check_cluster(header.as_ref().map(|id| id.as_bytes()));
+                checked.map_err(|failure| status_of(failure.into()))?;
+                message
+            });
             Pipeline::new((store, caller), version, input, stopping, permit)
                 .interrupted_by(interruption)
                 .boxed()
@@ -153,10 +176,14 @@ impl KvFrontEnd {
 
             let is_read = !request.method().is_write();
             let response = store.send(caller.as_ref(), request).await?;
-            Ok((
-                check_degraded(&response, is_read, sees_mark)?,
-                P::try_from(response)?,
-            ))
+            let is_degraded = is_degraded(&response);
+            if is_degraded
+                && may_mislead(&response, is_read, sees_mark)
+                && store.withholds_degraded()
+            {
+                return Err(too_degraded_for_kv());
+            }
+            Ok((is_degraded, P::try_from(response)?))
         };
 
         let outcome = sent.await;
@@ -233,21 +260,19 @@ fn is_of_older_client<M>(call: &Request<M>) -> bool {
         && metadata.contains_key("grpc-timeout")
 }
 
-/// Returns whether a response of `Kv` is degraded, and fails if it must not be.
-fn check_degraded(
-    response: &dynamokv_api::Response,
-    is_read: bool,
-    sees_mark: bool,
-) -> Result<bool, Failure> {
-    use dynamokv_api::Response::{Items, Values};
-
+fn is_degraded(response: &dynamokv_api::Response) -> bool {
     match response {
-        Items(items) if items.degraded => Err(too_degraded_for_kv()),
-        Values(values) if is_read && values.degraded && (values.last_writer || !sees_mark) => {
-            Err(too_degraded_for_kv())
-        }
-        Values(values) => Ok(values.degraded),
-        _ => Ok(false),
+        dynamokv_api::Response::Items(items) => items.degraded,
+        dynamokv_api::Response::Values(values) => values.degraded,
+        _ => false,
+    }
+}
+
+/// Returns whether a caller of `Kv` could lose updates by a degraded response.
+fn may_mislead(response: &dynamokv_api::Response, is_read: bool, sees_mark: bool) -> bool {
+    match response {
+        dynamokv_api::Response::Values(values) => is_read && (values.last_writer || !sees_mark),
+        _ => true,
     }
 }
 
@@ -335,8 +360,11 @@ impl pb::kv_server::Kv for KvFrontEnd {
         let response = self
             .several(request.map(|message| message.operations))
             .await?;
-        Ok(response.map(|replies| pb::BatchResponse {
-            results: replies.into_iter().map(Into::into).collect(),
+        Ok(response.map(|mut replies| {
+            release_degraded(self.store.as_ref(), &mut replies);
+            pb::BatchResponse {
+                results: replies.into_iter().map(Into::into).collect(),
+            }
         }))
     }
 

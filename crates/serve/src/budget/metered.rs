@@ -55,6 +55,10 @@ impl Store for Metered {
         self.store.takes_mutations()
     }
 
+    fn withholds_degraded(&self) -> bool {
+        self.store.withholds_degraded()
+    }
+
     fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
         self.store.confirm(caller)
     }

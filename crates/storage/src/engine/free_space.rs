@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::engine::{Batch, Claim};
+use crate::engine::{Batch, Claim, DiskSpace};
 use crate::planted::{self, Bug};
 use crate::{Error, Result};
 
@@ -79,6 +79,15 @@ impl FreeSpaceGuard {
     /// If the free space is unknown, the disk itself reports when it is full.
     pub(super) fn free_bytes(&self) -> u64 {
         (self.free)().unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn space(&self) -> Option<DiskSpace> {
+        let free_bytes = (self.free)()?;
+        let reserve_bytes = self.bytes_min + self.compaction_bytes.load(Ordering::Relaxed);
+        Some(DiskSpace {
+            free_bytes,
+            room_bytes: free_bytes.saturating_sub(reserve_bytes),
+        })
     }
 
     /// Refuses a batch of `bytes` if free space is too low for its [`Claim`].

@@ -60,6 +60,17 @@ pub type Entries<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes)>> + 'a>;
 /// All keys of a family, as a [`KeyRange`].
 pub const EVERYTHING: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
 
+/// The free space on the disk of an engine.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskSpace {
+    /// The bytes that the process can use.
+    pub free_bytes: u64,
+    /// The part of them that writes can use. The engine keeps the rest in reserve.
+    pub room_bytes: u64,
+}
+
 /// An ordered key-value store with named families, atomic batches, snapshots and explicit syncs.
 ///
 /// Every engine must keep these promises, which `testing::engine_suite` (feature `testing`) checks:
@@ -152,6 +163,12 @@ pub trait Engine: Send + Sync + 'static {
     /// [`Error::DiskFull`] if writes are refused, except those with a greater [`Claim`].
     fn check_room(&self) -> Result<()> {
         Ok(())
+    }
+
+    /// Returns the free space of the disk; `None` if the engine has none, or cannot tell.
+    #[doc(hidden)]
+    fn disk_space(&self) -> Option<DiskSpace> {
+        None
     }
 
     /// As [`check_room`](Engine::check_room), for a batch with this claim. The default accepts all

@@ -304,6 +304,7 @@ impl Cluster for Remote<'_> {
         account.replaced = loaded.replaced;
         account.present = loaded.unchanged.saturating_sub(loaded.kept);
         account.kept = loaded.kept;
+        account.outdated = loaded.outdated;
         account.expired = loaded.expired;
         account.rejected = self.rejected;
         Ok(account)

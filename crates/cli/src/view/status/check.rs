@@ -22,7 +22,7 @@ impl Statuses {
         if let Some(node) = self.unreachable.first() {
             return Some(format!("{} does not answer", node.name));
         }
-        if self.diagnosis.as_ref().is_some_and(|it| it.is_changing) {
+        if check != Check::Serving && self.diagnosis.as_ref().is_some_and(|it| it.is_changing) {
             return Some("a membership change has not finished".to_owned());
         }
         self.nodes.iter().find_map(|node| node.failure(check))
@@ -34,6 +34,9 @@ impl Status {
         let name = &self.name;
         if !self.ready {
             return Some(format!("{name} is not ready"));
+        }
+        if check == Check::Serving {
+            return None;
         }
         if self.nodes_live < self.nodes_known {
             return Some(format!("{name} does not see all other nodes"));

@@ -5,6 +5,7 @@ mod overview;
 
 use dynamokv::ring::PartitionRing;
 use dynamokv_console::diagnosis::{Answer, Diagnosis, Report};
+use dynamokv_rpc::operator::KEY_ROLLBACK_ENDS;
 use dynamokv_rpc::pb::{self, Member, NodeStatus, StatusResponse};
 use serde::Serialize;
 
@@ -22,6 +23,9 @@ pub(crate) struct Statuses {
     /// `None` if a single node was queried, which is then shown in detail.
     #[serde(skip)]
     diagnosis: Option<Diagnosis>,
+    /// When a feature switch will end the time for a rollback, in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollback_ends_ms: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -69,6 +73,7 @@ impl Statuses {
             nodes: vec![show(status)],
             unreachable: Vec::new(),
             diagnosis: None,
+            rollback_ends_ms: None,
         }
     }
 
@@ -88,6 +93,10 @@ impl Statuses {
             is_silent: answer.is_err(),
         });
         let diagnosis = Diagnosis::new(&Vec::from_iter(reports), shares, ring);
+        let rollback_ends_ms = answers
+            .iter()
+            .filter_map(|(it, _)| rollback_end_ms(it))
+            .min();
         let (mut nodes, unreachable) = split_answers(answers, |_, status| show(status));
 
         // A node cannot tell a partition from a crash, but this command can.
@@ -102,8 +111,17 @@ impl Statuses {
             nodes,
             unreachable,
             diagnosis: Some(diagnosis),
+            rollback_ends_ms,
         }
     }
+}
+
+fn rollback_end_ms(member: &Member) -> Option<u64> {
+    let end_s = member
+        .details
+        .get(KEY_ROLLBACK_ENDS)
+        .filter(|_| member.live)?;
+    end_s.parse::<u64>().ok()?.checked_mul(1_000)
 }
 
 fn show(status: StatusResponse) -> Status {

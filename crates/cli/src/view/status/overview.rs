@@ -6,7 +6,7 @@ use dynamokv_console::diagnosis::Diagnosis;
 
 use super::{Status, Statuses, line, problem_lines};
 use crate::output::{Ink, Tone, lines};
-use crate::view::{Unreachable, span, unreachable_lines, yes_no};
+use crate::view::{Unreachable, span, unreachable_lines, utc, yes_no};
 
 const COLUMNS: [&str; 9] = [
     "NAME", "NODE", "ADDRESS", "STATUS", "READY", "LIVE", "UP FOR", "HINTS", "RELEASE",
@@ -35,6 +35,14 @@ impl Statuses {
                     ink,
                 );
             }
+        }
+        if let Some(end_ms) = self.rollback_ends_ms {
+            let notice = format!(
+                "the time for a rollback ends at {}, when new features turn on; \
+                 `dynamokv settings feature-delay-s=0` keeps them off",
+                utc(end_ms)
+            );
+            text += &line(Tone::Warn, &notice, ink);
         }
         text + &unreachable_lines(&self.unreachable, ink)
     }

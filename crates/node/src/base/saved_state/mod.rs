@@ -18,8 +18,8 @@ use dynamokv_storage::{Batch, Engine, ObjectStore};
 
 use self::nodes::{has_changed, nodes_from_text, stage_nodes};
 pub(crate) use self::request::{
-    JoinStart, WeightAndZone, load_join_start, load_weight_and_zone, load_withdrawn,
-    save_join_start, save_leaving, save_weight_and_zone, save_withdrawn,
+    JoinStart, WeightAndZone, load_join_start, load_ordered_place, load_withdrawn, save_join_start,
+    save_leaving, save_weight_and_zone, save_withdrawn,
 };
 use crate::Error;
 
@@ -604,16 +604,14 @@ mod tests {
         };
         let configured = place(100, "a b");
         let ordered = place(300, "");
-        assert_eq!(
-            load_weight_and_zone(&store, &configured).unwrap(),
-            configured
-        );
+        assert!(load_ordered_place(&store).unwrap().is_none());
         save_weight_and_zone(&store, &ordered, &configured)
             .await
             .unwrap();
-        assert_eq!(load_weight_and_zone(&store, &configured).unwrap(), ordered);
 
-        let with = |weight, zone| load_weight_and_zone(&store, &place(weight, zone)).unwrap();
+        let saved = load_ordered_place(&store).unwrap().unwrap();
+        let with = |weight, zone| saved.given(&place(weight, zone));
+        assert_eq!(with(100, "a b"), ordered);
         assert_eq!(with(100, "c"), place(300, "c"));
         assert_eq!(with(50, "a b"), place(50, ""));
     }

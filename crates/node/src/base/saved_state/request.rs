@@ -40,19 +40,36 @@ impl WeightAndZone {
     }
 }
 
-/// Returns the weight and zone that were set by an operator or inherited. Each gives way to its
-/// setting if that has changed since.
-pub(crate) fn load_weight_and_zone(
-    store: &ObjectStore,
-    configured: &WeightAndZone,
-) -> Result<WeightAndZone, Error> {
+/// The weight and zone that were set by an operator or inherited.
+pub(crate) struct OrderedPlace {
+    pub(crate) place: WeightAndZone,
+    then_configured: WeightAndZone,
+}
+
+impl OrderedPlace {
+    /// Returns the place with these settings: each value gives way to its setting if that has changed.
+    pub(crate) fn given(&self, configured: &WeightAndZone) -> WeightAndZone {
+        let mut place = self.place.clone();
+        if configured.weight != self.then_configured.weight {
+            place.weight = configured.weight;
+        }
+        if configured.zone != self.then_configured.zone {
+            place.zone = configured.zone.clone();
+        }
+        place
+    }
+}
+
+/// Returns what [`save_weight_and_zone`] has saved.
+pub(crate) fn load_ordered_place(store: &ObjectStore) -> Result<Option<OrderedPlace>, Error> {
     let unreadable = || Error::BadMemory {
         entry: WEIGHT_AND_ZONE,
     };
     let bytes = store.meta_get(WEIGHT_AND_ZONE)?.unwrap_or_default();
     if bytes.is_empty() {
-        return Ok(configured.clone());
+        return Ok(None);
     }
+
     let text = std::str::from_utf8(&bytes).map_err(|_| unreadable())?;
     let (ordered, then_configured) = text.split_once('\n').ok_or_else(unreadable)?;
     let place = |text: &str| {
@@ -61,16 +78,10 @@ pub(crate) fn load_weight_and_zone(
         let zone = Zone::from(zone);
         Some(WeightAndZone { weight, zone })
     };
-    let mut ordered = place(ordered).ok_or_else(unreadable)?;
-    let then_configured = place(then_configured).ok_or_else(unreadable)?;
-
-    if configured.weight != then_configured.weight {
-        ordered.weight = configured.weight;
-    }
-    if configured.zone != then_configured.zone {
-        ordered.zone = configured.zone.clone();
-    }
-    Ok(ordered)
+    Ok(Some(OrderedPlace {
+        place: place(ordered).ok_or_else(unreadable)?,
+        then_configured: place(then_configured).ok_or_else(unreadable)?,
+    }))
 }
 
 /// Saves the weight and zone set by an operator, with those configured at that time.

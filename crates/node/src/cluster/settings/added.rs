@@ -2,7 +2,7 @@
 
 use dynamokv_gossip::{AddedSetting, ClusterSettings, Feature};
 
-use super::names::ON;
+use super::names::{OFF, ON};
 
 /// The switch that lets the cluster go on without members that are down or cut off.
 pub(crate) const ABSENT_MEMBERS: &str = "absent-members";
@@ -13,6 +13,9 @@ pub(crate) const CRDTS: &str = "crdts";
 /// The switch for all that the releases before data format 9 would misread, such as an aborted
 /// membership change. It needs `write-order`, which that format implies, and [`ABSENT_MEMBERS`].
 pub(crate) const FORMAT_9: &str = "format-9";
+
+/// Whether callers that may be clients of preview 3 get an error in place of a degraded result.
+pub(crate) const WITHHOLD_DEGRADED: &str = "withhold-degraded";
 
 /// The settings beyond the frozen [`Definition::KNOWN`](dynamokv_gossip::Definition::KNOWN).
 ///
@@ -32,6 +35,12 @@ pub(crate) const ADDED: &[AddedSetting] = &[
         FORMAT_9,
         "on: membership changes can be cancelled, and earlier releases refuse the data \
          directories; cannot be switched off",
+    ),
+    AddedSetting::value(
+        WITHHOLD_DEGRADED,
+        ON,
+        "off: no client of preview 3 or earlier remains, so all callers get degraded results",
+        |value| (value != ON && value != OFF).then_some("must be `on` or `off`"),
     ),
 ];
 

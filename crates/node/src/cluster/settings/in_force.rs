@@ -16,9 +16,9 @@ use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, missing_before};
+use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, WITHHOLD_DEGRADED, missing_before};
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
-use super::names::{Name, ON};
+use super::names::{Name, OFF, ON};
 use super::restores::Restores;
 use super::tokens::ClusterTokens;
 use crate::base::keyspaces::{Defined, Keyspaces};
@@ -36,6 +36,7 @@ pub(crate) struct InForce {
     absent_members: AtomicBool,
     crdts: AtomicBool,
     format_9: AtomicBool,
+    withholds_degraded: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
     /// The meters of the quotas of the keyspaces.
@@ -85,6 +86,7 @@ impl InForce {
             absent_members: AtomicBool::default(),
             crdts: AtomicBool::default(),
             format_9: AtomicBool::default(),
+            withholds_degraded: AtomicBool::new(true),
             store,
             keyspaces,
             quotas,
@@ -116,6 +118,11 @@ impl InForce {
     /// Returns whether the switch [`FORMAT_9`] is on.
     pub(crate) fn has_format_9(&self) -> bool {
         self.format_9.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the setting [`WITHHOLD_DEGRADED`] is on.
+    pub(crate) fn withholds_degraded(&self) -> bool {
+        self.withholds_degraded.load(Ordering::Acquire)
     }
 
     /// Returns for how long a counter, set or map outlives its last write, in any incarnation.
@@ -267,6 +274,10 @@ impl InForce {
         self.absent_members.store(allows_absence, Ordering::Release);
         self.crdts
             .store(record.get(CRDTS) == Some(ON), Ordering::Release);
+        self.withholds_degraded.store(
+            record.get(WITHHOLD_DEGRADED) != Some(OFF),
+            Ordering::Release,
+        );
 
         // The entries of the switches may arrive in any order.
         let has_format_9 =

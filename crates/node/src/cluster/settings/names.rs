@@ -8,6 +8,7 @@ use crate::cluster::catalog::CHANGE;
 /// Name of the entry with which each catalog begins.
 pub(super) const ORIGIN: &str = "origin";
 pub(crate) const ON: &str = "on";
+pub(crate) const OFF: &str = "off";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
 const BACKUP: &str = "backup/";

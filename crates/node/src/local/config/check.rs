@@ -72,7 +72,7 @@ impl Settings for NodeConfig {
             ),
             (
                 "replace",
-                !(self.founds() && self.seeds.is_empty() && self.replace.is_some()),
+                !(self.founds() && self.seeds.is_empty() && self.replaces_by_id()),
                 "replaces a member of an existing cluster, and `bootstrap` creates a new one: set only one of them".to_owned(),
             ),
             (

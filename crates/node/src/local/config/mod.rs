@@ -39,7 +39,8 @@ pub enum EngineKind {
     Rocksdb,
     /// A log in the data directory, with an index of all keys in memory.
     Log,
-    /// In memory. Data is lost when the process ends, and the node joins as a new one.
+    /// In memory. Data is lost when the process ends, and the next node at the same address replaces
+    /// this one.
     Memory,
 }
 
@@ -92,8 +93,8 @@ pub struct NodeConfig {
     /// `listen`, for example behind NAT. If unset, a node that listens on `0.0.0.0` advertises its
     /// host name.
     pub advertise: Option<String>,
-    /// Address of the monitoring port, as `host:port`. It serves `/livez`, `/readyz` and `/metrics`
-    /// over HTTP. Disabled if unset.
+    /// Address of the monitoring port, as `host:port`. It serves `/livez`, `/readyz`, `/rolloutz`
+    /// and `/metrics` over HTTP. Disabled if unset.
     pub admin_listen: Option<String>,
     /// Address of the HTTP API, as `host:port`. The Python and TypeScript clients connect here.
     /// Disabled if unset.
@@ -191,7 +192,9 @@ pub struct NodeConfig {
     pub seeds: Vec<String>,
     /// Id of a permanently lost member that this node replaces, as 16 hexadecimal digits. The
     /// cluster removes that member and adds this node in one step. `zone` and `weight` then default
-    /// to those of that member. Ignored once this node has joined.
+    /// to those of that member. Ignored once this node has joined. `former-self` stands for the
+    /// member with this node's address and name, if there is one. That is the default with the
+    /// engine `memory`.
     pub replace: Option<String>,
     /// Number of partitions (Q) that the keys are divided into. It must be a power of two, and
     /// cannot be changed after the cluster is created.
@@ -433,7 +436,21 @@ impl NodeConfig {
 
     /// The id of the member to replace, if there is one.
     pub(crate) fn replaced_id(&self) -> Result<Option<NodeId>, ConfigError> {
-        parse_id("replace", self.replace.as_deref())
+        let id = self.replace.as_deref().filter(|word| *word != FORMER_SELF);
+        parse_id("replace", id).map_err(|invalid| {
+            let reason = format!("{}; it may also be `{FORMER_SELF}`", invalid.reason);
+            ConfigError::new("replace", reason)
+        })
+    }
+
+    /// Returns whether `replace` names a member by its id.
+    #[doc(hidden)]
+    pub fn replaces_by_id(&self) -> bool {
+        self.replace.is_some() && !self.replaces_former_self()
+    }
+
+    pub(crate) fn replaces_former_self(&self) -> bool {
+        self.replace.as_deref() == Some(FORMER_SELF)
     }
 
     /// Returns whether the node creates a cluster if it knows none.
@@ -588,5 +605,7 @@ pub(crate) struct HandoffSettings {
     pub(crate) age_max: Duration,
 }
 
+/// The value of `replace` for the member whose data directory this node has lost.
+pub(crate) const FORMER_SELF: &str = "former-self";
 const DAY_S: u64 = 24 * 60 * 60;
 pub(crate) const MIB: usize = 1 << 20;

@@ -74,6 +74,12 @@ kinds! {
         "this node knows no cluster"
         => "create one with `dynamokv serve --bootstrap`, or join one with `--seed HOST:PORT`, \
          the address of a member"
+    AddressTaken "address-taken" NotReady after 0:
+        "this node has an empty data directory and the address of the member NODE, and does not \
+         join beside it"
+        => "if that member's data still exists, start this node on it. If it is lost, run \
+         `dynamokv remove NODE`; `replace = \"former-self\"` does that when it is safe. If this is \
+         another node, give it another address or `name`"
     Joining "joining" NotReady after 3:
         "this node is waiting to join the cluster"
         => "run `dynamokv ring` against a member to see what the join is waiting for"
@@ -128,6 +134,9 @@ kinds! {
         => "raise the memory limit, lower `cache-mib`, add nodes, or clear a keyspace. Deleting a \
          key frees no memory until its tombstone is removed. Restart the node if clearing a \
          keyspace does not help"
+    DiskLow "disk-low" Degraded after 0:
+        "the disk is nearly full: this node will refuse writes"
+        => "enlarge the disk, add nodes, or delete snapshots and unrelated files"
     MemoryLow "memory-low" Degraded after 0:
         "the memory limit is near: this node will refuse new keys"
         => "raise the memory limit, lower `cache-mib`, or add nodes"
@@ -171,9 +180,13 @@ kinds! {
     Settings "settings" Observed after 0:
         "a setting has no effect"
         => "remove the setting from this node; the value stored in the cluster takes precedence"
+    Zone "zone" Observed after 0:
+        "the setting `zone` has changed, and is not applied, nor is `weight`"
+        => "correct the setting and restart the node, or move it with `dynamokv set-place`, which \
+         shows a preview"
     SettingsDiffer "settings-differ" Observed after 3:
         "a setting that must be equal on all nodes differs"
-        => "give all nodes the same value, and restart those that you change, one at a time"
+        => "give all nodes and gateways the same value, and restart those that you change, one at a time"
     Certificate "certificate" Observed after 3:
         "the certificate of this node needs attention"
         => "replace the certificate files; the node reloads them without a restart"
@@ -211,9 +224,8 @@ kinds! {
         => "start it again, or run `dynamokv remove NODE` if it is permanently lost"
     Displaced "displaced" Observed after 3:
         "a node with another id runs at the address of NODE"
-        => "run `dynamokv remove NODE` if its data is lost, because a node that restarts without \
-         data joins as a new member. Otherwise start it with its original data directory, at any \
-         address"
+        => "start it with its original data directory, at any address. If that is lost, give the \
+         new node `replace = \"former-self\"`, or run `dynamokv remove NODE`"
     Unreached "unreached" Observed after 10:
         "NODE sends heartbeats, but cannot be reached at its address"
         => "start it with `--advertise HOST:PORT` if other machines cannot resolve its host \
@@ -440,6 +452,13 @@ impl Problems {
             .iter()
             .filter(|((kind, _), _)| kind.effect() == Effect::NotReady);
         reasons.map(|(key, known)| self.show(key, known)).collect()
+    }
+
+    /// Returns the first problem of a kind, without a grace time.
+    pub(crate) fn of_kind(&self, kind: Kind) -> Option<Problem> {
+        let known = self.known.lock();
+        let (key, known) = known.iter().find(|((of, _), _)| *of == kind)?;
+        Some(self.show(key, known))
     }
 
     /// Logs the problems that are reported for the first time, with the names of their keys.

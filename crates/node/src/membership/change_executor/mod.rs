@@ -45,7 +45,7 @@ use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::rebalance::stream_in::StreamInStatus;
 use crate::membership::verdict::judge::Judge;
 use crate::membership::verdict::ledger::Ledger;
-use crate::membership::{choice, gains, inheritance, verdict};
+use crate::membership::{choice, gains, inheritance, twins, verdict};
 use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
 
@@ -130,9 +130,11 @@ impl ChangeExecutor {
 
     /// Returns the longest time to sleep. A node without a cluster, or in a change, looks every
     /// gossip interval: neither the answers of its seeds nor the end of a grace time wake this worker.
+    /// Nor does the consent to the replacement of a former self.
     fn pause(&self) -> Duration {
+        let awaits_consent = !self.saved.member && self.base.config.replaces_former_self();
         match &self.saved.facts {
-            Some(facts) if facts.open.is_none() => LOOK_EVERY,
+            Some(facts) if facts.open.is_none() && !awaits_consent => LOOK_EVERY,
             _ => LOOK_EVERY.min(self.with_gossip(|gossip| gossip.config().interval)),
         }
     }
@@ -160,6 +162,7 @@ impl ChangeExecutor {
     async fn advance(&mut self) -> Result<bool, Error> {
         self.bootstrap_cluster()?;
         inheritance::inherit(&self.base).await?;
+        twins::follow(&self.base).await?;
         self.review();
 
         // Save what gossip has brought. That may end the change that removes this node, so the

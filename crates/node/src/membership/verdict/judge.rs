@@ -52,6 +52,7 @@ impl Judge {
         let base = &self.base;
         let gossip = base.cluster.gossip();
         let mut held = HeldRequests::default();
+        held.twins = !planted::is(Bug::TwinAdmitted);
 
         if self.metadata.has_format_9() && !planted::is(Bug::LostJoinerAdmitted) {
             held.joiners = self.joiners.held(base, ledger);

@@ -62,6 +62,8 @@ pub(super) enum Done {
     Unchanged,
     /// The key keeps a later write or delete.
     Kept,
+    /// The key keeps the value of an earlier backup, since it has an expiry.
+    Outdated,
     Expired,
 }
 
@@ -364,6 +366,7 @@ impl Gate {
             recover.keeps_deletes = mode == Mode::Merge;
             recover.keeps_leases = mode == Mode::Overwrite { keeps_leases: true };
             recover.is_copy = mode.joins();
+            recover.tells_outdated = true;
             recover.is_continued = mode == Mode::Fill { is_continued: true };
             recover.call()
         } else {
@@ -375,6 +378,7 @@ impl Gate {
             _ if answer == Restore::UNCHANGED => Done::Unchanged,
             _ if answer == Restore::REPLACED => Done::Replaced,
             _ if answer == Recover::KEPT => Done::Kept,
+            _ if answer == Recover::OUTDATED => Done::Outdated,
             _ => Done::Written,
         })
     }
@@ -388,6 +392,7 @@ impl Gate {
                 Ok(Done::Replaced) => summary.replaced += 1,
                 Ok(Done::Unchanged) => summary.unchanged += 1,
                 Ok(Done::Kept) => summary.kept += 1,
+                Ok(Done::Outdated) => summary.outdated += 1,
                 Ok(Done::Expired) => summary.expired += 1,
                 Err(mut failure) => {
                     self.name_nodes(&mut failure);
@@ -398,6 +403,7 @@ impl Gate {
             }
         }
 
+        summary.kept += summary.outdated;
         summary.unchanged += summary.kept;
         summary
     }

@@ -13,7 +13,8 @@ use dynamokv_storage::planted::{self, Bug};
 
 use super::admin_fields::{node_id, object_key, weight, zone};
 use super::admin_format::{
-    count, locate, members, open_change, pending_requests, problem, ring_shares, transfers, unmet,
+    count, listed, locate, members, open_change, pending_requests, problem, ring_shares, transfers,
+    unmet,
 };
 use super::{
     Services, admin_settings, admin_tokens, control, exchanges, keyspace_count, keyspace_size,
@@ -21,7 +22,7 @@ use super::{
 };
 use crate::base::saved_state::{self, WeightAndZone};
 use crate::local::config::DurabilityMode;
-use crate::local::problems::Problem;
+use crate::local::problems::{Kind, Problem};
 use crate::membership::verdict::withdrawal;
 use crate::membership::{advice, cancel};
 use crate::registers;
@@ -72,7 +73,7 @@ impl AdminService for Services {
                 replicas: count(view.current.replicas_wanted()),
                 read_quorum: count(core.read_quorum(&view).get()),
                 write_quorum: count(core.write_quorum().get()),
-                nodes_known: count(gossip.members().count() + unmet(gossip).count()),
+                nodes_known: count(listed(gossip).count() + unmet(gossip).count()),
                 nodes_live: count(gossip.live_count()),
                 hints,
                 warnings: problems.iter().map(Problem::sentence).collect(),
@@ -239,6 +240,7 @@ impl AdminService for Services {
         let WeightAndZone { weight, zone } = ordered;
         let said = gossip.with(|gossip| gossip.set_place(weight, zone));
         said.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
+        core.problems.clear(Kind::Zone, "");
         core.cluster.refresh();
         gossip.gossip_now();
         Ok(pb::SetPlaceResponse {})

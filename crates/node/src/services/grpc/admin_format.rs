@@ -163,12 +163,17 @@ pub(super) fn problem(problem: &Problem) -> pb::Problem {
 /// Returns the nodes that gossip knows, and the members that it has not met since this node
 /// started, by ascending id.
 pub(super) fn members(gossip: &Gossip, view: &View) -> Vec<pb::Member> {
-    let met = gossip
-        .members()
-        .map(|state| (state.id, member_info(state, gossip, view)));
+    let met = listed(gossip).map(|state| (state.id, member_info(state, gossip, view)));
     let unmet = unmet(gossip).map(|member| (member.id, unmet_member_info(member, gossip, view)));
     let members: BTreeMap<NodeId, pb::Member> = met.chain(unmet).collect();
     members.into_values().collect()
+}
+
+/// Returns the nodes that gossip knows, without those that another has superseded at their address.
+pub(super) fn listed(gossip: &Gossip) -> impl Iterator<Item = &NodeState> {
+    gossip
+        .members()
+        .filter(|state| !gossip.is_superseded(state))
 }
 
 /// Returns the members of both rings that gossip has not met since this node started.

@@ -46,7 +46,7 @@ use crate::repair::tombstone_gc::TombstoneGc;
 use crate::requests::Gate;
 use crate::requests::data_path::DataPath;
 use crate::services::activity::Activity;
-use crate::services::health::{self, HealthChecks, file_descriptors};
+use crate::services::health::{self, HealthChecks, disk_space, file_descriptors};
 
 /// The services of one node.
 pub(crate) struct Services {
@@ -115,7 +115,8 @@ async fn follow_health(service: Arc<Services>, health: Health) {
     let value_bytes_max = checks.config.value_bytes_max;
     tokio::join!(
         follow_readiness(checks, &health),
-        health::watch_setup(checks),
+        health::watch_setup(checks, &service.gate.gateways),
+        disk_space::watch(checks),
         OptionFuture::from(memory.map(|memory| memory.watch(&checks.problems, value_bytes_max))),
         file_descriptors::watch(&checks.problems)
     );

@@ -8,10 +8,12 @@
 pub(crate) mod certificate;
 mod change_room;
 pub(crate) mod changes;
+pub(crate) mod disk_space;
 pub(crate) mod file_descriptors;
 mod keyspaces;
 pub(crate) mod losses;
 mod redis;
+pub(crate) mod rollout;
 mod shared_settings;
 pub(crate) mod store_probe;
 mod tokens;
@@ -45,9 +47,11 @@ use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::local::problems::{Effect, Kind, Problem};
 use crate::local::words::counted;
 use crate::membership::bootstrap::Bootstrap;
+use crate::membership::twins;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::{Registers, catch_up};
 use crate::repair::tombstone_gc::Delays;
+use crate::requests::gateways::Gateways;
 use crate::requests::refusals::Refusals;
 
 /// Interval between checks.
@@ -86,23 +90,28 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
         check(health);
         health.problems.log();
         catch_up::gossip_standing(&health.registers);
+
         let own = own_kinds(&health.problems.all());
-        // The value is short, so this cannot fail.
-        let _ = health
-            .cluster
-            .gossip()
-            .with(|gossip| gossip.set_kv(KEY_PROBLEMS, own));
+        // The default quorums may need the very member that is to be replaced.
+        let reasons = health.problems.not_ready();
+        let is_refilled = reasons.iter().all(|reason| reason.kind == Kind::Quorum)
+            && health.problems.of_kind(Kind::Refill).is_none();
+        health.cluster.gossip().with(|gossip| {
+            // The value is short, so this cannot fail.
+            let _ = gossip.set_kv(KEY_PROBLEMS, own);
+            twins::give_opinions(gossip, is_refilled);
+        });
         worker.rest(CHECK_EVERY).await;
     }
 }
 
 /// Checks how operators have set the cluster up, for as long as the ports of this node are open.
 /// Readiness depends on none of that, so no request for the status repeats these checks.
-pub(crate) async fn watch_setup(health: &HealthChecks) {
+pub(crate) async fn watch_setup(health: &HealthChecks, gateways: &Gateways) {
     let mut tokens = TokenExpiries::default();
     loop {
         let view = health.cluster.view();
-        shared_settings::check(health, &view);
+        shared_settings::check(health, &view, gateways);
         tokens.check(health);
         bootstrap(health, &view);
         tokio::time::sleep(CHECK_EVERY).await;
@@ -176,7 +185,7 @@ fn membership(health: &HealthChecks, view: &View) {
             .with(|gossip| health.bootstrap.waits_for(gossip))
     };
     problems.replace(Kind::NoCluster, own((!knows_one).then(waits_for)));
-    outside_the_rings(health, knows_one && !member);
+    outside_the_rings(health, view, knows_one && !member);
     problems.replace(Kind::Start, own(starting.then_some("")));
     let has_no_copy = member && !health.keyspaces.is_known();
     problems.replace(Kind::Catalog, own(has_no_copy.then_some("")));
@@ -245,12 +254,15 @@ fn bootstrap(health: &HealthChecks, view: &View) {
 }
 
 /// Checks why this node is in no ring of its cluster: it has not joined yet, or is leaving.
-fn outside_the_rings(health: &HealthChecks, is_outside: bool) {
+fn outside_the_rings(health: &HealthChecks, view: &View, is_outside: bool) {
     let gossip = health.cluster.gossip();
     let status = gossip.with(|gossip| gossip.local().profile.status);
     let is_leaving = matches!(status, Status::Leaving | Status::Left);
 
-    let joining = (is_outside && !is_leaving).then_some("");
+    let waiting = gossip.with(|gossip| twins::waiting(gossip, view, &health.config));
+    let held = waiting.and_then(|waiting| Some((waiting.twin, waiting.obstacle?)));
+    let joining = (is_outside && !is_leaving && held.is_none()).then_some("");
+    health.problems.replace(Kind::AddressTaken, held);
     health.problems.replace(Kind::Joining, own(joining));
 
     let leaving = (is_outside && is_leaving).then(|| {
@@ -426,13 +438,20 @@ fn others(health: &HealthChecks, view: &View) {
     let problems = &health.problems;
     problems.replace(Kind::Seeds, seeds);
     problems.replace(Kind::Unreached, unreached);
-    problems.replace(Kind::Down, down.into_iter().map(|id| (id, "")));
+    problems.replace(
+        Kind::Down,
+        down.iter().map(|id| (id, silent_site(view, &down, *id))),
+    );
     problems.replace(Kind::IdConflict, id_conflicts);
     problems.replace(
         Kind::Displaced,
         gossip.with(|gossip| displaced(gossip, view)),
     );
-    problems.replace(Kind::Change, blockers);
+    let with_site = |(id, reason): (NodeId, String)| match silent_site(view, &down, id).as_str() {
+        "" => (id, reason),
+        warning => (id, warning.to_owned()),
+    };
+    problems.replace(Kind::Change, blockers.into_iter().map(with_site));
     problems.replace(Kind::Pending, pending);
     problems.replace(Kind::Deletes, health.delays.get());
 
@@ -467,6 +486,20 @@ fn failure_at(gossip: &Gossip, address: &str) -> Option<String> {
     match gossip.contact_at(address)? {
         Contact::Failed { reason } => Some(reason.clone()),
         _ => None,
+    }
+}
+
+/// Warns if a node is down together with all others of its zone. They may only be cut off.
+fn silent_site(view: &View, down: &[NodeId], node: NodeId) -> String {
+    let Some(zone) = view.zone_of(node) else {
+        return String::new();
+    };
+
+    let members = view.current.members().iter();
+    let site = Vec::from_iter(members.filter(|member| member.zone == *zone));
+    match site.len() > 1 && site.iter().all(|member| down.contains(&member.id)) {
+        true => format!("all of zone {zone} is silent: first check the link to it"),
+        false => String::new(),
     }
 }
 

@@ -1,40 +1,50 @@
-//! Compares the settings that must be equal on all nodes.
+//! Compares the settings that must be equal on all nodes, and the Redis databases of gateways.
 //!
 //! Each node gossips its own as words `NAME=VALUE`. A node that leaves a setting out, as earlier
 //! releases do with all, differs from no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
 use dynamokv_coordinator::View;
 use dynamokv_gossip::Gossip;
-use dynamokv_redis::database_keyspace;
 use dynamokv_ring::NodeId;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::HealthChecks;
 use crate::NodeConfig;
 use crate::local::problems::Kind;
+use crate::requests::gateways::{self, Gateways};
 
 const KEY_SETTINGS: &str = "node-settings";
-/// A longer mapping of Redis databases is compared by its hash.
-const MAPPING_BYTES_MAX: usize = 1_024;
-/// Nodes that a problem names for each value.
+/// Gossip key for the gateways that a node knows. A gateway tells any node, so each reports all.
+const KEY_GATEWAYS: &str = "gateways";
+const REDIS_DATABASES: &str = "redis-databases";
+/// Nodes and gateways that a problem names for each value.
 const NAMED_MAX: usize = 5;
 
-/// The nodes that have each value of one setting.
-type Holders = BTreeMap<String, Vec<NodeId>>;
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Holder {
+    Node(NodeId),
+    /// The address of its Redis port.
+    Gateway(String),
+}
 
-/// Gossips the settings of this node, and reports the differences among live nodes. O(members).
-pub(super) fn check(health: &HealthChecks, view: &View) {
+/// The holders of each value of one setting.
+type Holders = BTreeMap<String, BTreeSet<Holder>>;
+
+/// Gossips the settings of this node and its gateways, and reports the differences among all that
+/// are live. O(members).
+pub(super) fn check(health: &HealthChecks, view: &View, gateways: &Gateways) {
     if view.fence.cluster == 0 {
         return;
     }
 
     let own = words(&health.config, view.current.replicas_wanted());
+    let gateways = gateways.encode();
     let mut settings = health.cluster.gossip().with(|gossip| {
-        // The value is short, so this cannot fail.
+        // The values are short, so this cannot fail.
         let _ = gossip.set_kv(KEY_SETTINGS, own);
+        let _ = gossip.set_kv(KEY_GATEWAYS, gateways);
         gossiped(gossip)
     });
     settings.retain(|_, holders| holders.len() > 1);
@@ -64,42 +74,35 @@ fn words(config: &NodeConfig, copies: usize) -> String {
         format!("value-bytes-max={}", config.value_bytes_max),
         format!("write-quorum={}", quorum(config.quorums().write_of(copies))),
     ];
-    words.extend(redis_databases(config).map(|mapping| format!("redis-databases={mapping}")));
+    let mapping = gateways::mapping(&config.redis_databases);
+    let mapping = mapping.filter(|_| config.redis_listen.is_some());
+    words.extend(mapping.map(|mapping| format!("{REDIS_DATABASES}={mapping}")));
     words.join(" ")
 }
 
-/// Returns the databases that do not have their usual keyspace; `None` without a Redis port.
-fn redis_databases(config: &NodeConfig) -> Option<String> {
-    config.redis_listen.as_ref()?;
-    let databases = config.redis().ok()?.databases;
-    let mapped: Vec<String> = databases
-        .iter()
-        .filter(|(number, keyspace)| database_keyspace(**number).as_ref() != Some(keyspace))
-        .map(|(number, keyspace)| format!("{number}={keyspace}"))
-        .collect();
-
-    let mapping = mapped.join(",");
-    Some(match mapping.len() {
-        0 => "unset".to_owned(),
-        1..=MAPPING_BYTES_MAX => mapping,
-        _ => format!("hash:{:x}", xxh3_64(mapping.as_bytes())),
-    })
-}
-
-/// Returns the settings of the live nodes, by name.
+/// Returns the settings of the live nodes and their gateways, by name.
 fn gossiped(gossip: &Gossip) -> BTreeMap<String, Holders> {
+    let mut settings = BTreeMap::<String, Holders>::new();
+    let mut add = |name: &str, value: &str, more: &mut dyn Iterator<Item = Holder>| {
+        let holders = settings.entry(name.to_owned()).or_default();
+        holders.entry(value.to_owned()).or_default().extend(more);
+    };
+
     // Nearly always, all nodes have the same text.
     let mut texts = BTreeMap::<&str, Vec<NodeId>>::new();
     for state in gossip.members().filter(|state| gossip.is_live(state.id)) {
         let text = state.value(KEY_SETTINGS).unwrap_or_default();
         texts.entry(text).or_default().push(state.id);
+
+        for (mapping, address) in Gateways::decode(state.value(KEY_GATEWAYS).unwrap_or_default()) {
+            let gateway = Holder::Gateway(address.to_owned());
+            add(REDIS_DATABASES, mapping, &mut [gateway].into_iter());
+        }
     }
 
-    let mut settings = BTreeMap::<String, Holders>::new();
     for (text, nodes) in texts {
         for (name, value) in text.split(' ').filter_map(|word| word.split_once('=')) {
-            let holders = settings.entry(name.to_owned()).or_default();
-            holders.entry(value.to_owned()).or_default().extend(&nodes);
+            add(name, value, &mut nodes.iter().copied().map(Holder::Node));
         }
     }
     settings
@@ -107,12 +110,16 @@ fn gossiped(gossip: &Gossip) -> BTreeMap<String, Holders> {
 
 /// Returns a text such as `false on n1, n2; true on n3`, which is the same on all nodes.
 fn describe(health: &HealthChecks, holders: &Holders) -> String {
-    let part = |(value, nodes): (&String, &Vec<NodeId>)| {
-        let mut names = Vec::from_iter(nodes.iter().map(|node| health.cluster.names([*node])));
+    let name = |holder: &Holder| match holder {
+        Holder::Node(node) => health.cluster.names([*node]),
+        Holder::Gateway(address) => format!("the gateway {address}"),
+    };
+    let part = |(value, holders): (&String, &BTreeSet<Holder>)| {
+        let mut names = Vec::from_iter(holders.iter().map(name));
         names.sort_unstable();
         if names.len() > NAMED_MAX {
             names.truncate(NAMED_MAX);
-            names.push(format!("and {} more", nodes.len() - NAMED_MAX));
+            names.push(format!("and {} more", holders.len() - NAMED_MAX));
         }
         format!("{value} on {}", names.join(", "))
     };

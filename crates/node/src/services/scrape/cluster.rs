@@ -45,7 +45,12 @@ pub(super) fn write(page: &mut Page<'_>, service: &Services) -> fmt::Result {
 
 fn gossip(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let gossip = base.cluster.gossip();
-    let (known, live) = gossip.with(|gossip| (gossip.members().count(), gossip.live_count()));
+    let (known, live) = gossip.with(|gossip| {
+        let known = gossip
+            .members()
+            .filter(|state| !gossip.is_superseded(state));
+        (known.count(), gossip.live_count())
+    });
     page.gauge(&metric::NODES_KNOWN, known)?;
     page.gauge(&metric::NODES_LIVE, live)?;
 

@@ -38,6 +38,11 @@ impl AdminTarget for Scrape {
         }
     }
 
+    async fn next_may_go(&self) -> Result<(), String> {
+        self.ready().await?;
+        health::rollout::next_may_go(&self.service.health)
+    }
+
     fn warnings(&self) -> Vec<String> {
         let problems = self.service.core.problems.all();
         problems.iter().map(Problem::sentence).collect()

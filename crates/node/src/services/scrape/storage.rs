@@ -15,6 +15,15 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
         .iter()
         .any(|problem| problem.kind == Kind::DiskFull);
     page.gauge(&metric::DISK_FULL, u32::from(is_full))?;
+    let space = store.engine().disk_space();
+    page.gauges(
+        &metric::DISK_FREE,
+        space.map(|it| ([], it.free_bytes as f64)),
+    )?;
+    page.gauges(
+        &metric::DISK_ROOM,
+        space.map(|it| ([], it.room_bytes as f64)),
+    )?;
     page.gauge(&metric::WRITES_REFUSED, u32::from(store.poison().is_some()))?;
 
     page.gauge(&metric::TOMBSTONES, store.tombstone_count())?;

@@ -241,6 +241,10 @@ impl Engine for LogEngine {
         self.check_room_for(Claim::Write)
     }
 
+    fn disk_space(&self) -> Option<super::DiskSpace> {
+        self.core.free_space.space()
+    }
+
     fn check_room_for(&self, claim: Claim) -> Result<()> {
         let room = self.core.free_space.check_claim(claim);
         room.inspect_err(|_| self.wake_keeper())

@@ -447,6 +447,10 @@ impl Engine for RocksEngine {
         self.free_space.check_disk()
     }
 
+    fn disk_space(&self) -> Option<super::DiskSpace> {
+        self.free_space.space()
+    }
+
     fn check_room_for(&self, claim: Claim) -> Result<()> {
         self.free_space.check_claim(claim)
     }

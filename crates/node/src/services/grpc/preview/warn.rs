@@ -96,9 +96,9 @@ pub(super) fn minority(current: &RingMembers, removed: &BTreeSet<NodeId>) -> Opt
 
     let remaining = current.ids().filter(|id| !removed.contains(id)).count();
     Some(format!(
-        "only {remaining} of {} members would remain, and more than half must: `dynamokv \
-         remove --without-majority` removes them all the same, and data that only they had \
-         is lost",
+        "only {remaining} of {} members would remain, and more than half must, or the half with \
+         the lowest id: `dynamokv remove --without-majority` removes them all the same, and data \
+         that only they had is lost",
         current.members.len()
     ))
 }

@@ -1,0 +1,78 @@
+//! Recognises a node that has lost its data directory, and has returned with a new id.
+//!
+//! Its *twin* is the member with the same address, unless the new node was given another name. A
+//! node without a configured name has its id as the name.
+
+use dynamokv_ring::NodeId;
+
+use super::Gossip;
+use crate::NodeState;
+
+/// The member whose address another node has.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Twin {
+    /// Its id.
+    pub member: NodeId,
+    /// Whether it is the only such node, is in the current ring, and has the same configured name.
+    pub is_former_self: bool,
+}
+
+impl Gossip {
+    /// Returns the twin of a node, if one is in a ring. O(members * log nodes).
+    #[doc(hidden)]
+    pub fn twin_of(&self, id: NodeId) -> Option<Twin> {
+        let facts = self.facts.as_ref()?;
+        let address = self.member(id)?.profile.address.as_str();
+        let name = self.configured_name(id);
+
+        let coming = facts.open.iter().flat_map(|open| open.target.ids());
+        let coming = coming.filter(|other| !facts.current.contains(*other));
+        let mut twins = facts.current.ids().chain(coming).filter(|other| {
+            *other != id
+                && self.last_address_of(*other) == Some(address)
+                && (name.is_none() || name == self.configured_name(*other))
+        });
+
+        let member = twins.next()?;
+        Some(Twin {
+            member,
+            is_former_self: twins.next().is_none()
+                && facts.current.contains(member)
+                && name == self.configured_name(member),
+        })
+    }
+
+    /// Returns whether a node has stopped while it waited beside its twin, and a live node has its
+    /// address now. It is left to be forgotten.
+    #[doc(hidden)]
+    pub fn is_superseded(&self, state: &NodeState) -> bool {
+        let has_address = |other: &NodeState| other.profile.address == state.profile.address;
+        !self.is_live(state.id)
+            && !self.in_a_ring(state.id)
+            && self.twin_of(state.id).is_some()
+            && self
+                .members()
+                .any(|other| has_address(other) && self.is_live(other.id))
+    }
+
+    /// Returns the member beside which a node may not join. A replacement of a member may, and so
+    /// may one that has not named its member yet.
+    pub(super) fn held_by_twin(&self, state: &NodeState) -> Option<NodeId> {
+        let is_granted_alone = |dead: NodeId| dead == state.id || self.in_a_ring(dead);
+        let may_be_held = self.held.twins
+            && state.profile.status.wants_in()
+            && !self.in_a_ring(state.id)
+            && !state.replaces().is_some_and(is_granted_alone);
+        may_be_held.then(|| Some(self.twin_of(state.id)?.member))?
+    }
+
+    fn configured_name(&self, id: NodeId) -> Option<&str> {
+        let name = match self.member(id) {
+            Some(state) => &state.profile.name,
+            None => &self.remembered_node(id)?.name,
+        };
+        (!name.is_empty() && name.parse().ok() != Some(id)).then_some(name)
+    }
+}

@@ -1,0 +1,172 @@
+//! Keeps a node that has lost its data directory from joining beside its former self.
+//!
+//! 1. No proposer admits a node while its [twin](Gossip::twin_of) is in a ring.
+//! 2. Each member gossips the twin of each waiting node, which may never have met it. The member
+//!    adds its *consent* if it takes the twin to be down, and is refilled itself.
+//! 3. With `replace = "former-self"`, the node asks to replace its twin for as long as it has the
+//!    consent of all other replicas of the twin's partitions.
+//!
+//! Invariant: a consent names the new id, so it proves that its replica was whole after the loss. A
+//! replica that has lost its disk at the same time gives none, however long it seems to be live.
+
+use std::collections::BTreeSet;
+
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_gossip::{Gossip, KEY_REPLACES, NodeState};
+use dynamokv_ring::NodeId;
+
+use super::{inheritance, place};
+use crate::base::Base;
+use crate::{Error, NodeConfig};
+
+/// Gossip key for the opinions of a member: words `NODE:TWIN:OPINION`.
+const KEY_TWINS: &str = "twins";
+/// Keeps the value within the limit of gossip.
+const OPINIONS_MAX: usize = 128;
+/// The twin has the address, but is no former self.
+const ADDRESS: &str = "address";
+const FORMER_SELF: &str = "former-self";
+const CONSENT: &str = "consent";
+
+/// Why this node is not admitted.
+pub(crate) struct Waiting {
+    pub(crate) twin: NodeId,
+    /// What keeps it from replacing the twin; `None` if it asks for that.
+    pub(crate) obstacle: Option<String>,
+}
+
+/// Gossips the opinion of this node on each node that waits.
+pub(crate) fn give_opinions(gossip: &mut Gossip, is_refilled: bool) {
+    let opinion = |state: &NodeState| {
+        let twin = gossip.twin_of(state.id)?;
+        let opinion = match twin.is_former_self {
+            false => ADDRESS,
+            true if is_refilled && !gossip.is_live(twin.member) => CONSENT,
+            true => FORMER_SELF,
+        };
+        Some(format!("{}:{}:{opinion}", state.id, twin.member))
+    };
+
+    let is_member = is_member(gossip, gossip.local().id);
+    let waiting = gossip
+        .members()
+        .filter(|state| is_member && is_outside(gossip, state) && gossip.is_live(state.id));
+    let opinions = Vec::from_iter(waiting.filter_map(opinion).take(OPINIONS_MAX));
+    // The value is short, so this cannot fail.
+    let _ = gossip.set_kv(KEY_TWINS, opinions.join(" "));
+}
+
+/// Returns the twin for which this node waits, as the members report it.
+pub(crate) fn waiting(gossip: &Gossip, view: &View, config: &NodeConfig) -> Option<Waiting> {
+    let local = gossip.local();
+    if !is_outside(gossip, local) {
+        return None;
+    }
+
+    let members = view.current.members().iter().map(|member| member.id);
+    let mut opinions = members.filter_map(|member| opinion_of(gossip, member));
+    let (twin, opinion) = opinions.find(|(twin, _)| view.has_member(*twin))?;
+
+    let is_named = |dead| dead == local.id || view.has_member(dead);
+    let obstacle = if config.replaces_former_self() {
+        let obstacle = obstacle(gossip, view, config, twin, opinion);
+        obstacle.map(|obstacle| format!("`former-self` waits: {obstacle}"))
+    } else if local.replaces().is_some_and(is_named) {
+        return None;
+    } else {
+        Some(String::new())
+    };
+    Some(Waiting { twin, obstacle })
+}
+
+/// Asks to replace the former self of this node, or takes that back.
+pub(super) async fn follow(base: &Base) -> Result<(), Error> {
+    let view = base.cluster.view();
+    if !base.config.replaces_former_self() || view.has_member(base.me) {
+        return Ok(());
+    }
+
+    let gossip = base.cluster.gossip();
+    let waiting = gossip.with(|gossip| waiting(gossip, &view, &base.config));
+    let due = waiting.filter(|it| it.obstacle.is_none()).map(|it| it.twin);
+    if due == gossip.with(|gossip| gossip.local().replaces()) {
+        return Ok(());
+    }
+
+    match due {
+        Some(twin) => {
+            tracing::warn!(member = %twin, "replacing the former self");
+            inheritance::replace(base, twin).await?;
+        }
+        None => drop(gossip.with(|gossip| gossip.set_kv(KEY_REPLACES, ""))?),
+    }
+    Ok(())
+}
+
+/// Returns what keeps this node from replacing its twin by itself.
+fn obstacle(
+    gossip: &Gossip,
+    view: &View,
+    config: &NodeConfig,
+    twin: NodeId,
+    opinion: &str,
+) -> Option<String> {
+    let members = &gossip.facts()?.current;
+    let Some(member) = members.member(twin).filter(|_| opinion != ADDRESS) else {
+        return Some("that member has another name, or its join has not ended".to_owned());
+    };
+    if members.replicas.min(members.members.len()) == 1 {
+        return Some("no other node has a copy of its keys".to_owned());
+    }
+    if !members.keeps_majority_without(&BTreeSet::from([twin])) {
+        return Some("no majority of the members would remain without it".to_owned());
+    }
+
+    let zone = config.in_place_of(member.clone()).zone;
+    if !place::has_zone(members, &zone) {
+        return Some(format!(
+            "no member is in this node's zone {:?}",
+            zone.as_str()
+        ));
+    }
+
+    let ring = &view.current;
+    let shared = ring.partition_ids().filter(|id| ring.owns(twin, *id));
+    let replicas: BTreeSet<NodeId> = shared.flat_map(|id| ring.owners_of(id)).copied().collect();
+    let is_awaited = |id: &NodeId| *id != twin && opinion_of(gossip, *id) != Some((twin, CONSENT));
+    let awaited = Vec::from_iter(
+        replicas
+            .into_iter()
+            .filter(is_awaited)
+            .map(|id| id.to_string()),
+    );
+    (!awaited.is_empty()).then(|| {
+        let awaited = awaited.join(", ");
+        format!("these replicas must first be up and refilled, and find it down: {awaited}")
+    })
+}
+
+/// Returns the twin that a live member reports for this node, and its opinion.
+fn opinion_of(gossip: &Gossip, member: NodeId) -> Option<(NodeId, &str)> {
+    let opinions = gossip
+        .kv(member, KEY_TWINS)
+        .filter(|_| gossip.is_live(member))?;
+    let prefix = format!("{}:", gossip.local().id);
+    let word = opinions
+        .split(' ')
+        .find_map(|word| word.strip_prefix(&prefix))?;
+    let (twin, opinion) = word.split_once(':')?;
+    Some((twin.parse().ok()?, opinion))
+}
+
+fn is_member(gossip: &Gossip, id: NodeId) -> bool {
+    gossip
+        .facts()
+        .is_some_and(|facts| facts.current.contains(id))
+}
+
+/// Returns whether a node wants to join, and is in no ring yet.
+fn is_outside(gossip: &Gossip, state: &NodeState) -> bool {
+    let facts = gossip.facts();
+    state.profile.status.wants_in() && facts.is_some_and(|facts| !facts.in_a_ring(state.id))
+}

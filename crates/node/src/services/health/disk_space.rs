@@ -1,0 +1,57 @@
+//! Warns before the disk is full.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_storage::Engine;
+
+use super::{HealthChecks, own};
+use crate::local::problems::Kind;
+
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The share by which the data must be able to grow. A share of the disk would be no measure, since
+/// other files may fill most of it.
+const GROWTH_PERCENT: u64 = 15;
+const ROOM_BYTES_MIN: u64 = 512 << 20;
+
+/// Checks for as long as the node runs.
+pub(crate) async fn watch(health: &HealthChecks) {
+    let engine = Arc::clone(health.store.engine());
+    while engine.disk_space().is_some() {
+        let shortage = health.blocking.run(async { shortage(engine.as_ref()) });
+        health.problems.replace(Kind::DiskLow, own(shortage.await));
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+fn shortage(engine: &dyn Engine) -> Option<String> {
+    let room_bytes = engine.disk_space()?.room_bytes;
+    let statistics = engine.statistics().ok().flatten();
+    let data_bytes = statistics.map_or(0, |statistics| statistics.table_bytes);
+    is_low(room_bytes, data_bytes).then(|| format!("writes stop after {} MiB", room_bytes >> 20))
+}
+
+/// A disk without any room has a kind of its own.
+fn is_low(room_bytes: u64, data_bytes: u64) -> bool {
+    let wanted_bytes = ROOM_BYTES_MIN.max(data_bytes / 100 * GROWTH_PERCENT);
+    (1..wanted_bytes).contains(&room_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_room_must_let_the_data_grow() {
+        for (room_mib, data_mib, expected) in [
+            (0, 100, false),
+            (11, 0, true),
+            (512, 0, false),
+            (14_000, 100_000, true),
+            (16_000, 100_000, false),
+        ] {
+            let low = is_low(room_mib << 20, data_mib << 20);
+            assert_eq!(low, expected, "{room_mib} {data_mib}");
+        }
+    }
+}
