@@ -26,6 +26,8 @@ pub(crate) struct Request {
     pub(crate) outlives_caller: bool,
     /// Whether it passes a proxy, which may stall it, and never cancels it.
     pub(crate) has_proxy: bool,
+    /// Whether it names its cluster, and so may meet a [foreign node](crate::foreign).
+    pub(crate) names_cluster: bool,
 }
 
 impl Request {
@@ -37,6 +39,7 @@ impl Request {
             repeatable: true,
             outlives_caller: false,
             has_proxy: false,
+            names_cluster: false,
         }
     }
 }
@@ -76,6 +79,7 @@ pub(crate) async fn carry<R, F>(
         repeatable,
         outlives_caller,
         has_proxy,
+        names_cluster,
     }: Request,
     serve: impl Fn(Arc<Parts<Wires>>) -> F + Send + Sync + 'static,
 ) -> Result<R, Failure>
@@ -108,7 +112,7 @@ where
             }
             world.count("attempts that arrived late", 1);
         }
-        let served = visit(&world, &to, (bytes, limit), &serve).await;
+        let served = visit(&world, &to, names_cluster, (bytes, limit), &serve).await;
 
         // A second copy of the request finds that the first was served.
         let again = fate.again.filter(|_| repeatable);
@@ -132,7 +136,7 @@ where
                 format_args!("once more from {from}: {what}"),
             );
             // The answer to a duplicate is discarded.
-            let _ = visit(&world, &to, (bytes, limit), &serve).await;
+            let _ = visit(&world, &to, names_cluster, (bytes, limit), &serve).await;
         }
     });
 
@@ -148,6 +152,7 @@ where
 async fn visit<R, F>(
     world: &World,
     (place, address): &(usize, String),
+    names_cluster: bool,
     (bytes, limit): (usize, usize),
     serve: &impl Fn(Arc<Parts<Wires>>) -> F,
 ) -> Result<R, Failure>
@@ -155,7 +160,11 @@ where
     R: Reply,
     F: Future<Output = R>,
 {
-    let Some((parts, down, standstill)) = world.host(*place, |host| host.answers(address)) else {
+    let listener = world.host(*place, |host| {
+        let foreign = || host.foreign_answers(address).filter(|_| names_cluster);
+        host.answers(address).or_else(foreign)
+    });
+    let Some((parts, down, standstill)) = listener else {
         return Err(Failure::NotSent);
     };
     TooLarge::check(bytes, limit).map_err(Failure::RequestTooLarge)?;

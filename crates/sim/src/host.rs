@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::dice::Dice;
 use crate::disk::{Crash, Disk, Harm, Plug};
 use crate::down::Down;
+use crate::foreign::ForeignNode;
 use crate::history::{HELD_FOR, Key};
 use crate::network::Place;
 use crate::plan::{Durability, Fault, Plan};
@@ -64,6 +65,8 @@ pub struct Host {
     pub(crate) leaving: bool,
     /// How the node is [kept away](Fault::AbsentMember), if it is.
     pub(crate) away: Option<Away>,
+    /// The node of another cluster that has the address while this place's own is down.
+    pub(crate) foreign: Option<ForeignNode>,
 }
 
 /// The way in which a member is absent.
@@ -110,6 +113,7 @@ impl Host {
             vacant: place >= plan.nodes,
             leaving: false,
             away: None,
+            foreign: None,
         }
     }
 
@@ -117,6 +121,7 @@ impl Host {
     pub fn vacate(&mut self) {
         self.replace_disk(Vec::new(), None);
         self.vacant = true;
+        self.foreign = None;
     }
 
     /// Whether the node that is here is on its way out, by its own word where it runs.
@@ -155,6 +160,14 @@ impl Host {
         }
         let parts = Arc::clone(&running.parts);
         Some((parts, running.down.clone(), running.standstill.clone()))
+    }
+
+    /// As [`answers`](Self::answers), for a foreign node.
+    pub fn foreign_answers(&self, address: &str) -> Option<(Arc<Parts<Wires>>, Down, Standstill)> {
+        let foreign = self.foreign.as_ref()?;
+        let parts = Arc::clone(&foreign.parts);
+        (address == foreign.address && address == self.address)
+            .then(|| (parts, foreign.down.clone(), Standstill::default()))
     }
 
     /// Which of its nodes runs here: the disk's number, and the start's.
@@ -239,6 +252,7 @@ impl Host {
         self.starts += 1;
         self.ended = None;
         self.stopping = false;
+        self.foreign = None;
         let random_seed = world.draw_seed();
 
         let plug = self.disk.plug_in().map_err(|error| {
@@ -409,6 +423,14 @@ impl Host {
         self.config.replace = replace.map(|dead| dead.to_string());
         self.config.bootstrap = false;
         self.config.seeds = seeds;
+    }
+
+    /// Throws the disk away, and keeps the address and the settings of a platform.
+    pub fn replace_volume(&mut self, seeds: Vec<String>) {
+        let address = self.address.clone();
+        self.replace_disk(seeds, None);
+        self.address = address;
+        self.config.replace = Some("former-self".to_owned());
     }
 
     fn change_disk(&mut self, disk: Disk) {

@@ -32,6 +32,7 @@ mod dropping;
 pub mod end;
 mod expiry;
 mod filling;
+mod foreign;
 pub mod history;
 mod horizons;
 mod host;

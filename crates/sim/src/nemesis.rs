@@ -187,6 +187,7 @@ impl Nemesis {
             }
             let due = (!running || ended) && !self.down_until.contains_key(&place);
             if due {
+                self.send_foreign_node_away(place);
                 self.operator.tell_seeds(place);
                 if self.world.start(place).is_err() {
                     self.world.count("failed starts", 1);
@@ -271,6 +272,8 @@ impl Nemesis {
             Fault::EmptyDisk => self.lose_disk(place, Loss::Empty),
             Fault::Removal => self.lose_disk(place, Loss::Removed),
             Fault::Replacement => self.lose_disk(place, Loss::Replaced),
+            Fault::LostVolume => self.lose_disk(place, Loss::Volume),
+            Fault::ForeignNode => self.bring_foreign_node(place),
             Fault::RolledBackDisk => self.lose_disk(place, Loss::RolledBack),
             Fault::EmptiedDisk => self.lose_disk(place, Loss::Emptied),
             Fault::ClonedDisk => self.lose_disk(place, Loss::Cloned),

@@ -157,12 +157,17 @@ pub enum Fault {
     KeyExpiry,
     /// A site loses its link to another site, or to all others. Only in runs with sites.
     CutLink,
+    /// A member returns with an empty disk at its old address, and replaces its former self.
+    LostVolume,
+    /// A node of another cluster has the address of a member that is down.
+    ForeignNode,
 }
 
 impl Fault {
     /// The applications, and the faults that a seed has only together with them.
-    pub const APPLICATIONS: [Self; 4] = [
+    pub const APPLICATIONS: [Self; 5] = [
         Self::Applications,
+        Self::ForeignNode,
         Self::OneWayLinks,
         Self::SlowDisk,
         Self::HeldConnections,
@@ -186,7 +191,8 @@ impl Fault {
     ];
 
     /// Those that mislead the nodes about identities, their own past, or the time.
-    pub const IDENTITY: [Self; 13] = [
+    pub const IDENTITY: [Self; 14] = [
+        Self::LostVolume,
         Self::ReusedAddress,
         Self::PermutedAddresses,
         Self::ClusterRestart,
@@ -238,6 +244,7 @@ impl Fault {
                 | Self::Removal
                 | Self::Replacement
                 | Self::FailedReplacement
+                | Self::LostVolume
                 | Self::ClusterRestartWithLoss
                 | Self::RolledBackDisk
                 | Self::EmptiedDisk

@@ -113,6 +113,10 @@ impl Wires {
         let to = (place, address.to_owned());
         let from = Place::Node(self.place);
         let envelope = self.book.envelope(to_node);
+        let request = Request {
+            names_cluster: envelope.is_some_and(|envelope| envelope.cluster != 0),
+            ..request
+        };
         let reply = courier::carry(&self.world, from, to, request, move |parts| {
             let service = parts.service();
             let served = serve(Arc::clone(&service));

@@ -4,15 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::Parts;
+use dynamokv::api::cluster_id::CLUSTER_HEADER;
 use dynamokv::api::{self, Failure, Store, Trusted, Values};
 use dynamokv::rpc::pb::kv_server::Kv;
-use dynamokv::rpc::{KvFrontEnd, Topology, failure_in, pb};
+use dynamokv::rpc::{KvFrontEnd, Topology, failure_in, pb, status_of};
 use dynamokv_client::{
     Answered, AttemptError, Cause, Client, ClientConfig, Failed, Reply, Request, Transport,
+    attach_cluster_id,
 };
 use dynamokv_proto::topology_version;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::Receiver;
+use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use crate::courier;
@@ -86,7 +89,9 @@ impl Line {
             let request = request.clone();
             async move { parts.service().send::<Values>(&Trusted, request).await }
         };
-        let carried = self.carry(self.address(place), PATIENCE, serve).await;
+        let carried = self
+            .carry(self.address(place), PATIENCE, false, serve)
+            .await;
         carried.map_err(|error| error.failure)?
     }
 
@@ -109,6 +114,11 @@ impl Line {
     {
         let pinned = self.pinned;
         let address = pinned.map_or_else(|| address.to_owned(), |place| self.address(place));
+        let mut headers = MetadataMap::new();
+        attach_cluster_id(&mut headers);
+        let cluster = headers.get(CLUSTER_HEADER).cloned();
+        let names_cluster = cluster.is_some();
+
         let serve = move |parts: Arc<Parts<Wires>>| {
             let front_end = match pinned {
                 Some(_) => KvFrontEnd::standalone(parts.service()),
@@ -116,10 +126,16 @@ impl Line {
             };
             let mut call = tonic::Request::new(message.clone());
             call.set_timeout(timeout);
-            method(front_end.local_caller(Arc::new(Trusted)), call)
+
+            let checked = front_end.check_cluster(cluster.as_ref().map(|id| id.as_bytes()));
+            let served = method(front_end.local_caller(Arc::new(Trusted)), call);
+            async move {
+                checked.map_err(|failure| status_of(failure.into()))?;
+                served.await
+            }
         };
 
-        let response = self.carry(address, timeout, serve).await?;
+        let response = self.carry(address, timeout, names_cluster, serve).await?;
         response.map_err(|status| match failure_in(&status) {
             Some(failure) => AttemptError::said(failure, topology_version(status.metadata())),
             None => AttemptError::new(Cause::Lost, status.message()),
@@ -130,6 +146,7 @@ impl Line {
         &self,
         address: String,
         timeout: Duration,
+        names_cluster: bool,
         serve: impl Fn(Arc<Parts<Wires>>) -> F + Send + Sync + 'static,
     ) -> Result<R, AttemptError>
     where
@@ -142,6 +159,7 @@ impl Line {
             repeatable: false,
             outlives_caller: true,
             has_proxy: self.has_proxy,
+            names_cluster,
             ..courier::Request::new("request".to_owned(), 0)
         };
 

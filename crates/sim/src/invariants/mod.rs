@@ -31,6 +31,8 @@
 //! | `../dropping.rs` | a dropped keyspace stays empty, and keeps what is written later |
 //! | `../expiry.rs` | expired values are not shown, and are deleted; no other value is |
 //! | `../filling.rs` | disks that values have filled take writes again after their expiry |
+//! | `../foreign.rs` | a node of another cluster at a member's address stores nothing |
+//! | `../nemesis/operator/lost_volume.rs` | no node joins beside its former self |
 //! | `bounded` | queues and memory stay within their limits |
 
 pub mod acknowledged_copies_stay_durable;

@@ -1,10 +1,11 @@
-//! Faults that mislead nodes about identity and time: swapped addresses, restarts of all nodes at
-//! once, suspended processes, and clocks that are off by years.
+//! Faults that mislead nodes about identity and time: swapped addresses, nodes of other clusters,
+//! restarts of all nodes at once, suspended processes, and clocks that are off by years.
 
 use std::time::Duration;
 
 use super::operator::Loss;
 use super::{CLOCK_LEAP_MAX_MS, LONG, LONG_ABSENCE, Nemesis, SHORT};
+use crate::foreign::{self, ForeignNode};
 use crate::host::Host;
 
 impl Nemesis {
@@ -27,6 +28,27 @@ impl Nemesis {
         let address = self.world.host(other, |host| host.address().to_owned());
         self.world.host(other, Host::renew_address);
         self.world.host(place, |host| host.address = address);
+    }
+
+    /// The node at `place` goes down, and one of another cluster has its address meanwhile.
+    pub(super) fn bring_foreign_node(&mut self, place: usize) {
+        if !self.world.running().contains(&place) || self.world.is_away(place) {
+            return;
+        }
+
+        self.crash(place, (SHORT, LONG * 3));
+        match ForeignNode::start(&self.world, place) {
+            Ok(node) => self.world.host(place, |host| host.foreign = Some(node)),
+            Err(error) => self.world.violate(foreign::NAME, error.to_string()),
+        }
+        self.world.count("foreign nodes", 1);
+    }
+
+    /// Frees the address for the node that belongs there.
+    pub(super) fn send_foreign_node_away(&self, place: usize) {
+        if let Some(node) = self.world.host(place, |host| host.foreign.take()) {
+            node.stop(&self.world);
+        }
     }
 
     /// All nodes come back one by one, with each other's addresses.

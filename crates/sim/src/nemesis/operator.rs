@@ -1,6 +1,7 @@
 //! The operator: adds and removes nodes, moves data, and replaces nodes that lost their disks.
 
 mod failed_joins;
+mod lost_volume;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +45,8 @@ pub(super) enum Loss {
     Removed,
     /// Another one takes its place.
     Replaced,
+    /// A new node has its address, and replaces it without an operator if it can.
+    Volume,
     /// The same node starts on a copy that was made at an earlier clean stop.
     RolledBack,
     /// The same node starts with nothing but its id.
@@ -98,6 +101,8 @@ struct Replacement {
     outdated: Option<NodeId>,
     /// Whether a member was away at the loss.
     during_absence: bool,
+    /// When the disk was lost.
+    since: Duration,
 }
 
 impl Operator {
@@ -117,7 +122,11 @@ impl Operator {
     /// Returns the node that has died with its disk, until that is made up for.
     pub(super) fn dead_node(&self) -> Option<NodeId> {
         let lost = self.replacing?;
-        matches!(lost.loss, Loss::Empty | Loss::Removed | Loss::Replaced).then_some(lost.gone)
+        let is_dead = matches!(
+            lost.loss,
+            Loss::Empty | Loss::Removed | Loss::Replaced | Loss::Volume
+        );
+        is_dead.then_some(lost.gone)
     }
 
     /// Returns whether the disk of a node is lost or in doubt, and not made up for yet.
@@ -334,6 +343,9 @@ impl Operator {
         let Some(gone) = self.world.host(place, |host| host.id) else {
             return false;
         };
+        if loss == Loss::Volume && !self.is_known_at_its_address(place, gone) {
+            return false;
+        }
         // A copy has the zone of its original, so it runs in the same site.
         let is_near = |free: &usize| !self.world.plan().are_apart(place, *free);
         let clone = match loss {
@@ -374,6 +386,7 @@ impl Operator {
             interim: None,
             outdated: None,
             during_absence: (0..self.world.places()).any(|other| self.world.is_away(other)),
+            since: now,
         };
 
         // These losses leave the disk in place.
@@ -501,6 +514,11 @@ impl Operator {
             return;
         }
         let seeds = self.addresses_but(place);
+        if loss == Loss::Volume {
+            self.world.host(place, |host| host.replace_volume(seeds));
+            return;
+        }
+
         // Only a member can be replaced.
         let member = |parts: &Arc<Parts<Wires>>| is_in_a_ring(parts, gone);
         let takes_place = loss == Loss::Replaced && self.others(place).iter().any(member);
@@ -539,6 +557,7 @@ impl Operator {
             interim,
             outdated,
             during_absence,
+            since,
             ..
         }) = self.replacing
         else {
@@ -551,6 +570,9 @@ impl Operator {
 
         // The recovery ends once no member knows the lost nodes, and the cluster is at rest.
         let others = self.others(place);
+        if loss == Loss::Volume {
+            self.check_that_no_twin_joins(place, gone, &others);
+        }
         let asked = dice.pick(&others).cloned();
         let is_left = |gone: &NodeId| others.iter().any(|parts| is_known(parts, *gone));
         let left: Vec<NodeId> = [Some(gone), interim, outdated]
@@ -581,6 +603,7 @@ impl Operator {
             host.config.replace.is_some() && !host.is_leaving()
         });
         let by_heir = told && others.iter().any(|parts| is_in_a_ring(parts, gone));
+        let by_heir = by_heir && (loss != Loss::Volume || self.awaits_heir(gone, since, &others));
         let rivals = self.world.plan().has(Fault::RivalOrders);
         let by_heir = by_heir && !(rivals && dice.chance(200));
         let Some(asked) = asked else {
@@ -715,7 +738,7 @@ impl Operator {
     fn take_back_wish(&self, place: usize, others: &[Arc<Parts<Wires>>]) {
         let id = self.world.host(place, |host| host.id);
         let in_a_ring = |id| others.iter().any(|parts| is_in_a_ring(parts, id));
-        let waits = self.world.host(place, |host| host.config.replace.is_some());
+        let waits = self.world.host(place, |host| host.config.replaces_by_id());
         if waits && id.is_some_and(|id| !others.is_empty() && !in_a_ring(id)) {
             self.world.crash(place, 0);
             self.world.host(place, |host| host.config.replace = None);

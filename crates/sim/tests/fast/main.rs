@@ -235,6 +235,21 @@ fn each_setback_of_a_change_takes_effect_and_is_judged() {
 }
 
 #[test]
+fn the_accidents_of_a_platform_take_effect() {
+    for (fault, effect) in [
+        (
+            Fault::LostVolume,
+            "moments in which a former self was replaced",
+        ),
+        (Fault::ForeignNode, "foreign nodes"),
+    ] {
+        situation::reach(effect, 1, |seed| {
+            plan_with(seed, &[Fault::Applications, fault])
+        });
+    }
+}
+
+#[test]
 fn faults_of_files_take_effect_on_the_log_engine() {
     for (fault, effect) in [
         (Fault::CutFile, "files damaged"),
