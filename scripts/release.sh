@@ -83,7 +83,7 @@ for part in "${parts[@]}"; do
             may_skip "the Debian package was made, but not installed" tests/release/debian.sh "$dist"/*.deb
             ;;
         image)
-            may_skip "no image was made" tests/release/docker.sh "$tree/bin/dynamokv" "$dist/$name-image.tar.gz"
+            may_skip "the image was not made, or not tested" tests/release/docker.sh "$tree/bin/dynamokv" "$dist/$name-image.tar.gz"
             ;;
         crates)
             scripts/release/crates.sh "$dist/crates"

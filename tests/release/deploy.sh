@@ -14,7 +14,7 @@ unchecked() { echo "not checked: $1, there is no $2"; }
 
 compose=docker-compose.yml
 kubernetes=deploy/kubernetes/dynamokv.yaml
-cronjob=deploy/kubernetes/backup.yaml
+jobs=(deploy/kubernetes/{backup,restore}.yaml)
 
 # What the files set are settings. Compose itself reads the names that stand in ${...}.
 # DYNAMOKV_NODES belongs to the command line.
@@ -44,9 +44,9 @@ fi
 # The schemas come with the package.
 if python3 -m venv "$work/venv" >/dev/null 2>&1 && "$work/venv/bin/pip" install --quiet kubernetes-validate >/dev/null 2>&1; then
     for version in 1.30 1.35; do
-        "$work/venv/bin/kubernetes-validate" --strict --quiet --kubernetes-version "$version" "$kubernetes" "$cronjob"
+        "$work/venv/bin/kubernetes-validate" --strict --quiet --kubernetes-version "$version" "$kubernetes" "${jobs[@]}"
     done
-    echo "$kubernetes, $cronjob: passed"
+    echo "$kubernetes ${jobs[*]}: passed"
     # PyYAML comes with it.
     [ $# -eq 0 ] || "$work/venv/bin/python" tests/release/manifests.py "$1"
 else
