@@ -88,7 +88,8 @@ fn the_fields_in_functions_are_stable() {
          10 01         = keeps_deletes: true
          18 01         = keeps_leases: true
          20 01         = is_copy: true
-         28 01         = is_continued: true",
+         28 01         = is_continued: true
+         30 01         = tells_outdated: true",
     );
 
     check_fields::<Touch>("08 8080808010 = ttl_ms: 4294967296");

@@ -303,8 +303,9 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             .await
             .unwrap();
         world.recovers().await;
-        eventually("no problem remains", async || {
-            leaver.status().await.problems.is_empty()
+        eventually("only the small disk remains as a problem", async || {
+            let problems = leaver.status().await.problems;
+            problems.iter().map(|it| &it.kind).eq(["disk-low"])
         })
         .await;
     }
