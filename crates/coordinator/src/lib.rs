@@ -11,9 +11,13 @@ mod hint_log;
 mod idempotency;
 mod object;
 mod object_store;
+#[cfg(feature = "repair")]
+pub mod repair;
 mod replica;
 mod request;
 pub mod testing;
+#[cfg(all(test, feature = "repair"))]
+mod tier;
 mod transport;
 mod write;
 #[doc(hidden)]

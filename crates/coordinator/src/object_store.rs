@@ -23,7 +23,7 @@ pub(crate) struct Objects<H> {
     /// The recent writes with an idempotency key.
     pub(crate) idempotency: IdempotencyCache,
     pub(crate) damage_replaced: Notify,
-    hints: Arc<H>,
+    pub(crate) hints: Arc<H>,
 }
 
 impl<H: HintSink> Objects<H> {

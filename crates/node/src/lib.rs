@@ -9,7 +9,7 @@ mod base; // the view of the cluster, calls to other nodes, saved state, workers
 
 mod cluster; // the catalog, and the settings, keyspaces, tokens and quotas in it
 
-mod repair; // hint delivery, anti-entropy, expiry, tombstone collection
+mod repair; // hosts the repair of replicas; expiry, tombstone collection
 
 mod registers; // linearizable keyspaces: a majority decides each key
 

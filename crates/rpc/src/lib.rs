@@ -9,7 +9,6 @@ mod deprecated;
 mod envelope;
 mod gossiped_addresses;
 mod hint_delivery;
-mod items;
 mod keys;
 mod monitor_service;
 #[doc(hidden)]
@@ -31,7 +30,6 @@ pub use convert::{decode_facts, encode_facts};
 pub use deadline::less_response_time;
 pub use deprecated::*;
 pub use envelope::{Envelope, WrongNode};
-pub use items::{ItemScan, ItemState, ItemStates};
 pub use keys::{KeyScan, KeyState, KeyStates};
 pub use monitor_service::MonitorService;
 pub use peers::{AddressBook, Peers, PeersConfig};
@@ -41,6 +39,7 @@ pub use server::{Health, KvFrontEnd, Load, RunningServer, ServerBuilder, ServerC
 pub use service::{AdminError, AdminService, PeerService};
 pub use visible::{local_copy, values};
 
+pub use dynamokv_coordinator::repair::{ItemScan, ItemState, ItemStates};
 pub use dynamokv_coordinator::{PauseDetector, RequestId, present_version};
 pub use dynamokv_objects::{ItemPage, ItemsRequest, KeyPage, KeysRequest, version_dot};
 pub use dynamokv_proto::{

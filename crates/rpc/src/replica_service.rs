@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv_coordinator::repair::Repair;
 use dynamokv_coordinator::{
     Coordinator, Error, Fence, Forwarded, HintSink, Membership, PutReply, Refusal, ReplicaAnswer,
     ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite, Terms, View,
@@ -11,20 +13,22 @@ use dynamokv_gossip::{GossipHandle, Message};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::WriteRings;
 
-use crate::{Envelope, KeyScan, KeyStates, PeerService, WrongNode};
+use crate::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
 
 /// Limits of one page, whatever the request asks for.
 const PAGE_ITEMS_MAX: usize = 4_096;
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// A [`PeerService`] for a store of your own. It serves copies, forwarded writes, delivered hints,
-/// pages of partitions, and gossip. All other calls fail.
+/// pages of partitions, and gossip; [with repair](Self::with_repair), also anti-entropy. All other
+/// calls fail.
 ///
 /// Membership changes must wait for every member, as they do unless a change is
 /// [chosen](dynamokv_gossip::Gossip::set_chosen).
 pub struct ReplicaService<M, T, H> {
     coordinator: Coordinator<M, T, H>,
     gossip: GossipHandle,
+    repair: Option<Arc<Repair>>,
 }
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> ReplicaService<M, T, H> {
@@ -33,7 +37,20 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> ReplicaService<M, T, H> {
         Self {
             coordinator,
             gossip,
+            repair: None,
         }
+    }
+
+    /// Lets `repair` answer the repair of other nodes: their hints, transfers and anti-entropy.
+    #[must_use]
+    pub fn with_repair(self, repair: Arc<Repair>) -> Self {
+        let repair = Some(repair);
+        Self { repair, ..self }
+    }
+
+    fn repair(&self) -> Result<&Repair, ReplicaError> {
+        let repair = self.repair.as_deref();
+        repair.ok_or_else(|| unsupported("anti-entropy"))
     }
 
     /// Returns this node's view, if that of the sender is recent enough.
@@ -90,6 +107,10 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> PeerService for ReplicaSer
         fence: Fence,
         entries: Vec<Entry>,
     ) -> Result<Vec<bool>, ReplicaError> {
+        if let Some(repair) = &self.repair {
+            return repair.send_hints(fence, &entries).await;
+        }
+
         let view = self.admit(&fence)?;
         let is_owned = |entry: &Entry| view.stores(view.me, entry.key.token());
 
@@ -103,8 +124,13 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> PeerService for ReplicaSer
     }
 
     /// Only a current owner sends a partition, and only while writes go to both rings: the new
-    /// owner gets later writes directly. A page has one partition, with its large objects too.
+    /// owner gets later writes directly. Without repair, a page has one partition, with its large
+    /// objects too.
     async fn fetch_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
+        if let Some(repair) = &self.repair {
+            return repair.fetch_range(fence, &request).await;
+        }
+
         let view = self.admit(&fence)?;
         if view.writes != WriteRings::Both || !view.current.owns(view.me, request.partition) {
             return Err(Refusal::NotOwner.into());
@@ -138,10 +164,18 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> PeerService for ReplicaSer
 
     async fn exchange_trees(
         &self,
-        _: Fence,
-        _: ExchangeRequest<Entry>,
+        fence: Fence,
+        request: ExchangeRequest<Entry>,
     ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
-        Err(unsupported("anti-entropy"))
+        self.repair()?.exchange_trees(fence, request).await
+    }
+
+    async fn fetch_items(&self, fence: Fence, scan: ItemScan) -> Result<ItemStates, ReplicaError> {
+        self.repair()?.fetch_items(fence, &scan).await
+    }
+
+    async fn ask_catalog(&self, fence: Fence, question: Bytes) -> Result<Bytes, ReplicaError> {
+        self.repair()?.ask(fence, question).await
     }
 }
 

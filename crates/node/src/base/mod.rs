@@ -1,7 +1,6 @@
 //! What nearly every higher part uses: the view of the cluster, calls to other nodes, and the state
 //! that is saved across restarts.
 
-pub(crate) mod hints; // hinted handoff: writes kept for unreachable replicas
 pub(crate) mod keyspaces; // the settings of keyspaces
 pub(crate) mod lost; // keys of which no replica has a readable copy
 pub(crate) mod merged_page; // one page of a scan, merged from those of several nodes

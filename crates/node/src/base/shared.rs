@@ -4,15 +4,14 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{Coordinator, Membership, ReplicaError, View};
-use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, Placement};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind, WriteSeq};
+use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind};
 use futures_util::future::OptionFuture;
 
 use crate::NodeConfig;
-use crate::base::hints::Hints;
 use crate::base::keyspaces::Keyspaces;
 use crate::base::subscribers::Subscribers;
 use crate::base::transport::DynTransport;
@@ -52,9 +51,6 @@ macro_rules! deref_to_base {
     };
 }
 pub(crate) use deref_to_base;
-
-/// Entries merged before the task yields; about 0.5 ms of work.
-const JOINED_AT_ONCE: usize = 32;
 
 impl Base {
     /// Returns whether this node is an owner of a key, or is becoming one.
@@ -127,35 +123,6 @@ impl Base {
             .created()
             .filter_map(|(_, settings)| NonZeroUsize::try_from(settings.write_quorum?).ok())
             .fold(of_nodes, |smallest, quorum| smallest.min(quorum.max(TWO)))
-    }
-
-    /// Merges all entries into the store and yields between chunks. Returns the sequence number of
-    /// the last write, which covers the others; `None` if there were no entries. Those of ended
-    /// incarnations are discarded.
-    pub(crate) async fn join_all<'a>(
-        &self,
-        entries: impl Iterator<Item = &'a Entry>,
-    ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
-        let entries: Vec<&Entry> = entries.collect();
-        let mut newest = None;
-        let mut outcome = Ok(());
-        for some in entries.chunks(JOINED_AT_ONCE) {
-            let is_taken = |entry: &&&Entry| {
-                !self.keyspaces.has_ended(entry.key.keyspace())
-                    || planted::is(Bug::OldIncarnationTaken)
-            };
-            let some = some
-                .iter()
-                .filter(is_taken)
-                .map(|entry| (&entry.key, &entry.state));
-            match self.store.join_all(some) {
-                // Go on despite a full disk: deletes among the later entries may make room.
-                Err(full @ dynamokv_storage::Error::DiskFull { .. }) => outcome = Err(full),
-                joined => newest = newest.max(joined?),
-            }
-            tokio::task::yield_now().await;
-        }
-        outcome.map(|()| newest)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dynamokv_coordinator::ReplicaError;
+use dynamokv_coordinator::{ReplicaError, repair};
 use dynamokv_gossip::Refusal;
 use dynamokv_ring::{NodeId, PartitionId};
 
@@ -183,6 +183,24 @@ fn advice(error: &dynamokv_storage::Error) -> &'static str {
             ", or replace this node by an empty one"
         }
         _ => "",
+    }
+}
+
+impl From<repair::Error> for Error {
+    fn from(error: repair::Error) -> Self {
+        match error {
+            repair::Error::Storage(error) => Self::Storage(error),
+            repair::Error::Peer(error) => Self::Peer(error),
+            repair::Error::Exchange(error) => Self::Exchange(error),
+            repair::Error::ExchangeOver { peer } => Self::ExchangeOver { peer },
+            repair::Error::HandoverRefused { partition, refused } => {
+                Self::HandoverRefused { partition, refused }
+            }
+            repair::Error::HintsLeft { target } => Self::HintsLeft { target },
+            repair::Error::Stopped => Self::Stopped,
+            // The node checks its settings first, and always observes its store.
+            _ => Self::PartEnded { part: "repair" },
+        }
     }
 }
 

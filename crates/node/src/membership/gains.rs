@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
+use dynamokv_coordinator::repair::node::positions;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::ClusterFacts;
 use dynamokv_handoff::{GainedPartition, Position, Positions, gained_partitions};
@@ -10,7 +11,7 @@ use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_storage::planted::{self, Bug};
 
 use crate::Error;
-use crate::base::{Base, saved_state};
+use crate::base::Base;
 use crate::cluster::catalog::Catalog;
 use crate::membership::choice;
 
@@ -66,7 +67,7 @@ pub(super) fn with_sources(
 
         // A source that comes and goes must not make the transfer begin again each time. An owner
         // that is nearer than the sources is read in either case, so it is no sign of a switch.
-        let Positions(reached) = saved_state::load_transfer_progress(&base.store, change, id);
+        let Positions(reached) = positions::load(&base.store, change, id);
         let is_far = !gain.sources().iter().any(|id| view.shares_zone(*id));
         let has_switched = reached
             .keys()

@@ -4,13 +4,13 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::{Hints, Repair};
 use dynamokv_coordinator::{Coordinator, PauseDetector, Replica};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectStore;
 use tokio::sync::watch;
 
 use crate::base::Base;
-use crate::base::hints::Hints;
 use crate::base::keyspaces::Keyspaces;
 use crate::base::saved_state::{LivenessRecord, SavedMembership};
 use crate::base::transport::DynTransport;
@@ -21,10 +21,10 @@ use crate::local::clock::Clock;
 use crate::local::prefetch::Prefetcher;
 use crate::local::problems::Problems;
 use crate::membership::bootstrap::Bootstrap;
-use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::membership::rebalance::StreamInStatus;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::Registers;
-use crate::repair::anti_entropy::AntiEntropy;
+use crate::repair::host::RepairHost;
 use crate::repair::observers::Observers;
 use crate::repair::tombstone_gc::TombstoneGc;
 use crate::requests::Gate;
@@ -69,8 +69,9 @@ pub(super) fn assemble(
 
     // This node as a replica, and as the coordinator of requests.
     let clock = Clock::new(config, around.wall_clock, cluster.gossip().clone());
-    let hints = Hints::open(Arc::clone(&store), config.hint_bounds(), clock.clone());
-    let hints = Arc::new(hints?);
+    let of_hints = clock.clone();
+    let hints = Hints::open(Arc::clone(&store), config.hint_bounds())?;
+    let hints = Arc::new(hints.with_clock(move || of_hints.confirmed_ms()));
     let replica = Arc::new(Replica::new(
         Arc::clone(&store),
         Arc::clone(&cluster),
@@ -111,7 +112,7 @@ pub(super) fn assemble(
         keyspaces,
         clock,
         transport,
-        coordinator,
+        coordinator: coordinator.clone(),
         subscribers,
         problems: Arc::new(problems),
     });
@@ -123,13 +124,13 @@ pub(super) fn assemble(
     let registers = || Arc::clone(&registers);
 
     // Repair.
-    let anti_entropy = Arc::new(AntiEntropy {
+    let workers = Arc::default();
+    let host = Arc::new(RepairHost {
         base: base(),
         metadata: metadata(),
-        trees,
-        hints: hints(),
-        comparisons: Default::default(),
+        workers: Arc::clone(&workers),
     });
+    let repair = Repair::new(config.repair(), coordinator, trees, host)?;
     let tombstone_gc = TombstoneGc {
         base: base(),
         metadata: metadata(),
@@ -174,13 +175,13 @@ pub(super) fn assemble(
         cursors: Cursors::new(core.me, core.store.generation()).into(),
         core,
         hints: hints(),
-        anti_entropy,
+        repair,
         tombstone_gc,
         health,
         activity: Default::default(),
         tickets: Default::default(),
         expired: 0.into(),
-        workers: Default::default(),
+        workers,
         address: around.address,
         streaming,
         topology: Default::default(),

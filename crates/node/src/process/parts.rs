@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::node::save_trees;
 use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::GossipHandle;
 use dynamokv_ring::NodeId;
@@ -26,7 +27,6 @@ use crate::process::startup::{Surroundings, load_membership, open_store, start_g
 use crate::process::tasks::{self, StopReason};
 use crate::recovery::{engine_restart, power_loss, quarantine, restart_ticket};
 use crate::registers::catch_up;
-use crate::repair::anti_entropy::hash_trees;
 use crate::requests::data_path::DataPath;
 use crate::services::grpc::Services;
 use crate::services::health;
@@ -283,9 +283,9 @@ impl<T: Transport> Parts<T> {
 
         let ticket = restart_ticket::leave(&self.core).await;
         let store = &self.core.store;
-        let trees = &self.service.services.anti_entropy.trees;
+        let trees = self.service.services.repair.trees();
         Ok(store.close_with(|batch| {
-            hash_trees::save(trees, store, batch);
+            save_trees(trees, store, batch);
             restart_ticket::stage(batch, ticket);
         })?)
     }

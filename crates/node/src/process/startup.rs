@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use dynamokv_antientropy::HashTrees;
 use dynamokv_coordinator::WallClock;
+use dynamokv_coordinator::repair::Trees;
+use dynamokv_coordinator::repair::node::load_trees;
 use dynamokv_gossip::{
     Gossip, GossipHandle, KEY_CHANGE, KEY_REMOVE, KEY_REPLACES, LocalNode, Profile, Status,
 };
@@ -19,7 +20,6 @@ use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::inheritance;
 use crate::recovery::unknown_loss;
 use crate::repair::agenda::Agenda;
-use crate::repair::anti_entropy::hash_trees;
 use crate::repair::observers::Observers;
 use crate::repair::tombstone_gc;
 use crate::{Error, NodeConfig};
@@ -64,9 +64,9 @@ pub(crate) fn open_store(
         saved_state::save_refill_after_loss(around.engine.as_ref())?;
     }
     let agenda = Agenda::new(tombstone_gc::ripe_after(config)).within(config.table_bytes_max());
-    let observers = Observers::new(Arc::new(HashTrees::new(false)), agenda);
+    let observers = Observers::new(Trees::default(), agenda);
     let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, observers.clone())?;
-    if !hash_trees::load(&observers.trees, &store) {
+    if !load_trees(&observers.trees.0, &store) {
         tracing::debug!("Merkle trees must be rebuilt");
     }
     Ok((store, observers))

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use dynamokv_coordinator::repair::node as repair;
 use dynamokv_gossip::Event;
+use dynamokv_storage::ObjectKey;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::broadcast::Receiver;
@@ -16,14 +18,14 @@ use crate::base::workers::{Ended, Rules, Worker};
 use crate::cluster::{catalog, probes, quotas, settings};
 use crate::local::blocking::Duty;
 use crate::membership::change_executor::ChangeExecutor;
-use crate::membership::rebalance::cleanup;
-use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::membership::rebalance::{self, StreamInStatus, Streaming};
 use crate::membership::{gossip_events, keyspace_creation, keyspace_drops};
 use crate::recovery::restart_ticket::Ticket;
 use crate::recovery::{incomplete_keys, quarantine};
 use crate::registers::{catch_up, sweep};
-use crate::repair::anti_entropy::{self, hash_trees};
-use crate::repair::{expiry, hint_delivery, tombstone_gc};
+use crate::repair::host::{ANTI_ENTROPY, CLEANUP, HASH_TREES, HINT_DELIVERY};
+use crate::repair::refill::RefillProgress;
+use crate::repair::{expiry, tombstone_gc};
 use crate::requests::crdt;
 use crate::services::grpc::Services;
 use crate::services::{activity, health};
@@ -74,6 +76,11 @@ pub(super) fn spawn(
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let core = &service.core;
+    let streaming = Streaming {
+        repair: Arc::clone(&service.repair),
+        shown: streaming,
+    };
+
     let mut spawn = |name, rules, mut start: Start| {
         let cluster = Arc::clone(&core.cluster);
         let problems = Arc::clone(&core.problems);
@@ -89,9 +96,9 @@ pub(super) fn spawn(
     };
 
     macro_rules! workers {
-        (|$node:ident, $worker:ident| $($name:literal, $rules:ident $(with $($own:ident),+)?: $work:expr;)*) => {$(
+        (|$node:ident, $worker:ident| $($name:expr, $rules:ident $(with $($own:ident),+)?: $work:expr;)*) => {$(
             $($(let mut $own = Some($own);)+)?
-            spawn($name, $rules, Box::new(move |$node, $worker| {
+            spawn($name, $rules, Box::new(move |$node, #[allow(unused_variables)] $worker| {
                 // Only critical workers own something, and they are started once.
                 $($(let $own = $own.take();)+)?
                 Box::pin(async move {
@@ -109,8 +116,7 @@ pub(super) fn spawn(
         "wall clock", TIMER: publish_clock(&n.core, &w);
         "gossip", TIMER: endless(dynamokv_gossip::run(
             n.core.cluster.gossip().clone(), Arc::clone(&n.core.transport)), &w);
-        "hash trees", LOCAL:
-            hash_trees::maintain(&n.core, &n.anti_entropy.trees, &n.core.registers.acceptor, &w);
+        HASH_TREES, LOCAL: maintain_trees(&n);
         "pause detector", TIMER: endless(n.core.pauses.run(), &w);
         "store probe", WATCHDOG: n.health.probe.run(&n.core.store, &w);
         "peer probes", TIMER: follow_peers(&n, &w);
@@ -124,12 +130,12 @@ pub(super) fn spawn(
         "membership changes", CRITICAL_MEMBER with saved, streaming: ChangeExecutor::new(
             Arc::clone(&n.core.base), Arc::clone(&n.health.bootstrap), Arc::clone(&n.core.metadata),
             Arc::clone(&n.core.registers), saved, streaming, w).run();
-        "hint delivery", SCHEDULER:
-            hint_delivery::run(&n.core, &n.hints, n.core.config.handoff(), &w);
-        "cleanup", MEMBER: cleanup::run(&n.core, &n.hints, &n.core.registers, &w);
-        "anti-entropy", MEMBER: anti_entropy::run(Arc::clone(&n.anti_entropy), &w);
+        HINT_DELIVERY, SCHEDULER: repair::deliver_hints(&n.repair).map(Ok);
+        CLEANUP, MEMBER: rebalance::clean_up(&n.repair, &n.hints, &n.core.registers, &w);
+        ANTI_ENTROPY, MEMBER: compare_replicas(&n);
         "incomplete keys", MEMBER:
-            incomplete_keys::run(&n.core, &n.core.replica, &n.core.registers.acceptor, &w);
+            incomplete_keys::run(
+                &n.core, &n.repair, &n.core.replica, &n.core.registers.acceptor, &w);
         "keyspace drops", MEMBER:
             keyspace_drops::run(&n.core, &n.core.metadata, &n.core.registers, &w);
         "expiry", MEMBER:
@@ -193,6 +199,18 @@ async fn follow_peers(node: &Services, worker: &Worker) -> Ended {
         ended = probes::run(&node.core, worker) => ended,
         never = node.gate.watches.subscriptions.run() => match never {},
     }
+}
+
+async fn maintain_trees(node: &Services) -> Ended {
+    let acceptor = &node.core.registers.acceptor;
+    let on_damage = |partition, key: Option<&ObjectKey>| acceptor.report_damage(partition, key);
+    Ok(repair::maintain_trees(&node.repair, &on_damage).await)
+}
+
+async fn compare_replicas(node: &Services) -> Ended {
+    let refill = Box::new(RefillProgress::new(Arc::clone(&node.core.base)));
+    let stopped = repair::anti_entropy(&node.repair, Some(refill)).await;
+    Err(stopped.into())
 }
 
 async fn publish_clock(base: &Base, worker: &Worker) -> Ended {

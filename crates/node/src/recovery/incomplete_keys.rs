@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::node::replace_damaged;
+use dynamokv_coordinator::repair::{Hints, Repair};
 use dynamokv_coordinator::{Membership, Replica, View};
 use dynamokv_register::Acceptor;
 use dynamokv_storage::ObjectKey;
 
 use super::lost_records::Mender;
 use crate::base::Base;
-use crate::base::hints::Hints;
 use crate::base::view::ViewPublisher;
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::redaction::KeyName;
-use crate::repair::recipients::damage;
 
 /// Interval between attempts. It also limits the wait of keys that became incomplete by a repair,
 /// which does not wake this worker.
@@ -22,6 +22,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Completes such keys, and replaces lost records, for as long as the node runs.
 pub(crate) async fn run(
     base: &Base,
+    repair: &Repair,
     replica: &Replica<ViewPublisher, Hints>,
     acceptor: &Acceptor,
     worker: &Worker,
@@ -30,7 +31,7 @@ pub(crate) async fn run(
     loop {
         for key in base.store.incomplete_keys() {
             let view = base.cluster.view();
-            let completed = match complete(base, &view, &key).await {
+            let completed = match complete(repair, &view, &key).await {
                 Ok(true) => base.store.mark_complete(&key).map_err(Into::into),
                 Ok(false) => continue,
                 Err(error) => Err(error),
@@ -41,17 +42,17 @@ pub(crate) async fn run(
             }
         }
 
-        let goes_on = mender.step(base, acceptor, worker).await;
+        let goes_on = mender.step(base, repair, acceptor, worker).await;
         let pause = if goes_on { Duration::ZERO } else { RETRY };
         worker.rest_until(replica.damage_replaced(), pause).await;
     }
 }
 
 /// Returns whether nothing is missing any more.
-async fn complete(base: &Base, view: &View, key: &ObjectKey) -> Result<bool, crate::Error> {
+async fn complete(repair: &Repair, view: &View, key: &ObjectKey) -> Result<bool, crate::Error> {
     // No read counts this node's copy of a key that it does not own.
-    if !view.stores(base.me, key.token()) {
+    if !view.stores(view.me, key.token()) {
         return Ok(true);
     }
-    damage::replace(base, view, std::slice::from_ref(key)).await
+    Ok(replace_damaged(repair, view, std::slice::from_ref(key)).await?)
 }

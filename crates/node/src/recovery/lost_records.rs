@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dynamokv_coordinator::repair::Repair;
+use dynamokv_coordinator::repair::node::replace_damaged;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_register::Acceptor;
 use dynamokv_storage::{Error as StorageError, Family, Loss, LostRecord};
@@ -13,7 +15,6 @@ use crate::Error;
 use crate::base::workers::Worker;
 use crate::base::{Base, lost};
 use crate::local::problems::redaction::KeyName;
-use crate::repair::recipients::damage;
 
 /// Records that are fetched at the same time.
 const AT_ONCE: usize = 64;
@@ -68,7 +69,13 @@ pub(crate) struct Mender {
 
 impl Mender {
     /// Mends some lost records. Returns whether the next step should follow at once.
-    pub(crate) async fn step(&mut self, base: &Base, acceptor: &Acceptor, worker: &Worker) -> bool {
+    pub(crate) async fn step(
+        &mut self,
+        base: &Base,
+        repair: &Repair,
+        acceptor: &Acceptor,
+        worker: &Worker,
+    ) -> bool {
         let losses = base.store.engine().losses();
         self.logged.update(&losses);
         if losses.is_empty() {
@@ -87,7 +94,9 @@ impl Mender {
         });
         let records: Vec<LostRecord> = records.skip(self.passed).take(AT_ONCE).collect();
 
-        let mending = records.iter().map(|lost| mend(base, acceptor, &view, lost));
+        let mending = records
+            .iter()
+            .map(|lost| mend(base, repair, acceptor, &view, lost));
         let mut mended = 0;
         for (outcome, record) in join_all(mending).await.into_iter().zip(&records) {
             match outcome {
@@ -109,6 +118,7 @@ impl Mender {
 /// Returns whether the record is replaced or deleted.
 async fn mend(
     base: &Base,
+    repair: &Repair,
     acceptor: &Acceptor,
     view: &View,
     LostRecord {
@@ -128,7 +138,7 @@ async fn mend(
         };
     }
 
-    if !damage::replace(base, view, std::slice::from_ref(key)).await? {
+    if !replace_damaged(repair, view, std::slice::from_ref(key)).await? {
         return Ok(false);
     }
     if base.store.delete_damaged(key)? {

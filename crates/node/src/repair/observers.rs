@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dynamokv_antientropy::HashTrees;
+use dynamokv_coordinator::repair::Trees;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
 
@@ -12,14 +12,14 @@ use crate::repair::agenda::Agenda;
 
 #[derive(Clone)]
 pub(crate) struct Observers {
-    pub(crate) trees: Arc<HashTrees>,
+    pub(crate) trees: Trees,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) subscribers: Arc<Subscribers>,
 }
 
 impl Observers {
-    pub(crate) fn new(trees: Arc<HashTrees>, agenda: Agenda) -> Self {
+    pub(crate) fn new(trees: Trees, agenda: Agenda) -> Self {
         Self {
             trees,
             quotas: Arc::default(),
@@ -31,9 +31,7 @@ impl Observers {
 
 impl Observer for Observers {
     fn changed(&self, change: &Change) {
-        let hash = |state: Option<StateHash>| state.map(|state| state.0);
-        self.trees
-            .change(change.token, hash(change.old), hash(change.new));
+        self.trees.changed(change);
 
         // The read of a watcher would repair a collected tombstone from the replica that drops it last.
         if change.new.is_some() {
@@ -42,13 +40,11 @@ impl Observer for Observers {
     }
 
     fn damaged(&self, key: &ObjectKey) {
-        let first = key.token();
-        let last = key.token();
-        self.trees.mark_suspect(TokenRange { first, last });
+        self.trees.damaged(key);
     }
 
     fn cleared(&self, range: TokenRange) {
-        self.trees.clear(range);
+        self.trees.cleared(range);
     }
 
     fn resized_from(&self, key: &ObjectKey, before: Usage, after: Usage) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{
     Error, Membership, Options, PauseDetector, PutReply, PutRequest, Replica, ReplicaError, Terms,
     View,
@@ -13,7 +14,6 @@ use tokio::time::timeout;
 use super::crdt::witnesses::Witnesses;
 use super::items;
 use super::time_left::TimeLeft;
-use crate::base::hints::Hints;
 use crate::base::view::ViewPublisher;
 use crate::base::{Base, deref_to_base};
 use crate::cluster::probes::self_test::SelfTest;

@@ -4,13 +4,13 @@
 //!
 //! In a degraded range, stand-ins add all that they hold, with the deleted items.
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{Failure, Reason};
+use dynamokv_coordinator::repair::node::{ItemLister, SCAN_ITEMS_MAX, scan_for_repair};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Degrade, Error, ErrorKind, Fence, GetRequest, Membership, Refusal,
     ReplicaError, Scan, ScanAsk, View,
@@ -19,7 +19,7 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 use dynamokv_storage::crdt::{Lifetime, SORT_END, SORT_PREFIX};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, StateHash, Value, lives_until};
+use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, Value, lives_until};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::local::problems::redaction::KeyName;
 use crate::local::words::counted;
-use crate::repair::{anti_entropy, expiry};
+use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
 
 /// Once this is on, owners leave dead items out of ranges, and add partition keys to listings.
@@ -228,30 +228,22 @@ pub(crate) fn scan(
     fence: Fence,
     scan: &ItemScan,
 ) -> Result<ItemStates, ReplicaError> {
-    let ring = view.current.as_ref();
+    if scan.repair {
+        let is_recovering = |node| core.cluster.is_recovering(node);
+        return scan_for_repair(&core.store, view, fence, scan, is_recovering);
+    }
+
     let token = scan.key.token();
-    let partition = ring.partition_of(token);
-    // A sender with the same ring knows that this node is no owner, and takes it for a stand-in.
-    let has_same_ring = fence.number == view.fence.number;
-    if scan.repair && has_same_ring && !ring.owns(view.me, partition) {
-        // Only owners are refilled, so a stand-in would refuse for ever.
-        if view.stores(view.me, token) {
-            view.check_recovered(partition)?;
-        }
-    } else if scan.repair {
-        anti_entropy::check_may_answer(core, view, ring.range_of(partition))?;
-    } else if view.answers(token) {
-        core.replica.check_complete(view, partition)?;
-    } else {
+    if !view.answers(token) {
         return Err(Refusal::NotOwner.into());
     }
+    core.replica
+        .check_complete(view, view.current.partition_of(token))?;
+
     // Coordinators of earlier releases take an item that is left out for one that was never written.
-    let lists_all = scan.repair || !core.metadata.is_on(LIVE_ITEMS);
+    let lists_all = !core.metadata.is_on(LIVE_ITEMS);
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
-    let known: BTreeSet<StateHash> = scan.known.iter().copied().collect();
-    let limit = scan.limit.clamp(1, SCAN_ITEMS_MAX);
-    let mut found = ItemStates::default();
-    let mut bytes = 0;
+    let mut lister = ItemLister::new(scan);
     let mut dead = 0;
     let mut dead_bytes = 0;
     let look = |record: ScannedRecord| {
@@ -262,23 +254,9 @@ pub(crate) fn scan(
                 return ControlFlow::Continue(());
             }
             // This item tells the coordinator how far the walk has come.
-            found.more = true;
+            lister.found.more = true;
         }
-        if found.items.len() >= limit || bytes >= SCAN_BYTES_MAX {
-            found.more = true;
-            return ControlFlow::Break(());
-        }
-        bytes += record.bytes;
-        let is_sent = record.bytes <= SCAN_BYTES_MAX && !known.contains(&record.hash);
-        found.items.push(ItemState {
-            sort: record.key.sort().cloned().unwrap_or_default(),
-            hash: record.hash,
-            state: is_sent.then_some(record.state),
-        });
-        match found.more {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        }
+        lister.add(record)
     };
     let store = &core.store;
     let key = &scan.key;
@@ -288,7 +266,8 @@ pub(crate) fn scan(
     } else {
         store.walk_live_items(key, range, now_ms, look)?
     };
-    if damaged == 0 || scan.repair {
+    let mut found = lister.found;
+    if damaged == 0 {
         return Ok(found);
     }
     let lost = lost_items(core, scan);
@@ -486,9 +465,6 @@ fn joined(copies: &Copies, owners: usize) -> Option<State> {
     (is_sure || planted::is(Bug::LoneItemTrusted)).then_some(whole)
 }
 
-/// Limits of what one owner reads at once.
-const SCAN_ITEMS_MAX: usize = 1_000;
-const SCAN_BYTES_MAX: usize = 1 << 20;
 /// Limits of the dead items that one owner passes at once, where it has not met them before.
 const DEAD_ITEMS_MAX: usize = 4_096;
 const DEAD_BYTES_MAX: usize = 32 << 20;
@@ -503,8 +479,9 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
+    use dynamokv_storage::StateHash;
     use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;

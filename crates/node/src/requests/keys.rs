@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_antientropy::Ranges;
+use dynamokv_coordinator::repair::node::source;
 use dynamokv_coordinator::{
     Error, GetRequest, Membership, Options, QuorumMode, Refusal, ReplicaError, Scan, ScanAsk, View,
 };
@@ -26,7 +27,6 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use super::{data_types, items};
 use crate::base::merged_page::MergedPage;
 use crate::base::{keyspaces, lost};
-use crate::membership::rebalance::stream_out;
 use crate::registers;
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
@@ -146,7 +146,7 @@ pub(crate) fn scan(
         }
         core.replica.check_complete(view, *partition)
     };
-    let partitions = stream_out::accepted(scan.partition, &scan.further, tells)?;
+    let partitions = source::accepted(scan.partition, &scan.further, tells)?;
     let (age, settings) = core.keyspaces.find(&scan.keyspace);
     if age.is_ne() || !core.keyspaces.is_known() {
         return Err(ReplicaError::Failed(
@@ -169,7 +169,7 @@ pub(crate) fn scan(
         add_lost(core, &mut states, scan, keys.filter(is_asked));
     }
     let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);
-    states.further = stream_out::further(ring, &partitions, end);
+    states.further = source::further(ring, &partitions, end);
     Ok(states)
 }
 

@@ -5,6 +5,7 @@ mod handles;
 mod in_flight;
 mod parts;
 mod pool;
+mod repair;
 mod stream;
 
 use std::future::Future;

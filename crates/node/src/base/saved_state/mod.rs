@@ -9,8 +9,7 @@ mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_gossip::{ChangeId, ClusterFacts, KnownNode, StageMark};
-use dynamokv_handoff::Positions;
+use dynamokv_gossip::{ClusterFacts, KnownNode, StageMark};
 use dynamokv_register::Acceptor;
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_rpc::{decode_facts, encode_facts};
@@ -408,61 +407,6 @@ pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Resul
     Ok(store.meta_put(REMOVED, "")?)
 }
 
-/// Returns how far the transfer of a partition has come, if it belongs to this change. Unreadable
-/// progress counts as none, and the transfer starts from the beginning.
-pub(crate) fn load_transfer_progress(
-    store: &ObjectStore,
-    change: ChangeId,
-    partition: PartitionId,
-) -> Positions {
-    let kept = match store.meta_get(&transfer_entry(partition)) {
-        Ok(kept) => kept,
-        Err(error) => {
-            tracing::warn!(%partition, %error, "progress of the transfer not loaded");
-            None
-        }
-    };
-    let positions = kept.and_then(|bytes| {
-        let end = bytes.iter().position(|byte| *byte == b'\n')?;
-        let same = bytes.get(..end)? == change.to_string().as_bytes();
-        same.then(|| Positions::decode(&bytes.slice(end + 1..)))?
-    });
-    positions.unwrap_or_default()
-}
-
-/// Saves how far the transfers of some partitions have come. Not synced: after a loss the last
-/// pages are fetched again.
-pub(crate) fn save_transfer_progress(
-    store: &ObjectStore,
-    change: ChangeId,
-    reached: impl IntoIterator<Item = (PartitionId, Positions)>,
-) -> Result<(), Error> {
-    let mut batch = Batch::new();
-    for (partition, positions) in reached {
-        let value = [format!("{change}\n").as_bytes(), &positions.encode()].concat();
-        ObjectStore::stage_meta(&mut batch, &transfer_entry(partition), value);
-    }
-    store.write(batch)?;
-    Ok(())
-}
-
-/// Deletes the progress of transfers after their change has finished.
-pub(crate) fn drop_transfer_progress(
-    store: &ObjectStore,
-    partitions: impl IntoIterator<Item = PartitionId>,
-) -> Result<(), Error> {
-    let mut batch = Batch::new();
-    for partition in partitions {
-        ObjectStore::stage_meta_removal(&mut batch, &transfer_entry(partition));
-    }
-    store.write(batch)?;
-    Ok(())
-}
-
-fn transfer_entry(partition: PartitionId) -> String {
-    format!("transfer/{}", partition.0)
-}
-
 /// Saves which nodes this one was asked to remove.
 pub(crate) async fn save_removals(
     store: &ObjectStore,
@@ -521,7 +465,6 @@ mod tests {
     use std::num::NonZeroU32;
     use std::sync::Arc;
 
-    use dynamokv_handoff::Position;
     use dynamokv_ring::Zone;
     use dynamokv_storage::{Family, MemoryEngine, StoreOptions};
 
@@ -530,25 +473,6 @@ mod tests {
     fn store() -> Arc<ObjectStore> {
         let engine = Arc::new(MemoryEngine::new(Family::CLUSTER));
         ObjectStore::open(engine, StoreOptions::new(1, 1)).unwrap()
-    }
-
-    #[test]
-    fn transfer_progress_belongs_to_one_change_and_partition() {
-        let store = store();
-        let change = |number| ChangeId {
-            number,
-            proposer: NodeId(1),
-        };
-        let one = PartitionId(1);
-        let other = PartitionId(2);
-        let positions = Positions([(NodeId(3), Position::Complete)].into());
-        let load = |number, partition| load_transfer_progress(&store, change(number), partition);
-        save_transfer_progress(&store, change(7), [(one, positions.clone())]).unwrap();
-        assert_eq!(load(7, one), positions);
-        assert_eq!(load(8, one), Positions::default(), "another change");
-        assert_eq!(load(7, other), Positions::default(), "another partition");
-        drop_transfer_progress(&store, [one, other]).unwrap();
-        assert_eq!(load(7, one), Positions::default());
     }
 
     #[test]

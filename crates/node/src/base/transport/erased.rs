@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv_coordinator::repair::RepairTransport;
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport,
     ReplicaWrite, Terms,
@@ -108,7 +109,7 @@ calls! {
         -> Call<'a, ItemStates>;
 }
 
-// The coordinator and the driver of gossip take a transport by its own trait.
+// The coordinator, repair and the driver of gossip take a transport by its own trait.
 
 impl ReplicaTransport for DynTransport {
     fn write(
@@ -172,6 +173,30 @@ impl ReplicaTransport for DynTransport {
         requests: impl ExactSizeIterator<Item = (ReplicaRead, Duration)>,
     ) -> impl Stream<Item = (usize, Answer<ReplicaAnswer>)> + Send {
         self.0.read_all(to, Vec::from_iter(requests).into_iter())
+    }
+}
+
+macro_rules! for_repair {
+    ($($call:ident($request:ty) -> $answer:ty = $own:ident;)*) => {
+        $(async fn $call(
+            &self,
+            to: NodeId,
+            fence: Fence,
+            request: $request,
+            timeout: Duration,
+        ) -> Answer<$answer> {
+            self.0.$own(to, fence, request, timeout).await
+        })*
+    };
+}
+
+impl RepairTransport for DynTransport {
+    for_repair! {
+        send_hints(&[Entry]) -> Vec<bool> = send_hints;
+        fetch_range(&RangeRequest) -> Page = fetch_range;
+        exchange_trees(&ExchangeRequest<Entry>) -> ExchangeResponse<Entry> = exchange_trees;
+        fetch_items(&ItemScan) -> ItemStates = fetch_items;
+        ask(Bytes) -> Bytes = ask_catalog;
     }
 }
 

@@ -4,7 +4,6 @@
 mod breakers;
 mod fences;
 mod notifier;
-mod own_partitions;
 mod report_throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dynamokv_api::NodeNames;
 use dynamokv_coordinator::quorum::PeerHealth;
+use dynamokv_coordinator::repair::node::OwnPartitionsCache;
 use dynamokv_coordinator::{Fence, Membership, View};
 use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
@@ -26,7 +26,6 @@ use tokio::time::Instant;
 
 use crate::base::view::breakers::SharedBreakers;
 use crate::base::view::notifier::{ViewNotifier, ViewSubscriber};
-use crate::base::view::own_partitions::OwnPartitionsCache;
 use crate::base::view::report_throttle::ReportThrottle;
 use crate::local::config::Quorums;
 

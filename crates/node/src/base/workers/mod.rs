@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::repair::Event;
 use dynamokv_handoff::Backoff;
 use dynamokv_rpc::pb;
 use futures_util::FutureExt;
@@ -82,6 +83,10 @@ impl Worker {
         }
     }
 
+    pub(crate) fn name(&self) -> &'static str {
+        self.name
+    }
+
     /// Runs the loop that `start` returns, and a new one after each error or panic. Returns the
     /// reason why the node must stop.
     pub(crate) async fn run(
@@ -143,9 +148,8 @@ impl Worker {
 
     /// Ends a round. The worker is idle until the result is dropped.
     pub(crate) fn resting(&self) -> Waiting<'_> {
-        self.status.lock().backoffs = 0;
-        self.count_round();
-        self.waiting(State::Idle)
+        self.follow(Event::Resting);
+        Waiting(self)
     }
 
     /// Waits within a round, to limit its rate.
@@ -224,6 +228,24 @@ impl Worker {
         let mut status = self.status.lock();
         status.done += amount;
         status.unit = unit;
+    }
+
+    /// Records what a task of repair has done, which keeps its own pace.
+    pub(crate) fn follow(&self, event: Event<'_>) {
+        match event {
+            Event::Resting => {
+                self.status.lock().backoffs = 0;
+                self.count_round();
+                self.status.lock().state = State::Idle;
+            }
+            Event::Paused => self.status.lock().state = State::Idle,
+            Event::Resumed => self.status.lock().state = State::Running,
+            Event::Did { amount, unit } => self.did(amount, unit),
+            Event::Progress { done, total, unit } => self.progress(done, total, unit),
+            Event::Retrying(error) => self.note(error),
+            Event::Failed(error) => self.failed(error),
+            _ => {}
+        }
     }
 
     /// The status for operators.

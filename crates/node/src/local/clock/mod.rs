@@ -298,11 +298,3 @@ impl Clock {
         }
     }
 }
-
-/// Waits until `at`, or for ever.
-pub(crate) async fn sleep_until(at: Option<std::time::Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at.into()).await,
-        None => std::future::pending().await,
-    }
-}

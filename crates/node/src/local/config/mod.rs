@@ -12,7 +12,8 @@ use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dynamokv_handoff::{DeliveryConfig, HintBounds, TransferConfig};
+use dynamokv_coordinator::repair;
+use dynamokv_handoff::HintBounds;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{PeersConfig, ServerConfig};
 use dynamokv_security::{ClientSecurity, Guard, Role, SecuritySettings, TlsMode};
@@ -463,17 +464,6 @@ impl NodeConfig {
         if self.single { 1 } else { self.replicas }
     }
 
-    /// Settings for streaming in gained partitions.
-    pub(crate) fn transfer(&self) -> TransferConfig {
-        let rate = NonZeroU64::new(u64::from(self.transfer_mib_per_second) << 20);
-        let page = NonZeroUsize::new((self.transfer_page_kib as usize) << 10);
-        TransferConfig {
-            bytes_per_second: rate.unwrap_or(NonZeroU64::MAX),
-            page_bytes: page.unwrap_or(NonZeroUsize::MIN),
-            ..TransferConfig::default()
-        }
-    }
-
     /// Limits of the gRPC server.
     pub(crate) fn server(&self) -> ServerConfig {
         ServerConfig {
@@ -583,26 +573,23 @@ impl NodeConfig {
         }
     }
 
-    pub(crate) fn handoff(&self) -> HandoffSettings {
-        let age_max = Duration::from_secs(self.hint_age_max_s);
-        let usual = DeliveryConfig::default();
-        HandoffSettings {
-            delivery: DeliveryConfig {
-                items_per_second: NonZeroU64::new(self.hint_rate).unwrap_or(NonZeroU64::MIN),
-                // An expired hint must not wait longer than the grace time of tombstones allows.
-                backoff_max: usual.backoff_max.min(age_max / 4),
-                ..usual
-            },
-            age_max,
-        }
-    }
-}
+    pub(crate) fn repair(&self) -> repair::Config {
+        let mut config = repair::Config::default();
+        config.exchange_interval = self.exchange_interval();
+        config.exchange_bytes_per_second = self.exchange_bytes_per_second;
+        config.hint_age_max = Duration::from_secs(self.hint_age_max_s);
 
-/// Settings of the hint delivery.
-pub(crate) struct HandoffSettings {
-    pub(crate) delivery: DeliveryConfig,
-    /// Older hints go to the other owners.
-    pub(crate) age_max: Duration,
+        let delivery = &mut config.delivery;
+        delivery.items_per_second = NonZeroU64::new(self.hint_rate).unwrap_or(NonZeroU64::MIN);
+        // An expired hint must not wait longer than the grace time of tombstones allows.
+        delivery.backoff_max = delivery.backoff_max.min(config.hint_age_max / 4);
+
+        let rate = NonZeroU64::new(u64::from(self.transfer_mib_per_second) << 20);
+        let page = NonZeroUsize::new((self.transfer_page_kib as usize) << 10);
+        config.transfer.bytes_per_second = rate.unwrap_or(NonZeroU64::MAX);
+        config.transfer.page_bytes = page.unwrap_or(NonZeroUsize::MIN);
+        config
+    }
 }
 
 /// The value of `replace` for the member whose data directory this node has lost.

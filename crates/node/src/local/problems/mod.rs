@@ -1,11 +1,9 @@
 //! The problems of this node: what does not work, since when, and what helps.
 
-pub(crate) mod bisection;
 pub(crate) mod gossiped;
 #[cfg(test)]
 mod page;
 pub(crate) mod redaction;
-pub(crate) mod retries;
 
 use std::collections::BTreeMap;
 use std::fmt;

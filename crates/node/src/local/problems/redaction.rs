@@ -4,20 +4,10 @@
 //! Errors pass from node to node as text, so the text itself marks a name: `key "NAME"`. The errors
 //! of the store have that form too.
 
-use std::fmt;
-
-use dynamokv_storage::ObjectKey;
+/// Names a key in an error, in the form that [`redact`] removes.
+pub(crate) use dynamokv_coordinator::repair::node::KeyName;
 
 const OPENING: &str = "key \"";
-
-/// Names a key in an error, in the form that [`redact`] removes.
-pub(crate) struct KeyName<'a>(pub(crate) &'a ObjectKey);
-
-impl fmt::Display for KeyName<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{OPENING}{}\"", self.0)
-    }
-}
 
 /// Returns the text with "a key" in place of each named key.
 pub(crate) fn redact(mut text: &str) -> String {
@@ -43,7 +33,7 @@ fn after_closing_quote(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use dynamokv_storage::{Damage, Error};
+    use dynamokv_storage::{Damage, Error, ObjectKey};
     use proptest::prelude::*;
 
     use super::*;

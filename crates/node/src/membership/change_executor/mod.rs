@@ -27,12 +27,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::repair::node::positions;
 use dynamokv_gossip::{
     Change, ChangeProgress, ClusterFacts, Gossip, KEY_REMOVE, KEY_REPLACES, Stage, StageMark,
     Status,
 };
 use dynamokv_ring::PartitionId;
-use tokio::sync::watch;
 
 use crate::Error;
 use crate::base::saved_state::{self, SavedMembership};
@@ -42,7 +42,7 @@ use crate::cluster::probes::reach;
 use crate::cluster::settings::{self, Metadata};
 use crate::membership::absence::{self, Absences};
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
-use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::membership::rebalance::Streaming;
 use crate::membership::verdict::judge::Judge;
 use crate::membership::verdict::ledger::Ledger;
 use crate::membership::{choice, gains, inheritance, twins, verdict};
@@ -62,7 +62,7 @@ pub(crate) struct ChangeExecutor {
     progress: ChangeProgress,
     absences: Absences,
     judge: Arc<Judge>,
-    streaming: watch::Sender<Option<StreamInStatus>>,
+    streaming: Streaming,
     /// What is durable already, so that only differences are written.
     saved: SavedMembership,
     worker: Arc<Worker>,
@@ -75,7 +75,7 @@ impl ChangeExecutor {
         metadata: Arc<Metadata>,
         registers: Arc<Registers>,
         saved: SavedMembership,
-        streaming: watch::Sender<Option<StreamInStatus>>,
+        streaming: Streaming,
         worker: Arc<Worker>,
     ) -> Self {
         let progress = ChangeProgress::new(base.me, saved.mark);
@@ -500,7 +500,7 @@ impl ChangeExecutor {
     }
 
     fn drop_transfer_progress(&self, gained: BTreeSet<PartitionId>) {
-        if let Err(error) = saved_state::drop_transfer_progress(&self.base.store, gained) {
+        if let Err(error) = positions::delete(&self.base.store, gained) {
             // The leftover positions do no harm: a later change overwrites them.
             tracing::debug!(%error, "progress of the transfer not deleted");
         }

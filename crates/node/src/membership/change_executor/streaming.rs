@@ -7,7 +7,6 @@ use super::ChangeExecutor;
 use crate::Error;
 use crate::cluster::settings;
 use crate::membership::gains::{self, Unreadable};
-use crate::membership::rebalance::stream_in;
 use crate::registers;
 
 impl ChangeExecutor {
@@ -46,13 +45,12 @@ impl ChangeExecutor {
     /// Chooses the sources anew whenever a node goes or returns. What was copied is kept.
     async fn copy_partitions(&self, facts: &ClusterFacts, change: ChangeId) -> Result<(), Error> {
         let base = &self.base;
-        let config = base.config.transfer();
         loop {
             let unreadable = Unreadable::now(base);
             let gains = gains::with_sources(base, facts, &unreadable)?;
             tokio::select! {
                 biased;
-                copied = stream_in::run(base, &config, change, gains, &self.streaming) => return copied,
+                copied = self.streaming.run(change, gains) => return copied,
                 () = self.until(|| Unreadable::now(base) != unreadable) => {}
             }
         }

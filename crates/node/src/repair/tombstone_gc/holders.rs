@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::node::{accepted_by_all, by_recipient};
 use dynamokv_coordinator::{Fence, ReplicaError, View};
 use dynamokv_handoff::{CollectRequest, CollectStep};
 use dynamokv_ring::{NodeId, Token};
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 
 use super::presence::Presence;
 use super::{Found, TombstoneGc};
-use crate::repair::recipients::{accepted_by_all, by_recipient};
 
 /// Greatest number of members that are asked at the same time.
 const ASKED_AT_ONCE: usize = 32;

@@ -34,6 +34,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::Hints;
+use dynamokv_coordinator::repair::node::accepted_by_all;
 use dynamokv_coordinator::{Membership, PauseDetector, ReplicaError, View};
 use dynamokv_handoff::CollectStep;
 use dynamokv_ring::{NodeId, Token};
@@ -49,13 +51,11 @@ pub(crate) use self::presence::{is_collector, is_in_minority};
 use self::schedule::{Needs, Schedule};
 use self::search::Search;
 use crate::NodeConfig;
-use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::settings::Metadata;
 use crate::local::words::counted;
 use crate::repair::agenda::Agenda;
-use crate::repair::recipients::accepted_by_all;
 
 /// Greatest number of tombstones in one message.
 const PAGE_ITEMS: usize = 256;

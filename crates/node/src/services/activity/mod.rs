@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::repair::Hints;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::pb;
 use parking_lot::Mutex;
@@ -25,7 +26,6 @@ use self::history::History;
 use self::journal::Journal;
 use self::survey::Survey;
 use crate::base::Base;
-use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::Catalog;
 use crate::local::metrics::Requests;

@@ -131,7 +131,7 @@ impl AdminService for Services {
         let hints = &self.hints;
         let mut held = self.held()?;
         let deliveries = hints.deliveries();
-        let now_ms = hints.now_ms();
+        let now_ms = self.core.clock.now_ms();
         for target in deliveries.keys() {
             held.entry(*target).or_default();
         }
@@ -144,7 +144,8 @@ impl AdminService for Services {
                 dirty_ranges: count(held.slices),
                 oldest_ms: held.oldest_ms.map(|ms| now_ms.saturating_sub(ms)),
                 delivered: delivered.map_or(0, |of| of.objects),
-                last_delivery_ms: delivered.map(|of| now_ms.saturating_sub(of.last_ms)),
+                last_delivery_ms: delivered
+                    .and_then(|of| Some(of.last?.elapsed().as_millis() as u64)),
             })
         });
         Ok(pb::HintsResponse {
@@ -156,7 +157,7 @@ impl AdminService for Services {
         &self,
         _: pb::ExchangesRequest,
     ) -> Result<pb::ExchangesResponse, AdminError> {
-        Ok(exchanges::report(&self.anti_entropy))
+        Ok(exchanges::report(&self.repair))
     }
 
     async fn read_local(
@@ -257,7 +258,7 @@ impl AdminService for Services {
         &self,
         _: pb::TransfersRequest,
     ) -> Result<pb::TransfersResponse, AdminError> {
-        let config = self.core.config.transfer();
+        let config = self.core.config.repair().transfer;
         Ok(transfers(self.streaming.borrow().as_ref(), &config))
     }
 

@@ -16,7 +16,7 @@ use crate::cluster::settings::names::TOKEN;
 use crate::local::problems::Problem;
 use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::membership::advice;
-use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::membership::rebalance::StreamInStatus;
 use crate::services::activity::orders;
 use crate::services::health::changes;
 

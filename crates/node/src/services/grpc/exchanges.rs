@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use dynamokv_antientropy::Prefix;
+use dynamokv_coordinator::repair::Repair;
 use dynamokv_rpc::pb;
 use tokio::time::Instant;
 
 use super::admin_format::count;
-use crate::repair::anti_entropy::{AntiEntropy, led_pairs};
 
 /// Returns the results of the exchanges that this node leads, for partitions that both nodes still
 /// own.
-pub(super) fn report(part: &AntiEntropy) -> pb::ExchangesResponse {
-    let rows = led_pairs(part);
+pub(super) fn report(repair: &Repair) -> pb::ExchangesResponse {
+    let rows = repair.led_pairs();
     let now = Instant::now();
-    let (counted, buckets) = part.trees.ready_share();
-    let total = part.comparisons.total();
+    let (counted, buckets) = repair.trees().ready_share();
+    let total = repair.exchanged();
 
     let exchanges = rows.iter().map(|(pair, row)| pb::PartitionExchange {
         partition: pair.partition.0,
@@ -29,8 +29,8 @@ pub(super) fn report(part: &AntiEntropy) -> pb::ExchangesResponse {
     pb::ExchangesResponse {
         buckets_counted: count(counted),
         buckets: count(buckets),
-        keys: part.trees.keys(Prefix::ROOT),
-        tree_bytes: part.trees.leaves().1 as u64,
+        keys: repair.trees().keys(Prefix::ROOT),
+        tree_bytes: repair.trees().leaves().1 as u64,
         exchanges: exchanges.collect(),
         oldest_difference_ms: rows
             .values()

@@ -12,9 +12,6 @@ use crate::cluster::quotas::reports::ReportUsage;
 use crate::cluster::settings::Creations;
 use crate::membership::keyspace_creation::ReportCreations;
 use crate::membership::verdict::joiners::ReportStage;
-use crate::repair::anti_entropy::item_sums::{CompareItems, ItemSums, RangeSum};
-use crate::repair::anti_entropy::partition_sums::{ComparePartitions, Span, Spans};
-use crate::repair::recipients::offer::OfferStates;
 use crate::requests::records::scan::ScanRecords;
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
@@ -37,9 +34,6 @@ fn each_question_and_its_answer_are_stable() {
     check::<RenewSubscriptions>("4a 09 090100000000000000", "088080808010");
     check::<WakeSubscriber>("52 0a 0a080100000000000000", "");
     check::<ReportStage>("5a 00", "0a0161");
-    check::<OfferStates>("a201 09 0a0161 0a0162 1201ff", "0a020100");
-    check::<ComparePartitions>("f201 02 1200", "0a020100");
-    check::<CompareItems>("fa01 03 0a01ff", "0a020100");
 
     let RaiseFloor(floor) = decode(from_hex("38 8080808010").into()).unwrap();
     assert_eq!(floor, 1 << 32);
@@ -72,29 +66,6 @@ fn the_fields_of_subscriptions_and_creations_are_stable() {
         r#"0a 050a01611001 = refused: {"a": 1}
            12 050a01611001 = empty: {"a": 1}
            1a 050a01611001 = skipping: {"a": 1}"#,
-    );
-}
-
-#[test]
-fn the_fields_of_comparisons_are_stable() {
-    check_fields::<Spans>(
-        "09 0100000000000000 = leader: 1
-         12 00               = spans: [{",
-    );
-    check_fields::<Span>(
-        "08 01   = first: 1
-         10 01   = last: 1
-         1a 01ff = sum: [255]",
-    );
-
-    check_fields::<ItemSums>(
-        r#"0a 01ff = item: b"\xff"
-           12 01ff = from: b"\xff"
-           1a 00   = ranges: [{"#,
-    );
-    check_fields::<RangeSum>(
-        r#"0a 01ff = to: b"\xff"
-           12 01ff = sum: [255]"#,
     );
 }
 

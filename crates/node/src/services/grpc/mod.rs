@@ -32,16 +32,15 @@ use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
 use dynamokv_coordinator::Error;
+use dynamokv_coordinator::repair::{Hints, Repair};
 use dynamokv_rpc::{Health, KvFrontEnd, Listener, RunningServer, ServerBuilder};
 use dynamokv_security::Guard;
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::base::hints::Hints;
 use crate::base::workers::Worker;
-use crate::membership::rebalance::stream_in::StreamInStatus;
-use crate::repair::anti_entropy::AntiEntropy;
+use crate::membership::rebalance::StreamInStatus;
 use crate::repair::tombstone_gc::TombstoneGc;
 use crate::requests::Gate;
 use crate::requests::data_path::DataPath;
@@ -53,7 +52,7 @@ pub(crate) struct Services {
     pub(crate) core: Arc<DataPath>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) hints: Arc<Hints>,
-    pub(crate) anti_entropy: Arc<AntiEntropy>,
+    pub(crate) repair: Arc<Repair>,
     pub(crate) tombstone_gc: TombstoneGc,
     pub(crate) health: HealthChecks,
     pub(crate) activity: Activity,
@@ -62,7 +61,7 @@ pub(crate) struct Services {
     pub(crate) tickets: Mutex<()>,
     /// Number of keys whose expired values this node has deleted.
     pub(crate) expired: AtomicU64,
-    pub(crate) workers: Mutex<Vec<Arc<Worker>>>,
+    pub(crate) workers: Arc<Mutex<Vec<Arc<Worker>>>>,
     pub(crate) address: String,
     pub(crate) streaming: watch::Receiver<Option<StreamInStatus>>,
     pub(crate) topology: ArcSwap<topology::CachedTopology>,

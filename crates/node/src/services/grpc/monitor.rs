@@ -20,7 +20,10 @@ impl MonitorService for Services {
     fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
         let core = &self.core;
         let activity = &self.activity;
-        let mut transfers = transfers(self.streaming.borrow().as_ref(), &core.config.transfer());
+        let mut transfers = transfers(
+            self.streaming.borrow().as_ref(),
+            &core.config.repair().transfer,
+        );
         transfers.streams.clear();
         let backup = backups::last(&core.metadata).unwrap_or_default();
         let hints = activity.hints.lock().clone().into_iter();

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_coordinator::repair::node::source;
 use dynamokv_coordinator::{
-    Error, Fence, Forwarded, Membership, PutReply, Refusal, ReplicaAnswer, ReplicaError,
-    ReplicaRead, ReplicaWrite, Terms, View,
+    Error, Fence, Forwarded, Membership, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
+    ReplicaWrite, Terms, View,
 };
 use dynamokv_gossip::{Feature, Message};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, PageLimits, RangeRequest};
-use dynamokv_ring::{NodeId, PartitionId, WriteRings};
+use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, RecordKind};
@@ -23,10 +24,9 @@ use tokio::time::timeout;
 use super::Services;
 use crate::base::{keyspaces, relayed};
 use crate::local::prefetch::{BATCH_WAIT_MAX, Prefetch};
-use crate::membership::rebalance::stream_out::{self, Wanted};
 use crate::recovery::restart_ticket;
 use crate::registers;
-use crate::repair::{anti_entropy, expiry, tombstone_gc};
+use crate::repair::{expiry, tombstone_gc};
 use crate::requests::{items, keys};
 
 /// Limits of one page, whatever the request asks for.
@@ -158,10 +158,11 @@ impl PeerService for Services {
         fence: Fence,
         entries: Vec<Entry>,
     ) -> Result<Vec<bool>, ReplicaError> {
-        self.core
-            .blocking
-            .run(self.join_hints(fence, entries))
-            .await
+        let answer = async {
+            let view = self.admit(&fence)?;
+            self.repair.accept_hints(&view, &entries).await
+        };
+        self.core.blocking.run(answer).await
     }
 
     async fn collect_tombstones(
@@ -193,10 +194,13 @@ impl PeerService for Services {
     }
 
     async fn fetch_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
-        self.core
-            .blocking
-            .run(self.read_range(fence, request))
-            .await
+        let page = async {
+            let view = self.admit(&fence)?;
+            let partitions = source::partitions(&self.repair, &view, &request)?;
+            self.core.cluster.seal_as_source(&fence)?;
+            source::page(&self.repair, &view, &request, &partitions).await
+        };
+        self.core.blocking.run(page).await
     }
 
     async fn fetch_keys(&self, fence: Fence, scan: KeyScan) -> Result<KeyStates, ReplicaError> {
@@ -223,7 +227,7 @@ impl PeerService for Services {
     ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
         let answer = async {
             let view = self.admit(&fence)?;
-            anti_entropy::answer(&self.anti_entropy, &view, question).await
+            self.repair.answer_exchange(&view, question).await
         };
         self.core.blocking.run(answer).await
     }
@@ -278,51 +282,6 @@ impl PeerService for Services {
 }
 
 impl Services {
-    /// Merges the entries that this node stores, and returns for each whether it does.
-    async fn join_hints(
-        &self,
-        fence: Fence,
-        entries: Vec<Entry>,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        let view = self.admit(&fence)?;
-        let owned = |entry: &Entry| view.stores(self.core.me, entry.key.token());
-        let taken = entries.iter().filter(|entry| owned(entry));
-        if let Some(newest) = self.core.join_all(taken).await? {
-            self.core.store.wait_fsync(newest).await?;
-        }
-        Ok(entries.iter().map(owned).collect())
-    }
-
-    /// Only a current owner sends a partition, and only while writes go to both rings. Everything
-    /// written before is in its copy then, and the new owner gets later writes directly.
-    async fn read_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
-        let view = self.admit(&fence)?;
-        let gives = |partition: &PartitionId| -> Result<(), ReplicaError> {
-            if view.writes != WriteRings::Both || !view.current.owns(self.core.me, *partition) {
-                return Err(Refusal::NotOwner.into());
-            }
-            // The new owner must not take an incomplete copy for a complete one.
-            self.core.replica.check_complete(&view, *partition)
-        };
-        let partitions = stream_out::accepted(request.partition, &request.further, gives)?;
-        let core = &self.core;
-        core.cluster.seal_as_source(&fence)?;
-
-        let ring = view.current.as_ref();
-        let wanted = Wanted {
-            partitions: &partitions,
-            after: request.after.as_ref(),
-            items: PAGE_ITEMS_MAX,
-            bytes: request.bytes_max.min(PAGE_BYTES_MAX),
-        };
-        match request.asker {
-            Some(new_owner) => {
-                stream_out::read_for(core, &self.hints, new_owner, &view, wanted).await
-            }
-            None => Ok(stream_out::read(core, ring, &wanted)?),
-        }
-    }
-
     /// Returns whether a read needs more than the hash that the cache has.
     fn needs_record(&self, read: &ReplicaRead) -> bool {
         let is_cached = |known| self.core.store.has_cached_hash(&read.key, known);

@@ -1,6 +1,7 @@
 //! Answers each [`Question`] of other nodes.
 
 use bytes::Bytes;
+use dynamokv_coordinator::repair::node::{COMPARE_ITEMS, COMPARE_PARTITIONS, OFFER_STATES};
 use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
 
 use super::Services;
@@ -13,9 +14,6 @@ use crate::cluster::quotas::reports::ReportUsage;
 use crate::membership::keyspace_creation::ReportCreations;
 use crate::membership::verdict::joiners::{self, ReportStage};
 use crate::registers::restore::raise_floor;
-use crate::repair::anti_entropy::item_sums::CompareItems;
-use crate::repair::anti_entropy::partition_sums::ComparePartitions;
-use crate::repair::recipients::offer::{self, OfferStates};
 use crate::requests::records::scan::{self, ScanRecords};
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
@@ -74,26 +72,15 @@ impl Services {
                 let view = self.admit(&fence)?;
                 ScanRecords::answer(&scan::own(core, &view, &scan)?)
             }
-            OfferStates::NUMBER => {
-                let OfferStates(states) = decode(request)?;
-                let view = self.admit(&fence)?;
-                OfferStates::answer(&offer::answer(core, &view, states).await?)
-            }
             RaiseFloor::NUMBER => {
                 let RaiseFloor(floor) = decode(request)?;
                 raise_floor(&core.registers, floor).await?;
                 RaiseFloor::answer(&())
             }
 
-            ComparePartitions::NUMBER => {
-                let ComparePartitions(spans) = decode(request)?;
+            OFFER_STATES | COMPARE_PARTITIONS | COMPARE_ITEMS => {
                 let view = self.admit(&fence)?;
-                ComparePartitions::answer(&spans.matches(&self.anti_entropy, &view))
-            }
-            CompareItems::NUMBER => {
-                let CompareItems(sums) = decode(request)?;
-                let view = self.admit(&fence)?;
-                CompareItems::answer(&sums.matches(core, &view)?)
+                self.repair.answer_question(&view, request).await?
             }
 
             RenewSubscriptions::NUMBER => {

@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{Contact, Gossip, NodeState, Status};
 use dynamokv_ring::{NodeId, PartitionId};
@@ -35,7 +36,6 @@ use tokio::time::Instant;
 use self::store_probe::StoreProbe;
 use self::tokens::TokenExpiries;
 use crate::NodeConfig;
-use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::probes::reach;

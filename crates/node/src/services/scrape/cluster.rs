@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use dynamokv_antientropy::Prefix;
 use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::repair::{Hints, Repair};
 use dynamokv_http::Page;
 use dynamokv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::base::Base;
-use crate::base::hints::Hints;
 use crate::cluster::settings::backups;
 use crate::local::metrics::catalogue as metric;
-use crate::repair::anti_entropy::{AntiEntropy, led_pairs};
 use crate::services::grpc::Services;
 
 pub(super) fn write(page: &mut Page<'_>, service: &Services) -> fmt::Result {
@@ -33,14 +32,14 @@ pub(super) fn write(page: &mut Page<'_>, service: &Services) -> fmt::Result {
     let (gained, complete) = progress.map_or((0, 0), |now| (now.partitions, now.complete));
     page.gauge(&metric::TRANSFER_PARTITIONS, gained)?;
     page.gauge(&metric::TRANSFER_COMPLETE, complete)?;
-    hints(page, &service.hints)?;
+    hints(page, &service.hints, service.core.clock.now_ms())?;
     page.counter(&metric::EXPIRED, service.expired.load(Relaxed))?;
     let waits = names(service.tombstone_gc.delays.get());
     let waits = waits
         .iter()
         .map(|(node, _)| ([("node", node.as_str())], 1.0));
     page.gauges(&metric::TOMBSTONES_WAIT, waits)?;
-    exchange(page, &service.anti_entropy)
+    exchange(page, &service.repair)
 }
 
 fn gossip(page: &mut Page<'_>, base: &Base) -> fmt::Result {
@@ -105,8 +104,7 @@ fn ring(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     page.gauge(&metric::CHANGE_OPEN, u32::from(view.next.is_some()))
 }
 
-fn hints(page: &mut Page<'_>, hints: &Hints) -> fmt::Result {
-    let now_ms = hints.now_ms();
+fn hints(page: &mut Page<'_>, hints: &Hints, now_ms: u64) -> fmt::Result {
     // Other metrics report a store that cannot be read. Its values are left out here.
     let held = hints.targets().into_iter().filter_map(|target| {
         let held = hints.held(target).ok()?;
@@ -131,8 +129,8 @@ fn hints(page: &mut Page<'_>, hints: &Hints) -> fmt::Result {
     )
 }
 
-fn exchange(page: &mut Page<'_>, part: &AntiEntropy) -> fmt::Result {
-    let rows = led_pairs(part);
+fn exchange(page: &mut Page<'_>, repair: &Repair) -> fmt::Result {
+    let rows = repair.led_pairs();
     let now = Instant::now();
     let longest =
         |times: &mut dyn Iterator<Item = Duration>| times.max().unwrap_or_default().as_secs_f64();
@@ -146,7 +144,7 @@ fn exchange(page: &mut Page<'_>, part: &AntiEntropy) -> fmt::Result {
     page.gauge(&metric::EXCHANGE_PAIRS_DIFFER, ages.len())?;
     page.gauge(&metric::EXCHANGE_DIFFERS, longest(&mut ages.into_iter()))?;
 
-    let total = part.comparisons.total();
+    let total = repair.exchanged();
     let both = |pulled, pushed| {
         [
             ([("direction", "pulled")], pulled),
@@ -162,8 +160,8 @@ fn exchange(page: &mut Page<'_>, part: &AntiEntropy) -> fmt::Result {
         both(total.bytes_pulled, total.bytes_pushed),
     )?;
 
-    page.gauge(&metric::KEYS, part.trees.keys(Prefix::ROOT))?;
-    let (counted, buckets) = part.trees.ready_share();
+    page.gauge(&metric::KEYS, repair.trees().keys(Prefix::ROOT))?;
+    let (counted, buckets) = repair.trees().ready_share();
     page.gauge(
         &metric::TREES_COUNTED,
         counted as f64 / buckets.max(1) as f64,

@@ -556,6 +556,12 @@ impl ObjectStore {
         self.sync.sync_now()
     }
 
+    /// Returns whether the store was opened with an observer.
+    #[doc(hidden)]
+    pub fn is_observed(&self) -> bool {
+        self.observer.is_some()
+    }
+
     /// Tells the observer about a visible change. The key must still be locked.
     fn notify_observer(&self, change: Change) {
         if let Some(observer) = &self.observer

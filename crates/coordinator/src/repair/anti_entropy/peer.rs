@@ -1,0 +1,97 @@
+//! The requests that a comparison sends to its peer.
+
+use std::time::Duration;
+
+use dynamokv_antientropy::{
+    ExchangeRequest, ExchangeResponse, PARENTS_MAX, Parent, Prefix, Verdict, verdicts,
+};
+use dynamokv_handoff::Entry;
+use dynamokv_ring::{NodeId, PartitionId};
+
+use crate::repair::question::Question;
+use crate::repair::{Error, Repair};
+use crate::{ReplicaError, View};
+
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A peer, under one view of the cluster.
+pub(super) struct ExchangePeer<'a> {
+    pub(super) repair: &'a Repair,
+    pub(super) id: NodeId,
+    /// The view when the comparison began.
+    pub(super) view: &'a View,
+}
+
+impl ExchangePeer<'_> {
+    /// Sends a request. Fails if the cluster has changed since the comparison began.
+    pub(super) async fn ask(
+        &self,
+        question: &ExchangeRequest<Entry>,
+    ) -> Result<ExchangeResponse<Entry>, Error> {
+        self.check_fence()?;
+        let Self { repair, id, view } = *self;
+        let call = repair
+            .transport
+            .exchange_trees(id, view.fence, question, ANSWER_TIMEOUT);
+        Ok(repair.reported(id, ANSWER_TIMEOUT, call).await?)
+    }
+
+    /// Sends a question with so many hashes. Returns for each whether the peer has the same.
+    pub(super) async fn matches(
+        &self,
+        question: Question,
+        hashes: usize,
+        timeout: Duration,
+    ) -> Result<Vec<bool>, Error> {
+        self.check_fence()?;
+        let call = question.ask(self.repair, self.id, timeout);
+        let is_same = self.repair.reported(self.id, timeout, call).await?;
+        if is_same.len() != hashes {
+            return Err(unexpected_response());
+        }
+        Ok(is_same)
+    }
+
+    /// Fails if the cluster has changed since the comparison began.
+    pub(super) fn check_fence(&self) -> Result<(), Error> {
+        if self.repair.cluster.view().fence == self.view.fence {
+            Ok(())
+        } else {
+            Err(Error::ExchangeOver { peer: self.id })
+        }
+    }
+
+    /// Compares partitions by their hashes, as many in one message as it can name.
+    pub(super) async fn verdicts(
+        &self,
+        partitions: &[(PartitionId, Prefix)],
+    ) -> Result<Vec<Verdict>, Error> {
+        let mut all = Vec::with_capacity(partitions.len());
+        for some in partitions.chunks(PARENTS_MAX) {
+            let asked = some.iter().map(|(_, prefix)| Parent::itself(*prefix));
+            let (asked, sums) = self.sums(asked.collect()).await?;
+            // Each chunk is compared as it arrives. Local writes in between would look like
+            // differences.
+            all.extend(verdicts(&self.repair.trees, &asked, &sums)?);
+        }
+        Ok(all)
+    }
+
+    /// Requests the hashes of at most [`PARENTS_MAX`] subtrees.
+    pub(super) async fn sums(
+        &self,
+        places: Vec<Parent>,
+    ) -> Result<(Vec<Parent>, Vec<dynamokv_antientropy::Sums>), Error> {
+        let question = ExchangeRequest::Sums(places);
+        let answer = self.ask(&question).await?;
+        match (question, answer) {
+            (ExchangeRequest::Sums(asked), ExchangeResponse::Sums(sums)) => Ok((asked, sums)),
+            _ => Err(unexpected_response()),
+        }
+    }
+}
+
+/// The error for a response of the wrong type.
+pub(super) fn unexpected_response() -> Error {
+    ReplicaError::Failed("unexpected type of response".to_owned()).into()
+}

@@ -1,0 +1,60 @@
+//! The calls of repair to other nodes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv_handoff::{Entry, Page, RangeRequest};
+use dynamokv_ring::NodeId;
+
+use super::{ItemScan, ItemStates};
+use crate::{Fence, ReplicaError, ReplicaTransport};
+
+/// Calls to the [`Repair`](super::Repair) of other nodes. Each is answered by its method of the same
+/// name. `timeout` limits a call, and errors are those of [`ReplicaTransport`].
+pub trait RepairTransport: ReplicaTransport {
+    /// Sends entries that belong on `to`. Returns for each whether that node has it, synced.
+    fn send_hints(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        entries: &[Entry],
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Vec<bool>, ReplicaError>> + Send;
+
+    /// Fetches a page of some partitions.
+    fn fetch_range(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: &RangeRequest,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Page, ReplicaError>> + Send;
+
+    /// Sends one request of anti-entropy.
+    fn exchange_trees(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: &ExchangeRequest<Entry>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<ExchangeResponse<Entry>, ReplicaError>> + Send;
+
+    /// Fetches a page of the items of a partition key.
+    fn fetch_items(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        scan: &ItemScan,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<ItemStates, ReplicaError>> + Send;
+
+    /// Sends an encoded question about hashes. Returns the encoded answer.
+    fn ask(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        question: Bytes,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send;
+}

@@ -1,0 +1,167 @@
+//! What all tasks of repair share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_antientropy::HashTrees;
+use dynamokv_handoff::Entry;
+use dynamokv_ring::NodeId;
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectStore, WriteSeq};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::anti_entropy::{self, ComparisonStats};
+use super::erased::{Boxing, Calls, Cluster};
+use super::own_partitions::OwnPartitionsCache;
+use super::status::Status;
+use super::{
+    Config, Error, Hints, Host, RepairTransport, Task, Trees, cleanup, hint_delivery, trees,
+};
+use crate::{Coordinator, Membership, ReplicaError};
+
+/// Entries merged before the task yields; about 0.5 ms of work.
+const JOINED_AT_ONCE: usize = 32;
+
+/// The repair of one node. It runs the [tasks](super), and answers those of other nodes.
+pub struct Repair {
+    pub(super) me: NodeId,
+    pub(super) config: Config,
+    pub(super) store: Arc<ObjectStore>,
+    pub(super) hints: Arc<Hints>,
+    pub(super) trees: Arc<HashTrees>,
+    pub(super) cluster: Box<dyn Cluster>,
+    pub(super) transport: Box<dyn Calls>,
+    pub(super) host: Arc<dyn Host>,
+    pub(super) own_partitions: OwnPartitionsCache,
+    pub(super) comparisons: ComparisonStats,
+}
+
+impl Repair {
+    /// Creates the repair of a coordinator's node, whose store was opened with `trees`. Starts
+    /// nothing.
+    ///
+    /// # Errors
+    /// [`Error::NotObserved`] or [`Error::ZeroInterval`].
+    pub fn new<M: Membership, T: RepairTransport>(
+        config: Config,
+        coordinator: Coordinator<M, T, Hints>,
+        trees: Trees,
+        host: Arc<dyn Host>,
+    ) -> Result<Arc<Self>, Error> {
+        let objects = coordinator.replica().objects();
+        if !objects.store.is_observed() {
+            return Err(Error::NotObserved);
+        }
+
+        let intervals = [
+            ("exchange_interval", config.exchange_interval),
+            ("hint_age_max", config.hint_age_max),
+        ];
+        if let Some((field, _)) = intervals.iter().find(|(_, interval)| interval.is_zero()) {
+            return Err(Error::ZeroInterval { field });
+        }
+
+        let transport = Arc::clone(&coordinator.shared.general.transport().0);
+        Ok(Arc::new(Self {
+            me: coordinator.replica().view().me,
+            config,
+            store: Arc::clone(&objects.store),
+            hints: Arc::clone(&objects.hints),
+            trees: trees.0,
+            transport: Box::new(Boxing(transport)),
+            cluster: Box::new(coordinator),
+            host,
+            own_partitions: OwnPartitionsCache::default(),
+            comparisons: ComparisonStats::default(),
+        }))
+    }
+
+    /// Runs anti-entropy, hint delivery, cleanup and the upkeep of the trees, until the future is
+    /// dropped. Failed steps are [reported](Host::report) and retried.
+    pub async fn run(self: Arc<Self>) {
+        // A store without registers has none that could be damaged.
+        let upkeep = trees::maintain(&self, &|_, _| {});
+
+        tokio::select! {
+            biased;
+            never = hint_delivery::run(&self) => match never {},
+            never = self.blocking(upkeep) => match never {},
+            never = self.blocking(cleanup::run(&self)) => match never {},
+            _stopped = anti_entropy::run(&self, None) => {}
+        }
+    }
+
+    /// The hash trees over all keys of the store.
+    #[doc(hidden)]
+    pub fn trees(&self) -> &HashTrees {
+        &self.trees
+    }
+
+    pub(super) fn status(&self, task: Task) -> Status {
+        let host = Arc::clone(&self.host);
+        Status { host, task }
+    }
+
+    /// Completes work that may block on the disk, where the host wants that done.
+    pub(super) async fn blocking<R: Send>(&self, work: impl Future<Output = R> + Send) -> R {
+        let (sender, mut result) = oneshot::channel();
+        let job = async move { drop(sender.send(work.await)) };
+        self.host.run_blocking(Box::pin(job)).await;
+
+        match result.try_recv() {
+            Ok(result) => result,
+            Err(_) => panic!("`Host::run_blocking` has returned before the end of its job"),
+        }
+    }
+
+    /// Awaits a call that began just now, and tells the failure detector how it has ended.
+    pub(super) async fn reported<R>(
+        &self,
+        to: NodeId,
+        timeout: Duration,
+        call: impl Future<Output = Result<R, ReplicaError>>,
+    ) -> Result<R, ReplicaError> {
+        let asked = Instant::now();
+        let answer = call.await;
+
+        let outcome = answer.as_ref().map(drop).map_err(Clone::clone);
+        self.cluster.report(to, outcome, asked, asked + timeout);
+        answer
+    }
+
+    /// Merges all entries into the store and yields between chunks. Returns the sequence number of
+    /// the last write, which covers the others; `None` if there were no entries. Those of dropped
+    /// keyspaces are discarded.
+    pub(super) async fn join_all<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
+        let entries: Vec<&Entry> = entries.collect();
+        let is_taken = |entry: &&&Entry| {
+            !self.host.has_ended(&entry.key) || planted::is(Bug::OldIncarnationTaken)
+        };
+
+        let mut newest = None;
+        let mut outcome = Ok(());
+        for some in entries.chunks(JOINED_AT_ONCE) {
+            let taken = some.iter().filter(is_taken);
+            let states = taken.map(|entry| (&entry.key, &entry.state));
+            match self.store.join_all(states) {
+                // Go on despite a full disk: deletes among the later entries may make room.
+                Err(full @ dynamokv_storage::Error::DiskFull { .. }) => outcome = Err(full),
+                joined => newest = newest.max(joined?),
+            }
+            tokio::task::yield_now().await;
+        }
+        outcome.map(|()| newest)
+    }
+}
+
+/// Waits until a scheduler has work; for ever if it names no time.
+pub(super) async fn sleep_until(at: Option<std::time::Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => std::future::pending().await,
+    }
+}
