@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{
     Bytes, Config, Degrade, Error, GetRequest, Options, PutRequest, Replica,
 };
-use dynamokv_handoff::HintLog;
 use dynamokv_rpc::Peers;
 use dynamokv_storage::{DEFAULT_KEYSPACE, ObjectKey, ObjectStore};
 use dynamokv_vclock::CausalContext;
@@ -17,11 +17,11 @@ use dynamokv_vclock::CausalContext;
 use crate::ring::Routing;
 use crate::{Node, QUORUM, Versions};
 
-pub(crate) type Coordinator = dynamokv_coordinator::Coordinator<Routing, Peers, HintLog>;
+pub(crate) type Coordinator = dynamokv_coordinator::Coordinator<Routing, Peers, Hints>;
 
 pub(crate) fn new(
     store: &Arc<ObjectStore>,
-    hints: &Arc<HintLog>,
+    hints: &Arc<Hints>,
     routing: &Arc<Routing>,
     peers: &Arc<Peers>,
 ) -> Coordinator {

@@ -5,13 +5,13 @@
 //! join or a failure, read `gossip.rs`, `members.rs` and `handoff.rs`. An empty engine gets a new
 //! node id, so that its writes cannot be mistaken for those of a lost disk.
 //!
-//! To do without gRPC, replace `Peers` in `rpc.rs` with a type that implements `ReplicaTransport`
-//! and `GossipTransport` and provides the two calls that `handoff.rs` makes. On the receiving side,
-//! pass each request to `ReplicaService`.
+//! To do without gRPC, replace `Peers` in `rpc.rs` with a type that implements `ReplicaTransport`,
+//! `RepairTransport` and `GossipTransport`. On the receiving side, pass each request to
+//! `ReplicaService`.
 
 mod coordinator; // Reads and writes by quorums.
 mod gossip; // Finds the other nodes, and agrees with them on who is a member.
-mod handoff; // Moves data to its owners.
+mod handoff; // Moves data to its owners, and keeps their copies equal.
 mod members; // Lets an operator list the nodes, and remove dead ones.
 mod ring; // Says which nodes own a key.
 mod rpc; // Connects the nodes.
@@ -23,6 +23,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dynamokv_coordinator::repair::{self, Hints, Repair, Trees};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::GossipHandle;
 use dynamokv_handoff::{HintBounds, HintLog};
@@ -33,6 +34,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::coordinator::Coordinator;
+use crate::handoff::RepairHost;
 use crate::ring::Routing;
 use crate::storage::Saved;
 
@@ -81,11 +83,12 @@ pub struct Node {
 /// What the requests and the workers of a node share.
 struct Parts {
     store: Arc<ObjectStore>,
-    hints: Arc<HintLog>,
+    hints: Arc<Hints>,
     gossip: GossipHandle,
     routing: Arc<Routing>,
     peers: Arc<Peers>,
     coordinator: Coordinator,
+    repair: Arc<Repair>,
     is_removed: watch::Sender<bool>,
 }
 
@@ -103,8 +106,9 @@ impl Node {
         settings.seeds.retain(|seed| *seed != settings.listen);
 
         // Load what the disk has.
-        let store = storage::open(engine)?;
-        let hints = Arc::new(HintLog::open(store.clone(), HintBounds::default())?);
+        let trees = Trees::default();
+        let store = storage::open(engine, trees.clone())?;
+        let hints = Arc::new(Hints::open(store.clone(), HintBounds::default())?);
         let saved = Saved::load(&store)?;
 
         // Build each part on those before it.
@@ -112,6 +116,11 @@ impl Node {
         let routing = Arc::new(Routing::new(gossip.clone())?);
         let peers = Arc::new(transport.peers(Arc::new(gossip.clone())));
         let coordinator = coordinator::new(&store, &hints, &routing, &peers);
+        let host = Arc::new(RepairHost {
+            routing: routing.clone(),
+            gossip: gossip.clone(),
+        });
+        let repair = Repair::new(repair::Config::default(), coordinator.clone(), trees, host)?;
         let parts = Arc::new(Parts {
             store,
             hints,
@@ -119,6 +128,7 @@ impl Node {
             routing,
             peers,
             coordinator,
+            repair,
             is_removed: watch::Sender::new(false),
         });
 
@@ -182,8 +192,7 @@ async fn run(parts: Arc<Parts>, _server: RunningServer, settings: Settings, save
     let mut workers = JoinSet::new();
     workers.spawn(gossip::exchange(parts.clone()));
     workers.spawn(ring::follow_liveness(parts.routing.clone()));
-    workers.spawn(handoff::deliver_hints(parts.clone()));
-    workers.spawn(handoff::clean_up(parts.clone()));
+    workers.spawn(parts.repair.clone().run());
 
     gossip::follow_changes(&parts, &settings, saved).await;
 }

@@ -40,10 +40,15 @@ impl Routing {
         Ok(())
     }
 
+    /// Subscribes to the views from now on.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<View>> {
+        self.view.subscribe()
+    }
+
     /// Completes when the view meets a condition.
     pub(crate) async fn until(&self, holds: impl Fn(&View) -> bool) {
         // The wait fails only without a sender, and `self` has it.
-        let _ = self.view.subscribe().wait_for(|view| holds(view)).await;
+        let _ = self.subscribe().wait_for(|view| holds(view)).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! `dynamokv-rpc`: one port carries copies, hints, partitions and gossip, by gRPC.
+//! `dynamokv-rpc`: one port carries copies, hints, partitions, hashes and gossip, by gRPC.
 
 use std::io;
 use std::sync::Arc;
@@ -47,7 +47,8 @@ impl Transport for Tcp {
 
 /// Answers the other nodes until the server is dropped.
 pub(crate) fn serve(parts: &Parts, listener: impl Listener) -> RunningServer {
-    let service = ReplicaService::new(parts.coordinator.clone(), parts.gossip.clone());
+    let service = ReplicaService::new(parts.coordinator.clone(), parts.gossip.clone())
+        .with_repair(parts.repair.clone());
     let server = ServerBuilder::new(ServerConfig::default()).peer(Arc::new(service));
     let health = server.health();
     RunningServer::spawn(server, listener, async move { health.set_ready(true) })

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dynamokv_coordinator::repair::Trees;
 use dynamokv_gossip::{ClusterFacts, StageMark};
 use dynamokv_rpc::{decode_facts, encode_facts};
 use dynamokv_storage::{Batch, Engine, ObjectStore, StoreOptions};
@@ -12,11 +13,12 @@ const FACTS: &str = "facts";
 const MARK: &str = "mark";
 const REMOVALS: &str = "removals";
 
-pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Arc<ObjectStore>> {
+/// Opens the store, which tells `trees` of each write.
+pub(crate) fn open(engine: Arc<dyn Engine>, trees: Trees) -> Result<Arc<ObjectStore>> {
     // The id belongs to the data. So an emptied disk is a new node, which neither answers for the
     // lost keys nor gives a new write the version of an old one.
     let id = ObjectStore::owner(engine.as_ref())?.unwrap_or_else(random);
-    let store = ObjectStore::open(engine, StoreOptions::new(id, random()))?;
+    let store = ObjectStore::open_observed(engine, StoreOptions::new(id, random()), trees)?;
 
     // With this, a forwarded write can be repeated at a second owner and still be one value.
     store.begin_marks()?;

@@ -7,6 +7,7 @@ mod cart;
 mod cluster;
 mod losses;
 mod pipes;
+mod repair;
 #[path = "../../shop/scenes.rs"]
 mod scenes;
 
