@@ -30,7 +30,8 @@ pub struct Release {
 /// partition. If a partition loses and gains owners, they are paired in the order of preference.
 ///
 /// For each partition, as sets, `next = current - releases + moves`: a different order within a
-/// list moves no data. O(partitions x N^2).
+/// list moves no data. O(partitions x N^2). For other placements, use
+/// [`diff_ranges`](crate::diff_ranges).
 ///
 /// # Errors
 /// [`Error::PartitionsDiffer`] if the rings have different numbers of partitions.
@@ -75,6 +76,9 @@ fn comparable(current: &PartitionRing, next: &PartitionRing) -> Result<()> {
 }
 
 /// Returns the nodes of `list` that are not in `other`, in order.
-fn without<'a>(list: &'a [NodeId], other: &'a [NodeId]) -> impl Iterator<Item = NodeId> + 'a {
+pub(crate) fn without<'a>(
+    list: &'a [NodeId],
+    other: &'a [NodeId],
+) -> impl Iterator<Item = NodeId> + 'a {
     list.iter().copied().filter(|node| !other.contains(node))
 }

@@ -94,4 +94,20 @@ pub enum Error {
         /// The text, shortened if it is long.
         given: String,
     },
+    /// A member was given no token, or only tokens that earlier members have. Give it one of its
+    /// own, or leave it out.
+    #[error("the member {id} has no token of its own: give it at least 1, or leave it out")]
+    NoTokens {
+        /// The member.
+        id: NodeId,
+    },
+    /// More than [`TokenRing::TOKENS_MAX`] tokens were given. Give fewer to each member.
+    #[error(
+        "too many tokens at the member {id}: all members together may have at most {}",
+        TokenRing::TOKENS_MAX
+    )]
+    TooManyTokens {
+        /// The member whose tokens passed the limit.
+        id: NodeId,
+    },
 }

@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::Member;
+use crate::{Member, Token};
 
 /// The placement algorithms. The number also is the version of the algorithm: a change of the
 /// placement needs a new one.
@@ -11,6 +11,7 @@ pub(crate) enum Scheme {
     Tokens = 2,
     Table = 3,
     Partitions = 4,
+    GivenTokens = 5,
 }
 
 /// Hashes everything that the placement depends on, in a canonical form, with XXH3-64. `parts` is
@@ -25,6 +26,21 @@ pub(crate) fn of_table(parts: u32, replicas: usize, members: &[Member], owners: 
     let mut hash = canonical(Scheme::Table, parts, replicas, members);
     for owner in owners {
         hash.update(&owner.to_le_bytes());
+    }
+    hash.digest()
+}
+
+/// Does the same for tokens that the caller has chosen, so they are included, ascending and each
+/// with its member number.
+pub(crate) fn of_tokens(
+    replicas: usize,
+    members: &[Member],
+    tokens: impl Iterator<Item = (Token, u32)>,
+) -> u64 {
+    let mut hash = canonical(Scheme::GivenTokens, 0, replicas, members);
+    for (token, member) in tokens {
+        hash.update(&token.0.to_le_bytes());
+        hash.update(&member.to_le_bytes());
     }
     hash.digest()
 }

@@ -19,6 +19,7 @@ mod names;
 mod node;
 mod partition_ring;
 mod placement;
+mod range_move;
 #[cfg(feature = "serde")]
 mod serde_forms;
 mod shares;
@@ -37,6 +38,7 @@ pub use named_ring::NamedRing;
 pub use node::NodeId;
 pub use partition_ring::PartitionRing;
 pub use placement::{PartitionId, Placement};
+pub use range_move::{RangeMove, diff_ranges};
 pub use token::{Token, TokenRange};
 pub use token_ring::TokenRing;
 

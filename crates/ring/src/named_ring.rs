@@ -8,7 +8,8 @@ use crate::{Result, Token};
 /// A placement whose members are named by strings, and whose keys are bytes.
 ///
 /// The id of a member is [`NodeId::from_name`], and the token of a key is [`Token::of`] with an
-/// empty keyspace. A look-up costs that of the placement, and usually O(1) for each name.
+/// empty keyspace. A look-up costs that of the placement, and usually O(1) for each name. For keys
+/// with another hash, look up their tokens in the [`placement`](Self::placement).
 ///
 /// After a change, [`diff`](crate::diff) and [`releases`](crate::releases) say which partitions to
 /// copy and which to delete:

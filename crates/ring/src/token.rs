@@ -23,6 +23,20 @@ impl Token {
     pub fn of(keyspace: &[u8], key: &[u8]) -> Token {
         Token(xxh3_64_with_seed(key, xxh3_64(keyspace)))
     }
+
+    /// Returns the token of a hash of 32 bits, such as a point or a key of ketama. The order of the
+    /// hashes is kept, and they spread over the whole ring.
+    pub const fn from_u32(hash: u32) -> Token {
+        // With the lower half set, a range that ends at one hash is followed by one that begins at
+        // the next.
+        Token((hash as u64) << u32::BITS | u32::MAX as u64)
+    }
+
+    /// Returns the upper 32 bits, and so reverses [`from_u32`](Self::from_u32). In a ring of such
+    /// tokens, the two ends of a range give its first and its last hash.
+    pub const fn to_u32(self) -> u32 {
+        (self.0 >> u32::BITS) as u32
+    }
 }
 
 impl fmt::Display for Token {

@@ -4,11 +4,13 @@
 mod common;
 mod diffs;
 mod forecasts;
+mod given_tokens;
 mod golden;
 mod identifiers;
 mod lists;
 mod movement;
 mod names;
 mod partitions;
+mod range_moves;
 mod successive;
 mod weights;

@@ -1,3 +1,5 @@
+mod given;
+
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
@@ -14,10 +16,11 @@ use crate::{Error, Member, NodeId, Result, Token, TokenRange, members};
 /// own. Owners are in distinct zones if there are enough: nodes of zones that have their copies are
 /// skipped.
 ///
-/// It is here for comparison and for programs that need it. A change moves exactly the least
-/// possible within one zone, but good balance takes many tokens, and the ranges are uneven and
-/// change with the members. A partition is the range between two neighbouring tokens. The one that
-/// would wrap around counts as two.
+/// Choose it to agree with another system, such as ketama: see [`from_tokens`](Self::from_tokens).
+/// A change moves exactly the least possible within one zone, and
+/// [`diff_ranges`](crate::diff_ranges) lists it. But good balance takes many tokens, and the ranges
+/// are uneven and change with the members. A partition is the range between two neighbouring
+/// tokens. The one that would wrap around counts as two.
 ///
 /// A look-up is O(1) expected and does not allocate. Building takes O(tokens x log tokens)
 /// expected, and more if some zone is so small that its tokens are far apart.
@@ -90,49 +93,8 @@ impl TokenRing {
         }
 
         let tokens = tokens(vnodes, &members);
-        let spread = Spread::new(&members, replicas);
-        let mut ends: Vec<Token> = tokens.iter().map(|vnode| vnode.token).collect();
-
-        // The owners of a range are the first members, clockwise, that the zones admit.
-        let mut table = Vec::with_capacity((tokens.len() + 1) * spread.copies);
-        let mut picks = Picks::new(&spread);
-        for start in 0..tokens.len() {
-            picks.clear();
-            for vnode in clockwise(&tokens, start) {
-                if picks.is_complete() {
-                    break;
-                }
-                if picks.admits(vnode.member) {
-                    picks.add(vnode.member);
-                }
-            }
-            table.extend(
-                picks
-                    .chosen()
-                    .iter()
-                    .map(|&owner| members[owner as usize].id),
-            );
-        }
-
-        if ends.last() != Some(&Token::MAX) {
-            // The second half of the range that wraps around has the owners of the first partition.
-            ends.push(Token::MAX);
-            table.extend_from_within(..spread.copies);
-        }
-
-        let slice_bits = ends.len().next_power_of_two().trailing_zeros().max(1);
-        Ok(TokenRing {
-            vnodes,
-            replicas,
-            slices: slices(&ends, slice_bits),
-            slice_bits,
-            ends,
-            table,
-            copies: spread.copies,
-            fingerprint: fingerprint::of_members(Scheme::Tokens, vnodes, replicas, &members),
-            tokens,
-            members,
-        })
+        let fingerprint = fingerprint::of_members(Scheme::Tokens, vnodes, replicas, &members);
+        Ok(Self::build(vnodes, replicas, members, tokens, fingerprint))
     }
 
     /// Creates the same ring as [`new`](Self::new), unless a weight is too small for its share.
@@ -169,9 +131,64 @@ impl TokenRing {
             + size_of_val(&self.table[..])
     }
 
-    /// Returns the number of tokens of an ordinary node.
+    /// Returns the number of tokens of an ordinary node, or 0 if the tokens were
+    /// [given](Self::from_tokens).
     pub fn vnodes(&self) -> u32 {
         self.vnodes
+    }
+
+    /// Computes the owners of all ranges. The members must be ordered by id, and the tokens must be
+    /// distinct and ascend.
+    fn build(
+        vnodes: u32,
+        replicas: usize,
+        members: Vec<Member>,
+        tokens: Vec<VirtualNode>,
+        fingerprint: u64,
+    ) -> Self {
+        let spread = Spread::new(&members, replicas);
+        let mut ends: Vec<Token> = tokens.iter().map(|vnode| vnode.token).collect();
+
+        // The owners of a range are the first members, clockwise, that the zones admit.
+        let mut table = Vec::with_capacity((tokens.len() + 1) * spread.copies);
+        let mut picks = Picks::new(&spread);
+        for start in 0..tokens.len() {
+            picks.clear();
+            for vnode in clockwise(&tokens, start) {
+                if picks.is_complete() {
+                    break;
+                }
+                if picks.admits(vnode.member) {
+                    picks.add(vnode.member);
+                }
+            }
+            table.extend(
+                picks
+                    .chosen()
+                    .iter()
+                    .map(|&owner| members[owner as usize].id),
+            );
+        }
+
+        if ends.last() != Some(&Token::MAX) {
+            // The second half of the range that wraps around has the owners of the first partition.
+            ends.push(Token::MAX);
+            table.extend_from_within(..spread.copies);
+        }
+
+        let slice_bits = ends.len().next_power_of_two().trailing_zeros().max(1);
+        TokenRing {
+            vnodes,
+            replicas,
+            slices: slices(&ends, slice_bits),
+            slice_bits,
+            ends,
+            table,
+            copies: spread.copies,
+            fingerprint,
+            tokens,
+            members,
+        }
     }
 }
 
