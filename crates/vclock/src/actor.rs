@@ -72,6 +72,7 @@ impl PartialOrd for ActorId {
 /// | `CausalContext` | `0x21`, entries as above, gaps: node, epoch, counter |
 /// | `Siblings` | `0x31`, context, values: dot, then the bytes of your value |
 /// | `ContextToken` | `0x41`, xxh3-64 of keyspace and key, crc32c, context; no bytes for the empty context |
+/// | `Changes` | `0x51`, `Siblings` with the new values, actors: actor, runs: step, span |
 ///
 /// A `CausalContext` or `Siblings` with marks begins with `0x22` or `0x32`, and has them after the
 /// gaps: flags, cut, expiry, attempts. Their ids and hybrid times are 8 bytes each, little-endian.

@@ -2,8 +2,8 @@
 
 use alloc::string::String;
 
-/// An error in decoding bytes, opening a token or leasing epochs. A call that fails has changed
-/// nothing.
+/// An error in decoding bytes, opening a token, joining changes or leasing epochs. A call that fails
+/// has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -69,4 +69,8 @@ pub enum Error {
         /// The counter after the greatest possible one.
         limit: u64,
     },
+    /// [`Changes`](crate::Changes) were made for another replica, or this one has lost writes since
+    /// it asked. Ask again with its present context.
+    #[error("changes: leave out values that this replica has not seen; ask again with its context")]
+    ForeignChanges,
 }

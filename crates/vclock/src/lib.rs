@@ -17,6 +17,7 @@ mod lease;
 pub mod lists;
 mod marks;
 mod position;
+mod runs;
 #[cfg(feature = "serde")]
 mod serde_actor;
 #[cfg(feature = "serde")]
@@ -39,6 +40,6 @@ pub use marks::{Attempt, Mark};
 pub use position::{Position, issue_dot};
 #[cfg(feature = "serde")]
 pub use serde_actor::SerdeActor;
-pub use siblings::Siblings;
+pub use siblings::{Changes, Siblings};
 pub use token::ContextToken;
 pub use vector::VersionVector;

@@ -23,9 +23,10 @@ use alloc::vec::Vec;
 use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, Serializer};
 
-use crate::{CausalContext, Dot, Siblings, VersionVector};
+use crate::runs::Runs;
+use crate::{CausalContext, Changes, Dot, Siblings, VersionVector};
 
-/// Writes a [`VersionVector`], a [`CausalContext`] or [`Siblings`].
+/// Writes a [`VersionVector`], a [`CausalContext`], [`Siblings`] or [`Changes`].
 ///
 /// # Errors
 /// Those of the serializer.
@@ -100,5 +101,33 @@ where
         let fields = SiblingsFields::<Listed<CausalContext<A>>, _>::deserialize(deserializer)?;
         let siblings = Siblings::from_parts(fields.context.0, fields.values);
         siblings.map(Self).map_err(Error::custom)
+    }
+}
+
+/// The fields of changes, for writing and for reading.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(rename = "Changes", deny_unknown_fields)]
+pub(crate) struct ChangesFields<S, R> {
+    pub(crate) news: S,
+    pub(crate) unchanged: R,
+}
+
+impl<V: Serialize, A: Ord + Clone + Serialize> Serialize for Listed<&Changes<V, A>> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Changes { news, unchanged } = self.0;
+        let news = Listed(news);
+        ChangesFields { news, unchanged }.serialize(serializer)
+    }
+}
+
+impl<'de, V, A> Deserialize<'de> for Listed<Changes<V, A>>
+where
+    V: Deserialize<'de>,
+    A: Ord + Clone + Deserialize<'de>,
+{
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = ChangesFields::<Listed<Siblings<V, A>>, Runs<A>>::deserialize(deserializer)?;
+        let changes = Changes::from_parts(fields.news.0, fields.unchanged);
+        changes.map(Self).map_err(Error::custom)
     }
 }

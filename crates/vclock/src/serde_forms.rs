@@ -11,9 +11,11 @@ use core::str::FromStr;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-use crate::lists::{self, Listed, SiblingsFields};
+use crate::lists::{self, ChangesFields, Listed, SiblingsFields};
 use crate::serde_actor::Codec;
-use crate::{ActorId, CausalContext, Dot, Epoch, Error, SerdeActor, Siblings, VersionVector};
+use crate::{
+    ActorId, CausalContext, Changes, Dot, Epoch, Error, SerdeActor, Siblings, VersionVector,
+};
 
 impl Serialize for Epoch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -103,6 +105,22 @@ impl<'de, V: Deserialize<'de>, A: SerdeActor + Deserialize<'de>> Deserialize<'de
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let SiblingsFields { context, values } = SiblingsFields::deserialize(deserializer)?;
         Self::from_parts(context, values).map_err(de::Error::custom)
+    }
+}
+
+impl<V: Serialize, A: SerdeActor + Serialize> Serialize for Changes<V, A> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { news, unchanged } = self;
+        ChangesFields { news, unchanged }.serialize(serializer)
+    }
+}
+
+impl<'de, V: Deserialize<'de>, A: SerdeActor + Deserialize<'de>> Deserialize<'de>
+    for Changes<V, A>
+{
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let ChangesFields { news, unchanged } = ChangesFields::deserialize(deserializer)?;
+        Self::from_parts(news, unchanged).map_err(de::Error::custom)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Sibling sets: the concurrent values of a key on one replica.
 
+mod changes;
 mod marked;
 mod part;
 
@@ -10,6 +11,8 @@ use crate::{Actor, ActorId, CausalContext, Dot, Error, Mark, varint};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
+
+pub use changes::Changes;
 
 /// The concurrent values of a key, each with the dot of its write, and the context of all known
 /// writes.
@@ -109,6 +112,33 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         }
     }
 
+    /// Returns the change of a write without a value. It removes the values that `client` covers,
+    /// and keeps concurrent ones. `dot` must be new, as for [`Siblings::delta`]: by it, a context
+    /// shows whether the removal has arrived.
+    ///
+    /// [`Siblings::join_marked`] never removes the last value of a state with marks. With marks,
+    /// write a value that stands for the deletion instead.
+    ///
+    /// ```
+    /// use dynamokv_vclock::{CausalContext, Dot, Siblings};
+    ///
+    /// let milk = Dot::new("ann", 1);
+    /// let mut basket = Siblings::delta(milk, "milk", &CausalContext::new());
+    /// basket.join(Siblings::delta(Dot::new("bob", 1), "eggs", &CausalContext::new()));
+    ///
+    /// // Ann removes one value, and then all that she has seen.
+    /// basket.join(Siblings::removal(Dot::new("ann", 2), &basket.context().only([milk])));
+    /// assert_eq!(basket.values().map(|(_, v)| *v).collect::<Vec<_>>(), ["eggs"]);
+    /// basket.join(Siblings::removal(Dot::new("ann", 3), basket.context()));
+    /// assert!(basket.is_empty());
+    /// ```
+    pub fn removal(dot: Dot<A>, client: &CausalContext<A>) -> Self {
+        Self {
+            context: Siblings::delta(dot, (), client).context,
+            values: Vec::new(),
+        }
+    }
+
     /// Returns the context of all known writes, including those whose values were replaced.
     pub fn context(&self) -> &CausalContext<A> {
         &self.context
@@ -181,7 +211,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
 
     /// Returns the least that brings `replica` up to this state, for a repair. This state must
     /// include everything that `replica` knows. Values that both have are left out. Like every part
-    /// of a state, the result can be joined to any other replica too.
+    /// of a state, the result can be joined to any other replica too. If only the context of the
+    /// replica is at hand, use [`Siblings::changes_since`].
     ///
     /// If the difference of the contexts takes too many dots, this returns the whole state.
     /// O(entries + values) of both.

@@ -11,6 +11,7 @@ pub(crate) enum Format {
     Context = 0x21,
     Siblings = 0x31,
     Token = 0x41,
+    Changes = 0x51,
 }
 
 impl Format {
@@ -51,6 +52,7 @@ impl Format {
             Self::Context => "causal context",
             Self::Siblings => "sibling set",
             Self::Token => "context",
+            Self::Changes => "changes",
         }
     }
 }

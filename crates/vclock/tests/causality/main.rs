@@ -3,6 +3,8 @@
 
 #[cfg(feature = "serde")]
 mod actors;
+#[cfg(feature = "serde")]
+mod changes;
 mod clients;
 mod clocks;
 mod cluster;
