@@ -13,6 +13,8 @@ pub use deprecated::*;
 pub use discovery::{Discovery, DiscoveryBuilder};
 pub use driver::{GossipHandle, GossipTransport, Metrics, TransportError, run, spawn};
 pub use problem::Problem;
+#[cfg(feature = "encryption")]
+pub use udp::Keyring;
 pub use udp::UdpTransport;
 pub use updates::{Update, Updates};
 

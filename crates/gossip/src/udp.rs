@@ -1,6 +1,8 @@
 //! Gossip over UDP: the socket, and what it sends.
 
 mod datagram;
+#[cfg(feature = "encryption")]
+mod keyring;
 mod losses;
 mod parts;
 mod receiver;
@@ -21,6 +23,9 @@ use crate::{Error, Gossip, GossipHandle, GossipTransport, Message, Result, Trans
 use datagram::Datagram;
 use receiver::Receiver;
 
+#[cfg(feature = "encryption")]
+pub use keyring::Keyring;
+
 /// A UDP socket for gossip. Without a shared key, any sender that reaches it can join the cluster.
 ///
 /// A host name is looked up for each exchange, and up to eight of its addresses are contacted.
@@ -30,7 +35,7 @@ pub struct UdpTransport {
     address: SocketAddr,
     mtu: usize,
     #[cfg(feature = "encryption")]
-    key: Option<shared_key::SharedKey>,
+    keyring: Option<Keyring>,
 }
 
 impl UdpTransport {
@@ -48,16 +53,25 @@ impl UdpTransport {
             socket,
             mtu: DATAGRAM_BYTES_MAX,
             #[cfg(feature = "encryption")]
-            key: None,
+            keyring: None,
         })
     }
 
-    /// Encrypts and authenticates each datagram with a random key that all nodes share.
+    /// Encrypts and authenticates each datagram with a random key that all nodes share. For a key
+    /// that can be changed, use [`with_keyring`](Self::with_keyring).
     #[cfg(feature = "encryption")]
     #[must_use]
     pub fn with_key(self, key: [u8; 32]) -> Self {
-        let key = Some(shared_key::SharedKey::new(key));
-        UdpTransport { key, ..self }
+        self.with_keyring(Keyring::new(key))
+    }
+
+    /// Encrypts and authenticates each datagram with the primary key of a keyring, and accepts all
+    /// its keys. Replaces the keys that were set before.
+    #[cfg(feature = "encryption")]
+    #[must_use]
+    pub fn with_keyring(self, keyring: Keyring) -> Self {
+        let keyring = Some(keyring);
+        UdpTransport { keyring, ..self }
     }
 
     /// Splits messages so that no IP packet exceeds this size, for paths that drop IP fragments.
@@ -157,16 +171,16 @@ impl UdpTransport {
 
     fn seal(&self, datagram: Datagram<'_>) -> io::Result<Vec<u8>> {
         #[cfg(feature = "encryption")]
-        if let Some(key) = &self.key {
-            return key.seal(&datagram.encode());
+        if let Some(keyring) = &self.keyring {
+            return keyring.seal(&datagram.encode());
         }
         Ok(datagram.encode())
     }
 
     fn open<'a>(&self, sealed: &'a [u8]) -> io::Result<Cow<'a, [u8]>> {
         #[cfg(feature = "encryption")]
-        if let Some(key) = &self.key {
-            return key.open(sealed).map(Cow::Owned);
+        if let Some(keyring) = &self.keyring {
+            return keyring.open(sealed).map(Cow::Owned);
         }
         Ok(Cow::Borrowed(sealed))
     }

@@ -11,7 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Limits the latency of a datagram to 1 ms of paused time. That clock jumps to the next timer even
 /// if a socket has become readable.
-fn advance_in_small_steps() {
+pub(crate) fn advance_in_small_steps() {
     tokio::spawn(async {
         loop {
             tokio::time::sleep(Duration::from_millis(1)).await;

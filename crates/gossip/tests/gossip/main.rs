@@ -3,4 +3,5 @@
 
 mod discovery;
 mod driver;
+mod key_change;
 mod narrow_path;
