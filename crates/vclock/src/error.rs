@@ -2,8 +2,8 @@
 
 use alloc::string::String;
 
-/// An error in decoding bytes, opening a token, joining changes or leasing epochs. A call that fails
-/// has changed nothing.
+/// An error in decoding bytes, opening a token, joining changes or leasing epochs. A call that
+/// fails has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

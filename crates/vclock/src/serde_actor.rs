@@ -46,12 +46,12 @@ use crate::{Actor, CausalContext, Error, VersionVector};
 /// | `VersionVector` | list of such dots, ascending | bytes, of `encode` |
 /// | `CausalContext` | `{"vector": [...], "gaps": [...]}` | bytes, of `encode` |
 /// | `Siblings` | `{"context": {...}, "values": [[dot, value], ...]}` | context, list |
-/// | `Changes` | `{"news": siblings, "unchanged": [{"actor": ..., "runs": [...]}]}` | siblings, list |
+/// | `Changes` | `{"news": {...}, "unchanged": [{"actor": a, "runs": [...]}]}` | siblings, list |
 /// | `Position` | `{"epoch": "1f", "counter": 3}` | epoch, counter |
 /// | `HybridTime` | number | `u64` |
 ///
-/// A run of `Changes` is `{"step": 2, "span": 1}`. Its first counter is `step` after the last one of
-/// the actor's previous run, or after 0. Its last counter is `span` after its first.
+/// A run of `Changes` is `{"step": 2, "span": 1}`. Its first counter is `step` after the last one
+/// of the actor's previous run, or after 0. Its last counter is `span` after its first.
 ///
 /// The lists of a context with marks have a third field, `marks`, with `cut`, `expires_by_ms`, and
 /// the `standing` and `replaced` attempts. Binary formats have no field names, so an extra dot with

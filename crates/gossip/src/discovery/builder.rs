@@ -52,8 +52,8 @@ impl DiscoveryBuilder {
     }
 
     /// Sets how long nodes that have stopped or crashed stay known and are gossiped: 24 h by
-    /// default, at least 64 intervals, and the same on all nodes. Shorten it if nodes get a new name
-    /// at each start. See [`Gossip::set_forget_after`].
+    /// default, at least 64 intervals, and the same on all nodes. Shorten it if nodes get a new
+    /// name at each start. See [`Gossip::set_forget_after`].
     pub fn forget_after(mut self, time: Duration) -> Self {
         self.forget_after = Some(time);
         self
