@@ -6,10 +6,12 @@ mod deprecated;
 mod discovery;
 mod driver;
 mod problem;
+pub mod protocol;
+pub mod ring_changes;
+pub mod store_node;
 mod udp;
 mod updates;
 
-pub use deprecated::*;
 pub use discovery::{Discovery, DiscoveryBuilder};
 pub use driver::{GossipHandle, GossipTransport, Metrics, TransportError, run, spawn};
 pub use problem::Problem;
@@ -21,21 +23,11 @@ pub use updates::{Update, Updates};
 #[doc(hidden)]
 pub use dynamokv_gossip_core::HeldRequests;
 pub use dynamokv_gossip_core::{
-    Ack, Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, ClockCheck,
-    ClusterFacts, ClusterTime, Config, Contact, Delta, Digest, Error, Event, FORMAT_OLDEST,
-    FORMAT_VERSION, FactsDigest, FactsPart, FactsState, Gossip, Header, Heartbeat, HeartbeatBlock,
-    HeartbeatBucket, IndirectAck, KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE,
-    KEY_REPLACES, KEY_STOPPING, KeySpan, KnownNode, LocalNode, Member, MembershipRequest, Message,
-    News, NodeId, NodeState, Outgoing, PartitionRing, PendingRequest, PingRequest, Placement,
-    Profile, ReadRing, Refusal, Result, RingError, RingMembers, Seen, Snapshot, Stage, StageMark,
-    StageRefusal, Status, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned, WaitReason,
-    WriteRings, Zone, format_ids, parse_ids,
+    Config, Error, Event, Gossip, LocalNode, Message, NodeId, NodeState, Profile, Refusal, Result,
 };
 
-// DynamoKV's cluster settings and keyspaces, which general gossip does not need.
-pub use dynamokv_gossip_core::{
-    AddedSetting, ClusterSettings, Definition, Feature, KEY_FEATURES, KEY_PURGED, KEY_SETTINGS,
-    KEY_USAGE, KeyspaceDrops, KeyspaceSettings, UsageReport,
-};
+// A glob that is not inlined takes one line of the front page, and keeps its names at the root.
+#[doc(no_inline)]
+pub use {deprecated::*, protocol::*, ring_changes::*, store_node::*};
 
 pub use dynamokv_ring as ring;

@@ -10,28 +10,28 @@ mod hint_index;
 mod hint_log;
 mod hint_page;
 mod marker;
-mod message;
+pub mod message;
+mod outbox_names;
 mod position;
 mod rate;
 mod slice;
 mod transfer;
 
 pub use delivery::{Delivered, Delivery, DeliveryJob};
+#[doc(no_inline)]
 pub use deprecated::*;
 pub use dynamokv_outbox as outbox;
-#[cfg(feature = "file")]
-pub use dynamokv_outbox::FileStore;
-pub use dynamokv_outbox::{
-    Backoff, DeliveryConfig, MemoryStore, Order, Outbox, RateLimiter, Store,
-};
-pub use dynamokv_outbox::{Config as OutboxConfig, Error as OutboxError};
+pub use dynamokv_outbox::{Backoff, DeliveryConfig, RateLimiter};
 pub use dynamokv_ring::{self as ring, NodeId};
 pub use dynamokv_storage::{self as storage, vclock};
 pub use gained_partition::{GainedPartition, gained_partitions};
 pub use hint_cursor::HintCursor;
 pub use hint_log::{Held, HintBounds, HintLog, Released};
 pub use hint_page::{HintPage, PageLimits, Pending};
-pub use message::{CollectRequest, CollectStep, Entry, HintRequest, Page, RangeRequest};
+#[doc(no_inline)]
+pub use message::*;
+#[doc(no_inline)]
+pub use outbox_names::*;
 pub use position::{Position, Positions};
 pub use slice::Slice;
 pub use transfer::{PageFetch, Progress, StoredPage, Stream, Transfer, TransferConfig};

@@ -5,50 +5,48 @@ mod checksum;
 mod deprecated;
 pub mod engine;
 mod error;
+pub mod maintenance;
 mod memory_gate;
 mod name;
 mod objects;
+#[doc(hidden)]
 pub mod planted;
+pub mod replicas;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tier;
 pub mod waiting;
 
-pub use deprecated::*;
 #[doc(hidden)]
 pub use engine::DiskSpace;
 pub use engine::raw::{RawOptions, RawPage, RawStore};
 pub use engine::sync::{Durability, SyncMode, SyncWait, WriteSeq};
-pub use engine::{Batch, Engine, EngineStatistics, Family, MemoryEngine, Snapshot};
-pub use engine::{Claim, Failing, FaultEngine, FaultPoint};
-pub use engine::{Draft, FolderKind, LogEngine, LogOptions, open_folder, open_folder_read_only};
-pub use engine::{Loss, ScrubPage};
+#[doc(inline)]
+pub use engine::{
+    Batch, Engine, Failing, Family, FaultEngine, FaultPoint, LogEngine, LogOptions, MemoryEngine,
+    Snapshot,
+};
+#[doc(no_inline)]
+pub use engine::{
+    Claim, Draft, EngineStatistics, FolderKind, Loss, ScrubPage, open_folder, open_folder_read_only,
+};
 #[cfg(feature = "rocksdb")]
 pub use engine::{RocksEngine, RocksOptions};
 pub use error::{Damage, Error, Result};
-pub use memory_gate::{Growth, MemoryGate};
 pub use name::{KEY_BYTES_MAX, NAME_BYTES_MAX, NameKind};
 #[doc(hidden)]
 pub use objects::crdt;
-pub use objects::delta::{Delta, Incoming};
-pub use objects::expiry::{hide_expired, lives_until, next_expiry};
-pub use objects::hash::StateHash;
 pub use objects::key::ObjectKey;
 pub use objects::keyspace::{DEFAULT_KEYSPACE, Keyspace};
-pub use objects::order::{WriteOrder, join_states};
-pub use objects::part::Part;
-pub use objects::store::LostRecord;
 pub use objects::store::{
-    Applied, Change, Counters, Cursor, DamagedRecord, Expired, ItemRange, Joined, LockedUpdate,
-    ObjectStore, Observer, Opened, Page, Purged, RangeStatistics, RecordKind, RegisterSpan,
-    ScannedRecord, Scrubbed, StoreOptions, StoreSnapshot, Tombstone, TombstoneConfirmation,
-    UpdateOutcome, VerifyReport,
+    Applied, Cursor, ItemRange, ObjectStore, Page, StoreOptions, StoreSnapshot,
 };
-pub use objects::usage::Usage;
-pub use objects::value::{
-    State, Value, decode_state, encode_state, keep_last_write, visible_values,
-};
+pub use objects::value::{State, Value, visible_values};
+
+// A glob that is not inlined takes one line of the front page, and keeps its names at the root.
+#[doc(no_inline)]
+pub use {deprecated::*, maintenance::*, replicas::*};
 
 // All that the signatures name, so that a caller needs no other dependency.
 pub use bytes;

@@ -31,6 +31,7 @@ mod wire;
 
 pub use actor::{Actor, ActorId, Epoch};
 pub use context::CausalContext;
+#[doc(no_inline)]
 pub use deprecated::*;
 pub use dot::Dot;
 pub use error::Error;
