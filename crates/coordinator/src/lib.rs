@@ -9,12 +9,14 @@ mod deprecated;
 pub mod engine_store;
 mod hint_log;
 mod idempotency;
+pub mod node_parts;
 mod object;
 mod object_store;
 #[cfg(feature = "repair")]
 pub mod repair;
 mod replica;
 mod request;
+pub mod state_machines;
 pub mod testing;
 #[cfg(all(test, feature = "repair"))]
 mod tier;
@@ -28,20 +30,19 @@ pub use coordinator::{Coordinator, WallClock};
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,
-    Terms,
 };
 pub use transport::{HintSink, ReplicaTransport};
 
-pub use deprecated::*;
 pub use dynamokv_quorum::{
-    Answer, AnswerKind, Degrade, Error, ErrorKind, Fallbacks, Fence, GetAction, GetOp, GetVerdict,
-    LocalRole, PutAction, PutOp, PutVerdict, QuorumMode, RECOVERING, ReadPlan, Refusal,
-    ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry, ScanAsk, ScanOp, Scanned, View,
-    WritePlan, present_version,
+    Degrade, Error, ErrorKind, QuorumMode, Refusal, ReplicaAnswer, ReplicaError, View,
 };
-pub use dynamokv_replication::{
-    self as replication, Clock, Drain, DrainGuard, Membership, PauseDetector, RunPeriod, Scan,
-};
+pub use dynamokv_replication::{self as replication, Membership};
+
+// A glob that is not inlined takes one line of the front page, and keeps its names at the root.
+#[doc(no_inline)]
+pub use {deprecated::*, node_parts::*, state_machines::*};
+
+// All that the signatures name, so that a caller needs no other dependency.
 pub use {
     bytes::Bytes, dynamokv_handoff as handoff, dynamokv_quorum as quorum, dynamokv_ring as ring,
     dynamokv_storage as storage, dynamokv_vclock as vclock,

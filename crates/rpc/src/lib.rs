@@ -10,7 +10,9 @@ mod envelope;
 mod gossiped_addresses;
 mod hint_delivery;
 mod keys;
+pub mod listings;
 mod monitor_service;
+pub mod node_parts;
 #[doc(hidden)]
 pub mod operator;
 pub mod pb;
@@ -23,32 +25,20 @@ mod shortage;
 mod status;
 mod visible;
 
-pub use clock::machine_clock;
 pub use cluster_rings::ClusterRings;
-pub use connection::{Connector, channel_over};
+pub use connection::Connector;
 pub use convert::{decode_facts, encode_facts};
-pub use deadline::less_response_time;
-pub use deprecated::*;
-pub use envelope::{Envelope, WrongNode};
-pub use keys::{KeyScan, KeyState, KeyStates};
-pub use monitor_service::MonitorService;
 pub use peers::{AddressBook, Peers, PeersConfig};
-pub use record_service::{RESTORE_HEADER, RecordService};
 pub use replica_service::ReplicaService;
-pub use server::{Health, KvFrontEnd, Load, RunningServer, ServerBuilder, ServerConfig};
-pub use service::{AdminError, AdminService, PeerService};
-pub use visible::{local_copy, values};
+pub use server::{Health, KvFrontEnd, RunningServer, ServerBuilder, ServerConfig};
+pub use service::PeerService;
 
-pub use dynamokv_coordinator::repair::{ItemScan, ItemState, ItemStates};
-pub use dynamokv_coordinator::{PauseDetector, RequestId, present_version};
-pub use dynamokv_objects::{ItemPage, ItemsRequest, KeyPage, KeysRequest, version_dot};
-pub use dynamokv_proto::{
-    AddressError, Error, REQUEST_ID_HEADER, RequestIds, Result, Topology, attach_request_id,
-    endpoint, failure_in, host_port, request_id, status_of, topology_version,
-};
-pub use dynamokv_serve::{
-    Connection, ConnectionSlot, ConnectionSlots, FreshStream, Freshness, Listener, Usage,
-};
+pub use dynamokv_proto::{Error, Result};
+pub use dynamokv_serve::Listener;
+
+// A glob that is not inlined takes one line of the front page, and keeps its names at the root.
+#[doc(no_inline)]
+pub use {deprecated::*, listings::*, node_parts::*};
 
 // All that the signatures name, so that a caller needs no other dependency.
 pub use dynamokv_antientropy as antientropy;
