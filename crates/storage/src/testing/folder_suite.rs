@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Dice;
+use super::promise::check_promise;
 use crate::Result;
 use crate::engine::{Batch, EVERYTHING, Engine, Family};
 
@@ -17,6 +18,9 @@ type Open<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Engine>>;
 type Content = BTreeMap<Bytes, Option<Bytes>>;
 
 const FAMILY: Family = Family::OBJECTS;
+
+/// Rounds of writes and deletes within which an engine must release disk space. All take 100 s.
+const COMPACTION_ROUNDS: u64 = 100;
 
 /// Checks that an engine loses nothing in silence when its files are damaged, and that it releases
 /// descriptors and disk space.
@@ -28,19 +32,26 @@ const FAMILY: Family = Family::OBJECTS;
 /// # Panics
 /// If a promise is broken, with its name.
 pub fn folder_suite(folder: &Path, open: impl Fn(&Path) -> Result<Box<dyn Engine>>) {
-    const CHECKS: [fn(&Path, Open<'_>); 5] = [
-        a_log_that_was_cut_short_is_reported_until_a_write,
-        a_missing_file_is_reported,
-        a_flipped_bit_is_reported,
-        descriptors_are_bounded,
-        room_comes_back_after_deletes,
-    ];
-    for check in CHECKS {
+    check_folder(folder, &open, COMPACTION_ROUNDS);
+}
+
+pub(super) fn check_folder(folder: &Path, open: Open<'_>, compaction_rounds: u64) {
+    let check = |promise, check: &dyn Fn(&Path, Open<'_>)| {
         let own = folder.join("check");
         fs::create_dir(&own).unwrap();
-        check(&own, &open);
+        check_promise(promise, || check(&own, open));
         fs::remove_dir_all(own).unwrap();
-    }
+    };
+    check(
+        "a shortened log is reported",
+        &a_log_that_was_cut_short_is_reported_until_a_write,
+    );
+    check("a missing file is reported", &a_missing_file_is_reported);
+    check("a flipped bit is reported", &a_flipped_bit_is_reported);
+    check("descriptors are bounded", &descriptors_are_bounded);
+    check("deletes release disk space", &|folder, open| {
+        room_comes_back_after_deletes(folder, open, compaction_rounds);
+    });
 }
 
 fn a_log_that_was_cut_short_is_reported_until_a_write(folder: &Path, open: Open<'_>) {
@@ -202,13 +213,13 @@ fn descriptors_are_bounded(folder: &Path, open: Open<'_>) {
     check("after reads");
 }
 
-fn room_comes_back_after_deletes(folder: &Path, open: Open<'_>) {
+fn room_comes_back_after_deletes(folder: &Path, open: Open<'_>, rounds: u64) {
     const VALUES: u64 = 32;
     const VALUE_BYTES: usize = 64 << 10;
     let engine = open(folder).unwrap();
     let mut dice = Dice::new(4);
     // An engine may need time or further writes before it compacts, so it gets more of both.
-    let has_shrunk = (1..=100).any(|round| {
+    let has_shrunk = (1..=rounds).any(|round| {
         let keys = (0..VALUES).map(|number| Bytes::from(format!("{number}/{round}")));
         for key in keys.clone() {
             write(engine.as_ref(), &key, Some(&random(&mut dice, VALUE_BYTES)));

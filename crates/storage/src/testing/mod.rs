@@ -21,6 +21,7 @@
 mod dice;
 mod folder_suite;
 mod model;
+mod promise;
 mod sim_disk;
 #[cfg(test)]
 pub(crate) mod strategies;

@@ -2,6 +2,7 @@ use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 use bytes::Bytes;
 
+use super::promise::check_promise;
 use super::{Disk, engine_model};
 use crate::Error;
 use crate::engine::{Batch, EVERYTHING, Engine, Family, KeyRange, Snapshot};
@@ -14,22 +15,47 @@ const MODEL_CASES: u32 = 24;
 /// # Panics
 /// If a promise is broken, with its name.
 pub fn engine_suite<D: Disk>(mut new_disk: impl FnMut() -> D) {
-    const CHECKS: [fn(&mut dyn Disk); 10] = [
+    let mut check = |promise, check: fn(&mut dyn Disk)| {
+        let mut disk = new_disk();
+        check_promise(promise, || check(&mut disk));
+    };
+    check(
+        "a refused batch changes nothing",
         a_batch_naming_an_unknown_family_changes_nothing,
+    );
+    check(
+        "reads refuse an unknown family",
         unknown_families_are_named_by_reads,
+    );
+    check(
+        "operations apply in order",
         operations_of_a_batch_apply_in_their_order,
-        families_are_independent,
+    );
+    check("families are independent", families_are_independent);
+    check(
+        "ranges are ordered and bounded",
         ranges_are_ordered_and_bounded,
+    );
+    check(
+        "range deletes exclude their end",
         range_deletes_exclude_their_end,
-        snapshots_do_not_change,
+    );
+    check("snapshots do not change", snapshots_do_not_change);
+    check(
+        "entries of any size are kept",
         empty_and_large_entries_are_kept,
+    );
+    check(
+        "synced writes survive a power loss",
         what_was_synced_survives_a_power_loss,
+    );
+    check(
+        "lost writes are reported",
         synced_writes_that_are_missing_are_reported,
-    ];
-    for check in CHECKS {
-        check(&mut new_disk());
-    }
-    engine_model(MODEL_CASES, new_disk);
+    );
+    check_promise("the engine agrees with a map", || {
+        engine_model(MODEL_CASES, new_disk)
+    });
 }
 
 fn a_batch_naming_an_unknown_family_changes_nothing(disk: &mut dyn Disk) {
