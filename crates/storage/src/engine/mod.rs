@@ -73,7 +73,8 @@ pub struct DiskSpace {
 
 /// An ordered key-value store with named families, atomic batches, snapshots and explicit syncs.
 ///
-/// Every engine must keep these promises, which `testing::engine_suite` (feature `testing`) checks:
+/// Every engine must keep these promises. `testing::engine_suite` (feature `testing`) checks them,
+/// those about crashes as far as its `Disk` can simulate these:
 ///
 /// - A batch is applied completely or not at all, and its operations in order.
 /// - A write is visible to every reader as soon as [`write`](Engine::write) returns.
@@ -125,7 +126,8 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Passes every batch written before this call to the operating system, so that it survives the
     /// end of the process. Costs at most one system call, and no disk access. The default does
-    /// nothing, for engines whose writes survive without it.
+    /// nothing, for engines whose writes survive without it. An engine that keeps writes in a
+    /// buffer of its own must override it.
     ///
     /// # Errors
     /// As those of [`sync`](Engine::sync).

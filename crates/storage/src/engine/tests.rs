@@ -22,6 +22,11 @@ impl Disk for FaultDisk {
         Box::new(self.engine.clone())
     }
 
+    fn kill_and_open(&mut self, _: Box<dyn Engine>) -> Box<dyn Engine> {
+        self.engine = self.engine.kill();
+        self.open()
+    }
+
     fn lose_power(&mut self) {
         self.engine = self.engine.crash_keeping(self.kept);
     }

@@ -22,8 +22,8 @@ const FAMILY: Family = Family::OBJECTS;
 /// Rounds of writes and deletes within which an engine must release disk space. All take 100 s.
 const COMPACTION_ROUNDS: u64 = 100;
 
-/// Checks that an engine loses nothing in silence when its files are damaged, and that it releases
-/// descriptors and disk space.
+/// Checks that an engine has flushed writes in its files, that it loses nothing in silence when
+/// these are damaged, and that it releases descriptors and disk space.
 ///
 /// `folder` must be empty. `open` opens an engine with [`FAMILIES`](super::FAMILIES) that stores
 /// values uncompressed or cannot compress random bytes. Its files should be as small as it allows,
@@ -43,6 +43,10 @@ pub(super) fn check_folder(folder: &Path, open: Open<'_>, compaction_rounds: u64
         fs::remove_dir_all(own).unwrap();
     };
     check(
+        "flushed writes survive the process",
+        &flushed_writes_are_in_the_files,
+    );
+    check(
         "a shortened log is reported",
         &a_log_that_was_cut_short_is_reported_until_a_write,
     );
@@ -52,6 +56,22 @@ pub(super) fn check_folder(folder: &Path, open: Open<'_>, compaction_rounds: u64
     check("deletes release disk space", &|folder, open| {
         room_comes_back_after_deletes(folder, open, compaction_rounds);
     });
+}
+
+/// A copy of the files of an open engine is what the end of its process would leave.
+fn flushed_writes_are_in_the_files(folder: &Path, open: Open<'_>) {
+    let running = folder.join("running");
+    let killed = folder.join("killed");
+    let key = Bytes::from("key");
+    let value = Bytes::from("flushed");
+
+    let engine = open(&running).unwrap();
+    write(engine.as_ref(), &key, Some(&value));
+    engine.flush().unwrap();
+    copy(&running, &killed);
+
+    let found = open(&killed).unwrap().get(&FAMILY, &key).unwrap();
+    assert_eq!(found, Some(value));
 }
 
 fn a_log_that_was_cut_short_is_reported_until_a_write(folder: &Path, open: Open<'_>) {

@@ -3,14 +3,18 @@ use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use bytes::Bytes;
 
 use super::promise::check_promise;
-use super::{Disk, engine_model};
+use super::{Disk, FAMILIES, engine_model};
 use crate::Error;
 use crate::engine::{Batch, EVERYTHING, Engine, Family, KeyRange, Snapshot};
 
 /// Number of random cases in the model test of [`engine_suite`].
 const MODEL_CASES: u32 = 24;
 
-/// Checks every promise of the [`Engine`] trait, each on new storage.
+/// Checks the promises of the [`Engine`] trait, each on new storage.
+///
+/// The checks of crashes see only what the [`Disk`] can lose: that of [`Engine::flush`] needs
+/// [`Disk::kill_and_open`], that of [`Engine::sync`] needs [`Disk::lose_power`], and that of
+/// [`Engine::lost_synced_writes`] needs [`Disk::lose_synced`].
 ///
 /// # Panics
 /// If a promise is broken, with its name.
@@ -44,6 +48,10 @@ pub fn engine_suite<D: Disk>(mut new_disk: impl FnMut() -> D) {
     check(
         "entries of any size are kept",
         empty_and_large_entries_are_kept,
+    );
+    check(
+        "flushed writes survive the process",
+        what_was_flushed_survives_the_process,
     );
     check(
         "synced writes survive a power loss",
@@ -245,6 +253,22 @@ fn empty_and_large_entries_are_kept(disk: &mut dyn Disk) {
         engine.get(&Family::DEFAULT, long_key.as_bytes()).unwrap(),
         Some(large.into())
     );
+}
+
+fn what_was_flushed_survives_the_process(disk: &mut dyn Disk) {
+    let mut engine = disk.open();
+    // Each family comes last once, since a write to another one may empty its buffer.
+    for family in &FAMILIES {
+        for key in ["a", "b"] {
+            put(engine.as_ref(), family, key, "flushed");
+            engine.flush().unwrap();
+        }
+        engine = disk.kill_and_open(engine);
+
+        let expected = [entry("a", "flushed"), entry("b", "flushed")];
+        assert_eq!(all(engine.snapshot().as_ref(), family), expected);
+        assert!(!engine.lost_synced_writes(), "a kill counts as damage");
+    }
 }
 
 fn what_was_synced_survives_a_power_loss(disk: &mut dyn Disk) {

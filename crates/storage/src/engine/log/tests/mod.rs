@@ -78,6 +78,12 @@ impl Disk for SimFolder {
         Box::new(LogEngine::open_on(files, FAMILIES, &by_hand()).unwrap())
     }
 
+    fn kill_and_open(&mut self, engine: Box<dyn Engine>) -> Box<dyn Engine> {
+        self.0 = self.0.take_over();
+        drop(engine);
+        self.open()
+    }
+
     fn lose_power(&mut self) {
         self.0.lose_unsynced();
     }
