@@ -15,7 +15,8 @@ const RECEIVERS: [&str; 6] = ["billing", "bill", "Billing", "", "bill/ing", "gr√
 /// Checks that `store`, which is empty and new, keeps the contract of [`Store`].
 ///
 /// `reopen` closes the store and opens it again, as a restart would. `body` makes a different
-/// message for each number. The suite cannot tell whether a store syncs.
+/// message for each number. The suite cannot tell whether a store syncs, and makes no call fail. So
+/// it checks neither that a failed append stores nothing, nor a message that cannot be decoded.
 ///
 /// ```
 /// use dynamokv_outbox::{MemoryStore, testing::check_store};
@@ -37,7 +38,7 @@ where
         stored: BTreeMap::new(),
         last_id: 0,
     };
-    let steps: [Step<S, _>; 8] = [
+    let steps: [Step<S, _>; 9] = [
         ("the first start", |_| {}),
         ("one append", |suite| suite.append(1..=1)),
         ("an append for many receivers", |suite| {
@@ -51,6 +52,12 @@ where
         ("a removal of all", |suite| suite.remove(|_| true)),
         ("an append to the emptied store", |suite| {
             suite.append([(1 << 40) + 1])
+        }),
+        ("several changes in a row", |suite| {
+            for _ in 0..3 {
+                suite.append(suite.last_id + 1..=suite.last_id + 10);
+                suite.remove(|id| id % 4 == 0);
+            }
         }),
     ];
     for (name, step) in steps {

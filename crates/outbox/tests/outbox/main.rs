@@ -5,6 +5,7 @@ mod batches;
 mod deliver;
 mod encoding;
 mod file;
+mod flaws;
 mod oracle;
 mod promises;
 mod stores;
