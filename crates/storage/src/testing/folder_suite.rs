@@ -199,8 +199,15 @@ fn check_content(engine: &dyn Engine, last: &Content, history: &[(Bytes, Bytes)]
             check(key, found);
         }
     }
+
     let view = engine.snapshot();
-    for (key, value) in view.range(&FAMILY, EVERYTHING).unwrap().flatten() {
+    let entries: Vec<_> = view.range(&FAMILY, EVERYTHING).unwrap().collect();
+    let has_failed = entries.iter().any(Result::is_err);
+    assert!(
+        may_be_older || has_failed || entries.len() >= last.values().flatten().count(),
+        "{what}: a range omits entries in silence"
+    );
+    for (key, value) in entries.into_iter().flatten() {
         check(&key, Some(value));
     }
 }

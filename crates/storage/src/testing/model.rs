@@ -90,9 +90,10 @@ fn run(disk: &mut dyn Disk, steps: Vec<Step>) {
                 let key = key_bytes(key);
                 let expected = visible(&history).get(&(family, key.clone()));
                 if let std::task::Poll::Ready(found) = engine.try_get(name, &key) {
-                    assert_eq!(found.unwrap().as_ref(), expected);
+                    assert_eq!(found.unwrap().as_ref(), expected, "`try_get` differs");
                 }
-                assert_eq!(engine.fetch(name, &key).unwrap().as_ref(), expected);
+                let fetched = engine.fetch(name, &key).unwrap();
+                assert_eq!(fetched.as_ref(), expected, "`fetch` differs");
                 assert_eq!(engine.get(name, &key).unwrap().as_ref(), expected);
                 assert_eq!(snapshot.get(name, &key).unwrap().as_ref(), expected);
             }

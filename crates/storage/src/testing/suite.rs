@@ -1,11 +1,12 @@
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::task::Poll;
 
 use bytes::Bytes;
 
 use super::promise::check_promise;
 use super::{Disk, FAMILIES, engine_model};
-use crate::Error;
 use crate::engine::{Batch, EVERYTHING, Engine, Family, KeyRange, Snapshot};
+use crate::{Error, Result};
 
 /// Number of random cases in the model test of [`engine_suite`].
 const MODEL_CASES: u32 = 24;
@@ -31,6 +32,7 @@ pub fn engine_suite<D: Disk>(mut new_disk: impl FnMut() -> D) {
         "reads refuse an unknown family",
         unknown_families_are_named_by_reads,
     );
+    check("families are listed in order", families_are_listed_in_order);
     check(
         "operations apply in order",
         operations_of_a_batch_apply_in_their_order,
@@ -46,12 +48,12 @@ pub fn engine_suite<D: Disk>(mut new_disk: impl FnMut() -> D) {
     );
     check("snapshots do not change", snapshots_do_not_change);
     check(
-        "entries of any size are kept",
-        empty_and_large_entries_are_kept,
+        "other threads see whole batches",
+        other_threads_see_whole_batches,
     );
     check(
-        "flushed writes survive the process",
-        what_was_flushed_survives_the_process,
+        "entries of any size are kept",
+        empty_and_large_entries_are_kept,
     );
     check(
         "synced writes survive a power loss",
@@ -61,6 +63,10 @@ pub fn engine_suite<D: Disk>(mut new_disk: impl FnMut() -> D) {
         "lost writes are reported",
         synced_writes_that_are_missing_are_reported,
     );
+    check(
+        "flushed writes survive the process",
+        what_was_flushed_survives_the_process,
+    );
     check_promise("the engine agrees with a map", || {
         engine_model(MODEL_CASES, new_disk)
     });
@@ -68,40 +74,54 @@ pub fn engine_suite<D: Disk>(mut new_disk: impl FnMut() -> D) {
 
 fn a_batch_naming_an_unknown_family_changes_nothing(disk: &mut dyn Disk) {
     let engine = disk.open();
-    let mut batch = Batch::new();
-    batch
-        .put(&Family::DEFAULT, "before", "x")
-        .put(&unknown(), "key", "x")
-        .put(&Family::DEFAULT, "after", "x");
-    let error = engine
-        .write(batch)
-        .expect_err("an unknown family is refused");
-    assert!(
-        matches!(&error, Error::UnknownFamily { family } if *family == unknown()),
-        "{error}"
-    );
-    assert_eq!(all(engine.snapshot().as_ref(), &Family::DEFAULT), []);
+    let operations: [fn(&mut Batch) -> &mut Batch; 3] = [
+        |batch| batch.put(&unknown(), "key", "x"),
+        |batch| batch.delete(&unknown(), "key"),
+        |batch| batch.delete_range(&unknown(), "a", "z"),
+    ];
+    for operation in operations {
+        let mut batch = Batch::new();
+        batch.put(&Family::DEFAULT, "before", "x");
+        operation(&mut batch).put(&Family::DEFAULT, "after", "x");
+
+        assert_unknown("write", engine.write(batch));
+        assert_eq!(all(engine.snapshot().as_ref(), &Family::DEFAULT), []);
+    }
 }
 
 fn unknown_families_are_named_by_reads(disk: &mut dyn Disk) {
     let engine = disk.open();
-    let snapshot = engine.snapshot();
-    let errors = [
-        engine.get(&unknown(), b"key").map(|_| ()).unwrap_err(),
-        snapshot.get(&unknown(), b"key").map(|_| ()).unwrap_err(),
-        snapshot
-            .range(&unknown(), EVERYTHING)
-            .map(|_| ())
-            .unwrap_err(),
-    ];
-    for error in errors {
-        assert!(
-            error.to_string().contains("\"unknown\""),
-            "the error names the family: {error}"
-        );
+    assert_unknown("get", engine.get(&unknown(), b"key"));
+    assert_unknown("fetch", engine.fetch(&unknown(), b"key"));
+    if let Poll::Ready(found) = engine.try_get(&unknown(), b"key") {
+        assert_unknown("try_get", found);
     }
-    assert!(!engine.families().contains(&unknown()));
-    assert!(engine.families().is_sorted());
+
+    let snapshot = engine.snapshot();
+    assert_unknown("Snapshot::get", snapshot.get(&unknown(), b"key"));
+    assert_unknown("range", snapshot.range(&unknown(), EVERYTHING));
+    // The default of `range_reversed` returns the error as its first item.
+    let reversed = snapshot.range_reversed(&unknown(), EVERYTHING);
+    let first = reversed.and_then(|mut entries| entries.next().transpose());
+    assert_unknown("range_reversed", first);
+}
+
+fn assert_unknown<T>(call: &str, result: Result<T>) {
+    let error = result.err();
+    assert!(
+        matches!(&error, Some(Error::UnknownFamily { family }) if *family == unknown()),
+        "`{call}` must fail with `UnknownFamily`, not with {error:?}"
+    );
+}
+
+fn families_are_listed_in_order(disk: &mut dyn Disk) {
+    let listed = disk.open().families();
+    assert!(listed.is_sorted(), "{listed:?}");
+    assert!(
+        FAMILIES.iter().all(|family| listed.contains(family)),
+        "{listed:?}"
+    );
+    assert!(!listed.contains(&unknown()), "{listed:?}");
 }
 
 fn operations_of_a_batch_apply_in_their_order(disk: &mut dyn Disk) {
@@ -146,6 +166,7 @@ fn families_are_independent(disk: &mut dyn Disk) {
 
 fn ranges_are_ordered_and_bounded(disk: &mut dyn Disk) {
     let engine = disk.open();
+    let value_of = |key: &[u8]| Bytes::from([b"of ", key].concat());
     // Keys that are prefixes of each other, and bytes at both ends of the order.
     let mut keys: Vec<&[u8]> = vec![
         b"b",
@@ -161,7 +182,7 @@ fn ranges_are_ordered_and_bounded(disk: &mut dyn Disk) {
     ];
     for key in &keys {
         let mut batch = Batch::new();
-        batch.put(&Family::DEFAULT, Bytes::copy_from_slice(key), "x");
+        batch.put(&Family::DEFAULT, Bytes::copy_from_slice(key), value_of(key));
         engine.write(batch).unwrap();
     }
     keys.sort_unstable();
@@ -173,17 +194,16 @@ fn ranges_are_ordered_and_bounded(disk: &mut dyn Disk) {
         .collect();
     for start in &bounds {
         for end in &bounds {
-            let expected: Vec<&[u8]> = keys
+            let expected: Vec<_> = keys
                 .iter()
-                .copied()
                 .filter(|key| within(key, (*start, *end)))
+                .map(|key| (Bytes::copy_from_slice(key), value_of(key)))
                 .collect();
             let found = snapshot.range(&Family::DEFAULT, (*start, *end)).unwrap();
-            let found: Vec<Bytes> = found.map(|entry| entry.unwrap().0).collect();
+            let found: Vec<_> = found.map(Result::unwrap).collect();
             assert_eq!(found, expected, "{start:?}..{end:?}");
             let reversed = snapshot.range_reversed(&Family::DEFAULT, (*start, *end));
-            let mut reversed: Vec<Bytes> =
-                reversed.unwrap().map(|entry| entry.unwrap().0).collect();
+            let mut reversed: Vec<_> = reversed.unwrap().map(Result::unwrap).collect();
             reversed.reverse();
             assert_eq!(reversed, expected, "{start:?}..{end:?} reversed");
         }
@@ -205,6 +225,34 @@ fn range_deletes_exclude_their_end(disk: &mut dyn Disk) {
         all(engine.snapshot().as_ref(), &Family::DEFAULT),
         [entry("a", "x"), entry("d", "x")]
     );
+}
+
+/// Finds a batch that is visible in part only if a snapshot happens to meet it.
+fn other_threads_see_whole_batches(disk: &mut dyn Disk) {
+    const BATCHES: u8 = 200;
+    let engine = disk.open();
+    let family = Family::OBJECTS;
+    let write_pairs = || {
+        for number in 1..=BATCHES {
+            let mut batch = Batch::new();
+            batch
+                .put(&family, "a", vec![number])
+                .put(&family, "b", vec![number]);
+            engine.write(batch).unwrap();
+        }
+    };
+
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(write_pairs);
+        while !writer.is_finished() {
+            let snapshot = engine.snapshot();
+            let pair = [b"a", b"b"].map(|key| snapshot.get(&family, key).unwrap());
+            assert_eq!(pair[0], pair[1], "a snapshot has half a batch");
+        }
+    });
+
+    let last = engine.get(&family, b"b").unwrap();
+    assert_eq!(last, Some(vec![BATCHES].into()), "a write is not visible");
 }
 
 fn snapshots_do_not_change(disk: &mut dyn Disk) {
@@ -275,7 +323,10 @@ fn what_was_synced_survives_a_power_loss(disk: &mut dyn Disk) {
     let engine = disk.open();
     put(engine.as_ref(), &Family::DEFAULT, "a", "synced");
     put(engine.as_ref(), &Family::META, "b", "synced");
-    engine.sync().unwrap();
+    // A store skips the sync of an engine that needs none.
+    if engine.needs_sync() {
+        engine.sync().unwrap();
+    }
     put(engine.as_ref(), &Family::DEFAULT, "c", "perhaps");
     drop(engine);
     disk.lose_power();
