@@ -61,31 +61,38 @@ mod tests {
     use super::*;
     use crate::object_store::Objects;
 
-    struct NoHints;
+    /// A sink that keeps no markers, and gives one answer for all keys.
+    struct IsMarked(bool);
 
-    impl HintSink for NoHints {
+    impl HintSink for IsMarked {
         fn mark(&self, _: &mut Batch, _: &ObjectKey, _: NodeId) {}
 
         fn is_marked(&self, _: &ObjectKey) -> Result<bool, Error> {
-            Ok(false)
+            Ok(self.0)
         }
     }
 
-    fn store() -> Objects<NoHints> {
+    fn store(is_marked: bool) -> Objects<IsMarked> {
         let engine = Arc::new(MemoryEngine::new(Family::CLUSTER));
         let store = ObjectStore::open(engine, StoreOptions::new(1, 1)).unwrap();
-        Objects::new(store, Arc::new(NoHints))
+        Objects::new(store, Arc::new(IsMarked(is_marked)))
     }
 
     #[tokio::test]
     async fn objects_are_values_and_the_object_store_is_a_store() {
         replication::testing::check_merge(&objects());
-        replication::testing::check_store(&store(), &keys(), &objects()).await;
+        replication::testing::check_store(&store(false), &keys(), &objects()).await;
     }
 
     #[tokio::test]
     #[should_panic(expected = "get must find the hints of a key")]
     async fn a_sink_that_keeps_no_markers_fails() {
-        replication::testing::check_hints(&store(), &keys(), &objects()).await;
+        replication::testing::check_hints(&store(false), &keys(), &objects()).await;
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "get must find the hints of a key")]
+    async fn a_sink_that_marks_every_key_fails() {
+        replication::testing::check_hints(&store(true), &keys(), &objects()).await;
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt};
+use tokio::time::Instant;
 
 use crate::{
     Fence, Found, Hints, Listing, Membership, Merge, NodeId, Read, Refusal, Replica, ReplicaError,
@@ -18,6 +19,8 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time within which a hint must be found although its future was dropped.
+const HOLD_WAIT: Duration = Duration::from_secs(60);
 const ANY_FENCE: Fence = Fence {
     cluster: 1,
     number: 1,
@@ -33,7 +36,7 @@ pub fn check_merge<V: Merge + Debug>(values: &[V]) {
             let both = merged([a, b]);
             assert_eq!(both, merged([b, a]), "merge must be commutative");
             assert_eq!(
-                a.is_same(b),
+                a.is_same(&b.clone()),
                 a == b,
                 "is_same must agree with == for {a:?} and {b:?}"
             );
@@ -86,6 +89,8 @@ pub async fn check_store<S: Store<Value: Debug>>(store: &S, keys: &[S::Key], val
         expected,
         "values must be merged, also within a batch"
     );
+    let is_held = found(store, &[one, two]).any(|(_, held)| held);
+    assert!(!is_held, "a merged value must not be held for another node");
 
     for (nth, key) in keys.iter().skip(2).enumerate() {
         // Each value comes first for some key, since only the loss of some shows.
@@ -133,11 +138,20 @@ pub async fn check_listing<S: Listing>(store: &S, keys: &[S::Key], values: &[S::
         assert_eq!(load().await, Some(record), "the last record must be loaded");
     }
 
-    let values = values.iter().cycle().cloned();
-    let entries: Vec<_> = keys.iter().cloned().zip(values).collect();
-    succeeds(store.merge(entries.clone()).await, "merge");
+    // Each key is merged twice, since a store may list its changes instead of its values.
+    let mut unlisted = BTreeMap::new();
+    for round in 0..2 {
+        let values = values.iter().cycle().skip(round).cloned();
+        let entries: Vec<_> = keys.iter().cloned().zip(values).collect();
+        for (key, value) in &entries {
+            unlisted
+                .entry(key.clone())
+                .or_insert_with(|| value.clone())
+                .merge(value);
+        }
+        succeeds(store.merge(entries).await, "merge");
+    }
 
-    let mut unlisted = BTreeMap::from_iter(entries);
     let mut page = succeeds(store.list(None).await, "list");
     while let Some(last) = page.last().map(|(key, _)| key.clone()) {
         for (key, value) in page {
@@ -172,8 +186,21 @@ pub async fn check_hints<S: Hints<Value: Debug>>(store: &S, keys: &[S::Key], val
         (Some(merged([a, b])), true),
         (Some(merged([a, b, c])), true),
     ];
-    let found: Vec<_> = found(store, &[one, two, three]).collect();
-    assert_eq!(found, expected, "get must find the hints of a key, as held");
+    let answers: Vec<_> = found(store, &[one, two, three]).collect();
+    assert_eq!(
+        answers, expected,
+        "get must find the hints of a key, as held"
+    );
+
+    drop(store.hold(NodeId(1), one.clone(), b.clone()));
+    let deadline = Instant::now() + HOLD_WAIT;
+    while found(store, &[one]).all(|(_, held)| !held) {
+        assert!(
+            Instant::now() < deadline,
+            "hold must begin at the call, not at the first poll"
+        );
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }
 
 /// Checks a [`Transport`] that reaches `replica`, which owns the keys, and does not reach `absent`.
@@ -252,7 +279,7 @@ pub async fn check_calls<S: Hints<Value: Debug>, M: Membership>(
     };
     let mut hint = write(three, b);
     hint.hint_for = Some(absent);
-    succeeds(transport.write(to, hint, TIMEOUT).await, "write");
+    succeeds(transport.write(to, hint.clone(), TIMEOUT).await, "write");
     let answer = read(to, Read::new(fence, three.clone())).await;
     assert_eq!(
         answer.map(held_or_delivered),
@@ -271,6 +298,19 @@ pub async fn check_calls<S: Hints<Value: Debug>, M: Membership>(
         answers,
         [refused.clone(), refused.clone()],
         "a refusal must arrive as it is"
+    );
+
+    let mut stale = write(two, a);
+    stale.fence.fingerprint ^= 1;
+    let refusal = fence.admit(&stale.fence, replica.view().required).err();
+    let answers = [
+        read(to, Read::new(stale.fence, two.clone())).await.err(),
+        transport.write(to, stale, TIMEOUT).await.err(),
+    ];
+    assert_eq!(
+        answers,
+        [refusal; 2].map(|refusal| refusal.map(ReplicaError::from)),
+        "a stale ring must be refused, with the change that it lacks"
     );
 
     let list = [write(one, a), foreign, write(two, a)].map(|write| (write, TIMEOUT));
@@ -293,6 +333,11 @@ pub async fn check_calls<S: Hints<Value: Debug>, M: Membership>(
         ],
         "each read of a list must have its own answer"
     );
+
+    let hints_before = replica.hints_received.load(Relaxed);
+    let results = in_order(transport.write_all(to, [(hint, TIMEOUT)].into_iter())).await;
+    let has_arrived = replica.hints_received.load(Relaxed) > hints_before;
+    assert!(has_arrived, "`hint_for` must arrive in a list: {results:?}");
 
     let answers = [
         read(absent, Read::new(fence, two.clone())).await.err(),
@@ -341,22 +386,19 @@ pub fn check_membership(membership: &impl Membership) {
         );
     }
 
-    for member in view
-        .current
-        .members()
-        .iter()
-        .filter(|member| member.id != view.me)
-    {
-        membership.report(member.id, false);
-        membership.report(member.id, true);
-    }
-    let later = membership.view();
     let ring = |view: &crate::View| (view.me, view.fence, view.phase, view.current.fingerprint());
-    assert_eq!(
-        ring(&later),
-        ring(&view),
-        "reports must not change the ring"
-    );
+    let members = view.current.members().iter();
+    for member in members.filter(|member| member.id != view.me) {
+        for reached in [false, true] {
+            membership.report(member.id, reached);
+            let later = membership.view();
+            assert_eq!(
+                ring(&later),
+                ring(&view),
+                "reports must not change the ring"
+            );
+        }
+    }
 }
 
 fn merged<'a, V: Merge>(values: impl IntoIterator<Item = &'a V>) -> V {

@@ -1,25 +1,25 @@
-//! The ready-made parts pass their suites, and faulty ones fail them.
+//! The ready-made parts pass their suites, and the suites see races.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynamokv_replication::testing::*;
 use dynamokv_replication::{
-    Config, Coordinator, Found, Hinted, Hints, MemoryStore, Merge, NodeId, Read, ReplicaError,
-    Store, StoreError, Transport, Write, outbox,
+    Config, Coordinator, Found, Hinted, Hints, MemoryStore, NodeId, Read, ReplicaError, Store,
+    StoreError, Transport, Write, outbox,
 };
 use parking_lot::Mutex;
 
 use crate::support::*;
 
-const KEYS: [u64; 3] = [1, 2, 3];
+pub(crate) const KEYS: [u64; 3] = [1, 2, 3];
 const STRANGER: NodeId = NodeId(99);
 
-fn values() -> [Set; 4] {
+pub(crate) fn values() -> [Set; 4] {
     [[1].into(), [2].into(), [3].into(), [1, 4].into()]
 }
 
-fn hinted() -> Hinted<MemoryStore<u64, Set>> {
+pub(crate) fn hinted() -> Hinted<MemoryStore<u64, Set>> {
     Hinted::open(MemoryStore::new(), outbox::MemoryStore::new(), 10).unwrap()
 }
 
@@ -62,17 +62,13 @@ impl Transport<u64, Set> for Json {
     }
 }
 
-async fn check_json(change: fn(&mut Write<u64, Set>)) {
+#[tokio::test]
+async fn the_transport_in_one_process_conforms_also_through_json() {
     let (network, nodes) = cluster(3, &Config::default());
     network.nodes.detach(&nodes[1]);
     let replica = nodes[0].replica();
     let absent = nodes[1].id();
-    check_transport(&Json(network, change), replica, absent, &KEYS, &values()).await;
-}
-
-#[tokio::test]
-async fn the_transport_in_one_process_conforms_also_through_json() {
-    check_json(|_| {}).await;
+    check_transport(&Json(network, |_| {}), replica, absent, &KEYS, &values()).await;
 }
 
 /// A hint for a node that is no member goes to the owners, while the next call is under way.
@@ -97,33 +93,6 @@ async fn a_transport_conforms_while_hints_are_delivered() {
 #[should_panic(expected = "`hint_for` and `held` must arrive")]
 async fn a_lost_field_does_not_pass_for_a_delivered_hint() {
     check_while_hints_are_delivered(|write| write.hint_for = None).await;
-}
-
-#[tokio::test]
-#[should_panic(expected = "`hint_for` and `held` must arrive")]
-async fn a_transport_that_loses_a_field_fails() {
-    check_json(|write| write.hint_for = None).await;
-}
-
-#[tokio::test]
-#[should_panic(expected = "`to` must arrive")]
-async fn a_transport_that_loses_the_receiver_fails() {
-    check_json(|write| write.to = None).await;
-}
-
-#[test]
-#[should_panic(expected = "merge must be idempotent")]
-fn a_sum_is_no_merge() {
-    #[derive(Debug, Clone, PartialEq)]
-    struct Sum(u32);
-
-    impl Merge for Sum {
-        fn merge(&mut self, other: &Self) {
-            self.0 += other.0;
-        }
-    }
-
-    check_merge(&[Sum(1), Sum(2), Sum(3)]);
 }
 
 /// Reads, waits, and writes back without a lock.

@@ -4,6 +4,8 @@
 mod batches;
 mod conformance;
 mod faults;
+mod flawed;
+mod flaws;
 mod hint_writes;
 mod hints;
 mod requests;

@@ -1,0 +1,1 @@
+../../../outbox/tests/outbox/flaws.rs
