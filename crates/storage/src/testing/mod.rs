@@ -58,8 +58,8 @@ pub trait Disk {
     ///
     /// The default opens the next engine beside `engine`, and leaks `engine`. If that opening
     /// panics or waits for 10 s, as with a lock file, it drops `engine` first. The suite then
-    /// cannot check [`Engine::flush`]. So **override it for an engine that locks its files**: copy
-    /// the files while `engine` is open, drop it, and continue on the copy.
+    /// warns that it cannot check [`Engine::flush`]. So **override it for an engine that locks its
+    /// files**: copy the files while `engine` is open, drop it, and continue on the copy.
     fn kill_and_open(&mut self, engine: Box<dyn Engine>) -> Box<dyn Engine> {
         kill::open_beside(engine, || self.open(), LOCK_WAIT)
     }
