@@ -113,7 +113,12 @@ impl<T: Transport> Client<T> {
         let refreshing = refresh::refresh_periodically(Arc::downgrade(&shared), choice.is_doubtful);
         let refresher = tokio::spawn(refreshing);
         shared.set_refresher(refresher.abort_handle());
-        Ok(Self {
+        Ok(Self::of(shared))
+    }
+
+    /// Returns the first handle of a client.
+    pub(crate) fn of(shared: Arc<Shared<T>>) -> Self {
+        Self {
             shared,
             keyspace: DEFAULT_KEYSPACE.into(),
             partition_key: None,
@@ -123,7 +128,7 @@ impl<T: Transport> Client<T> {
             allows_unread: false,
             repeats: None,
             resolver: Arc::new(KeepSiblings),
-        })
+        }
     }
 
     /// Names the zone in which the client runs, for all its handles. Requests go to the replicas

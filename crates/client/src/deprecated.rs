@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_proto::{KeyValue, Proxy, key_value_by_store, pb};
 
+use crate::update::Rules;
 use crate::{Change, Client, NewValue, Result, Transport, Updated, Value, Versions};
 
 /// As the client's [`Store`](dynamokv_api::Store), for the caller of the current task.
@@ -51,9 +52,10 @@ impl<T: Transport> Client<T> {
     pub async fn update_with(
         &self,
         key: impl Into<Bytes>,
-        decide: impl FnMut(&[Value]) -> Change,
+        mut decide: impl FnMut(&[Value]) -> Change,
     ) -> Result<Updated> {
-        self.run_update(key.into(), false, decide).await
+        self.run_update(key.into(), Rules::default(), |values| Ok(decide(values)))
+            .await
     }
 }
 

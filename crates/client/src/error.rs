@@ -78,6 +78,19 @@ pub enum Error {
         /// Their number, as far as the read has come.
         count: usize,
     },
+    /// A value of the key is not the JSON of the caller's type. Nothing was written: read it with a
+    /// type that fits, or replace it by [`Client::put`](crate::Client::put).
+    #[error(
+        "a value of the key is no `{expected}`: {reason}; read it with a type that fits, or \
+         replace it by `Client::put`"
+    )]
+    #[non_exhaustive]
+    Undecodable {
+        /// The name of the type.
+        expected: &'static str,
+        /// The error of the decoder.
+        reason: String,
+    },
 }
 
 /// Details of a failed call.
@@ -133,7 +146,8 @@ impl Error {
             Self::Precondition(_)
             | Self::Contended { .. }
             | Self::VersionDiffers { .. }
-            | Self::Siblings { .. } => ErrorKind::Precondition,
+            | Self::Siblings { .. }
+            | Self::Undecodable { .. } => ErrorKind::Precondition,
             Self::NoSeed { .. } | Self::NotApplied(_) => ErrorKind::NotApplied,
             Self::Unknown(_) => ErrorKind::Unknown,
             Self::Overloaded(_) => ErrorKind::Overloaded,
@@ -158,7 +172,8 @@ impl Error {
             | Self::NoSeed { .. }
             | Self::Contended { .. }
             | Self::VersionDiffers { .. }
-            | Self::Siblings { .. } => None,
+            | Self::Siblings { .. }
+            | Self::Undecodable { .. } => None,
         }
     }
 

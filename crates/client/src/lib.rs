@@ -20,9 +20,12 @@ mod fallback;
 mod grpc;
 mod increment;
 mod items;
+#[cfg(feature = "json")]
+mod json;
 mod keys;
 mod lanes;
 mod latency;
+mod local;
 mod lock;
 mod lone;
 mod mutex;
@@ -61,7 +64,12 @@ pub use error::{Details, Error, Outcome, Result};
 pub use grpc::Grpc;
 pub use increment::Incremented;
 pub use items::{Item, ItemPage, ItemRange};
+#[cfg(feature = "json")]
+pub use json::Json;
 pub use keys::{KeyPage, TypedKey};
+pub use local::Local;
+#[doc(hidden)]
+pub use local::LocalNode;
 pub use lock::Lock;
 pub use options::{Idempotency, Options};
 pub use pipeline::Pipeline;

@@ -40,6 +40,15 @@ pub struct Updated {
     pub degraded: bool,
 }
 
+/// How an update treats the values of its key.
+#[derive(Default)]
+pub(crate) struct Rules {
+    /// Whether a new value expires when those do that it replaces.
+    pub(crate) inherits_ttl: bool,
+    /// Whether the update ends with its first applied write, even if the key has siblings then.
+    pub(crate) leaves_siblings: bool,
+}
+
 /// What an update knows of its key.
 #[derive(Default)]
 struct Known {
@@ -100,25 +109,34 @@ impl<T: Transport> Client<T> {
     pub async fn modify(
         &self,
         key: impl Into<Bytes>,
-        decide: impl FnMut(&[Value]) -> Change,
+        mut decide: impl FnMut(&[Value]) -> Change,
     ) -> Result<Updated> {
-        let inherits_ttl = self.ttl.is_none() && !self.keeps_ttl;
-        self.run_update(key.into(), inherits_ttl, decide).await
+        let rules = Rules {
+            inherits_ttl: self.leaves_ttl_open(),
+            leaves_siblings: false,
+        };
+        self.run_update(key.into(), rules, |values| Ok(decide(values)))
+            .await
     }
 
-    /// With `inherits_ttl`, a new value expires when those do that it replaces.
+    /// Returns whether the handle says nothing of the TTL of its writes.
+    pub(crate) fn leaves_ttl_open(&self) -> bool {
+        self.ttl.is_none() && !self.keeps_ttl
+    }
+
+    /// An error of `decide` ends the update.
     pub(crate) async fn run_update(
         &self,
         key: Bytes,
-        inherits_ttl: bool,
-        mut decide: impl FnMut(&[Value]) -> Change,
+        rules: Rules,
+        mut decide: impl FnMut(&[Value]) -> Result<Change>,
     ) -> Result<Updated> {
         let seed = self.shared.state.lock().random.u64(..);
         let mut pauses = Pauses::new(&self.shared.config, seed);
         let rounds_max = self.shared.config.update_rounds_max;
 
         let mut known = Known {
-            inherits_ttl,
+            inherits_ttl: rules.inherits_ttl,
             ..Known::default()
         };
         match self.first_read(&key, &known).await? {
@@ -136,7 +154,7 @@ impl<T: Transport> Client<T> {
                 }
             }
 
-            let merged = match decide(&known.values) {
+            let merged = match decide(&known.values)? {
                 Change::Put(merged) => merged,
                 Change::Delete if !known.values.is_empty() => {
                     known.context = match self.delete_known(key.clone(), &known).await {
@@ -168,7 +186,7 @@ impl<T: Transport> Client<T> {
             }
 
             written?;
-            if known.version.is_some() || known.siblings <= 1 {
+            if known.version.is_some() || known.siblings <= 1 || rules.leaves_siblings {
                 return Ok(known.into_result(Some(merged), rounds));
             }
         }

@@ -30,6 +30,7 @@ mod deprecated; // former names of public items
 
 pub use dynamokv_antientropy as antientropy;
 pub use dynamokv_api as api;
+pub use dynamokv_client as client;
 pub use dynamokv_coordinator as coordinator;
 pub use dynamokv_gossip as gossip;
 pub use dynamokv_handoff as handoff;

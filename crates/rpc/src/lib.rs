@@ -31,6 +31,8 @@ pub use convert::{decode_facts, encode_facts};
 pub use peers::{AddressBook, Peers, PeersConfig};
 pub use replica_service::ReplicaService;
 pub use server::{Health, KvFrontEnd, RunningServer, ServerBuilder, ServerConfig};
+#[doc(hidden)]
+pub use server::{LocalChannel, LocalServer};
 pub use service::PeerService;
 
 pub use dynamokv_proto::{Error, Result};

@@ -1,6 +1,7 @@
 //! The error type of this crate.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use dynamokv_coordinator::{ReplicaError, repair};
 use dynamokv_gossip::Refusal;
@@ -169,6 +170,34 @@ pub enum Error {
          to join again, it needs an empty data directory"
     )]
     Left,
+    /// The node is no full member with all its data yet. It goes on: wait again, or correct what
+    /// the reason names.
+    #[error("this node is not ready after {within:?}: {reason}")]
+    #[non_exhaustive]
+    NotReady {
+        /// The time of the wait.
+        within: Duration,
+        /// What the probe `/rolloutz` reports.
+        reason: String,
+    },
+    /// The node has not begun to leave, and goes on. Correct what the reason names.
+    #[error("this node cannot leave: {reason}")]
+    #[non_exhaustive]
+    CannotLeave {
+        /// Why it is refused.
+        reason: String,
+    },
+    /// The node has not handed over its data yet. It may go on leaving, also after a restart: call
+    /// [`leave`](crate::Node::leave) again.
+    #[error(
+        "this node has not handed over its data after {within:?}, and may go on leaving; check \
+         that the other members run, and call `leave` again"
+    )]
+    #[non_exhaustive]
+    StillLeaving {
+        /// The time of the wait.
+        within: Duration,
+    },
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopped,

@@ -3,10 +3,12 @@
 //! [`Node`] listens and connects over TCP. [`parts`] holds everything else; [`startup`] opens the store, loads
 //! the state that was saved before and starts gossip, and [`assembly`] hands each part what it
 //! uses. [`serve`] runs a node until a signal stops it, and [`standalone`] a raw store without a
-//! cluster. [`tasks`] lists the background workers, and [`console`] serves browsers.
+//! cluster. [`tasks`] lists the background workers, and [`console`] serves browsers. [`embedded`]
+//! has what a program does with its own node.
 
 mod assembly;
 mod console;
+mod embedded;
 pub(crate) mod parts;
 pub(crate) mod serve;
 pub(crate) mod service;
@@ -40,6 +42,7 @@ use crate::local::memory::MemoryLimit;
 use crate::local::open_files::OpenFiles;
 use crate::local::seed::random_seed;
 use crate::membership::first_seed;
+use crate::process::embedded::LocalPort;
 use crate::process::parts::{Addresses, Parts};
 use crate::process::startup::Surroundings;
 use crate::services::scrape::Scrape;
@@ -57,6 +60,7 @@ pub struct NodeBuilder {
 }
 
 type PauseClock = Arc<dyn Fn() -> Instant + Send + Sync>;
+type NextBuilder = Box<dyn Fn() -> NodeBuilder + Send + Sync>;
 
 impl NodeBuilder {
     /// Creates a builder for a node with this configuration.
@@ -131,7 +135,24 @@ impl NodeBuilder {
         self.start_on_tcp().boxed()
     }
 
+    /// Returns what makes the builder of a later start; `None` if the node cannot open its engine
+    /// again.
+    fn again(&self) -> Option<NextBuilder> {
+        let config = self.engine.is_none().then(|| self.config.clone())?;
+        let sync_mode = self.sync_mode;
+        let wall_clock = Arc::clone(&self.wall_clock);
+        let pause_clock = self.pause_clock.clone();
+
+        Some(Box::new(move || Self {
+            sync_mode,
+            wall_clock: Arc::clone(&wall_clock),
+            pause_clock: pause_clock.clone(),
+            ..Self::new(config.clone())
+        }))
+    }
+
     async fn start_on_tcp(mut self) -> Result<Node, Error> {
+        let builder = self.again();
         self.config = self.config.with_plain_addresses()?;
         let limit_mib = self.config.memory_limit_mib;
         self.config.fit_memory();
@@ -149,6 +170,7 @@ impl NodeBuilder {
         let config = self.config.clone();
         self.pause_clock.get_or_insert_with(machine_clock);
         let mut node = self.serve(engine, memory, port, guard, connect)?;
+        node.builder = builder;
 
         node.serve_redis(&config, &Tcp).await?;
         node.serve_http(&config, &Tcp).await?;
@@ -255,15 +277,19 @@ impl NodeBuilder {
         let server = parts.services().serve(port.listener, guard);
         let engine = parts.store().engine().name();
         tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");
-        Ok(Node {
+        let node = Node {
             parts,
             address,
             server,
+            local: LocalPort::new(),
+            builder: None,
             http: None,
             admin: None,
             console: None,
             redis: None,
-        })
+        };
+        node.serve_local();
+        Ok(node)
     }
 }
 
@@ -293,7 +319,7 @@ fn reachable(local: String, host: OsString) -> String {
 /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
 ///     let config = NodeConfig::from_toml("bootstrap = true\ndata-dir = \"data/n1\"")?;
 ///     let node = Node::builder(config).start().await?;
-///     println!("{} listens on {}", node.id(), node.address());
+///     node.client().put("milk", "2 l").await?;
 ///     node.shutdown().await?;
 ///     Ok(())
 /// }
@@ -302,6 +328,8 @@ pub struct Node {
     parts: Parts<Peers>,
     address: String,
     server: RunningServer,
+    local: Arc<LocalPort>,
+    builder: Option<NextBuilder>,
     http: Option<HttpServer>,
     admin: Option<HttpServer>,
     console: Option<HttpServer>,
@@ -405,7 +433,7 @@ impl Node {
     /// Completes when the node must stop: it has left as requested ([`Error::Left`]), was removed,
     /// or cannot continue. The caller then calls [`shutdown`](Self::shutdown). After
     /// [`Error::Storage`] the node can be started again once its engine is dropped, as
-    /// [`serve`](crate::serve) does.
+    /// [`recover`](Self::recover) does.
     pub async fn ended(&self) -> Arc<Error> {
         self.parts.ended().await
     }
@@ -417,7 +445,7 @@ impl Node {
     }
 
     /// Stops cleanly: informs the other nodes, finishes requests in progress, syncs, and marks the
-    /// stop as clean.
+    /// stop as clean. The node stays a member, unless it has [left](Self::leave) before.
     ///
     /// # Errors
     /// The failure of the store. The stop then counts as unclean, and the next start numbers its
@@ -437,7 +465,7 @@ impl Node {
         if let Some(redis) = self.redis.take() {
             redis.stop(GRACE).await;
         }
-        self.server.stop().await;
+        tokio::join!(self.local.server.close(), self.server.stop());
         let id = self.id();
         self.parts.close().await?;
         drop(self.admin);

@@ -4,10 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use dynamokv_api::NodeNames;
-use dynamokv_storage::Error as StorageError;
-use futures_util::FutureExt;
 
-use crate::local::engine;
 use crate::recovery::engine_restart;
 use crate::{Error, Node, NodeConfig, Standalone, StopSignal, raise_open_files_limit};
 
@@ -121,28 +118,22 @@ async fn member(
             reason = node.ended() => Some(reason),
             never = pass_names => never,
         };
-        let closed = node.shutdown().await;
-        let failure = match ended {
-            None => return Ok(closed?),
-            Some(reason) => match &*reason {
-                // A store that has failed cannot be closed cleanly, and does not have to be.
-                Error::Storage(failure) => failure.clone(),
-                Error::Left => {
-                    closed?;
-                    say(&reason.to_string());
-                    return Ok(());
-                }
-                _ => {
-                    closed?;
+        let reason = match ended {
+            Some(reason) if matches!(*reason, Error::Storage(_)) => reason,
+            Some(reason) => {
+                node.shutdown().await?;
+                if !matches!(*reason, Error::Left) {
                     return Err(reason);
                 }
-            },
+                say(&reason.to_string());
+                return Ok(());
+            }
+            None => return Ok(node.shutdown().await?),
         };
-        tracing::error!(%failure, "node restarts");
         node = tokio::select! {
             biased;
             asked = &mut asked => return Ok(asked?),
-            node = start_again(&config, &failure) => node?,
+            node = node.recover(reason) => node?,
         };
     }
 }
@@ -150,12 +141,3 @@ async fn member(
 const NO_CLUSTER: &str = "it waits, since it knows no cluster: stop it, and start it with `--single` to try a cluster \
  of one node, with `--bootstrap` to create one of several, or with `--seed HOST:PORT` to \
  join one";
-
-/// Restarts a member whose engine has failed. A damaged database is first rebuilt from what can be
-/// read of it; the other owners have the rest.
-async fn start_again(config: &NodeConfig, failure: &StorageError) -> Result<Node, Error> {
-    if matches!(failure, StorageError::Corrupted { .. }) {
-        engine_restart::retry(|| engine::rebuild(config.clone()).boxed()).await?;
-    }
-    engine_restart::retry(|| Node::builder(config.clone()).start()).await
-}

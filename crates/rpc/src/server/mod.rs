@@ -15,6 +15,7 @@ mod keys;
 mod keyspaces;
 mod kv;
 mod load;
+mod local;
 mod monitor;
 mod order;
 mod panics;
@@ -52,6 +53,7 @@ use crate::{AdminService, MonitorService, PeerService, RecordService, Result};
 pub use self::health::Health;
 pub use self::kv::KvFrontEnd;
 pub use self::load::Load;
+pub use self::local::{LocalChannel, LocalServer};
 pub use self::running::RunningServer;
 
 /// Limits of a server.

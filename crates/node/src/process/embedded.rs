@@ -1,0 +1,157 @@
+//! What a program does with the node in its own process: it calls the node, waits for it, lets it
+//! leave, and starts it again after a failure of its store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_api::Failure;
+use dynamokv_client::{Client, Local, LocalNode};
+use dynamokv_rpc::{AdminService, LocalChannel, LocalServer, pb};
+use dynamokv_storage::Error as StorageError;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use tokio::sync::mpsc::Receiver;
+use tokio::time::{sleep, timeout};
+
+use crate::local::engine;
+use crate::recovery::engine_restart;
+use crate::services::health::rollout;
+use crate::{Error, Node};
+
+/// Interval between checks of the probe.
+const PROBE_EVERY: Duration = Duration::from_millis(50);
+
+/// The server for the program's own calls, with its client. Both outlast a [`Node::recover`].
+pub(super) struct LocalPort {
+    pub(super) server: LocalServer,
+    client: Client<Local>,
+}
+
+impl LocalPort {
+    pub(super) fn new() -> Arc<Self> {
+        let server = LocalServer::default();
+        let client = Client::of_local_node(Arc::new(Channel(server.channel())));
+        Arc::new(Self { server, client })
+    }
+}
+
+struct Channel(LocalChannel);
+
+impl LocalNode for Channel {
+    fn batch(
+        &self,
+        calls: pb::Calls,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<pb::Replies, Failure>> {
+        self.0.batch(calls, timeout).boxed()
+    }
+
+    fn pipeline(
+        &self,
+        calls: Receiver<pb::Calls>,
+    ) -> BoxStream<'static, Result<pb::Replies, Failure>> {
+        self.0.pipeline(calls)
+    }
+}
+
+impl Node {
+    /// Returns a client that calls this node without a socket. It has every role, and all other
+    /// rules for requests hold. Cheap to call and to clone.
+    ///
+    /// The client does not keep the node or its data directory. Once the node has stopped, calls
+    /// and watches fail with [`Precondition`](dynamokv_client::Error::Precondition) and the reason
+    /// [`NotMember`](dynamokv_client::Reason::NotMember).
+    pub fn client(&self) -> Client<Local> {
+        self.local.client.clone()
+    }
+
+    /// Waits until the probe `/rolloutz` succeeds, for at most `within`: this node is a full member
+    /// and has its data, so a rolling restart may stop the next one.
+    ///
+    /// # Errors
+    /// [`Error::NotReady`] after `within`, or the reason why the node has [`ended`](Self::ended).
+    pub async fn wait_until_next_may_go(&self, within: Duration) -> Result<(), Arc<Error>> {
+        let services = self.parts.services();
+        let probe = || rollout::next_may_go(&services.health);
+        let passed = async {
+            while probe().is_err() {
+                sleep(PROBE_EVERY).await;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            reason = self.ended() => Err(reason),
+            _ = timeout(within, passed) => {
+                probe().map_err(|reason| Arc::new(Error::NotReady { within, reason }))
+            }
+        }
+    }
+
+    /// Leaves the cluster for good, and waits until the other members have the data of this node,
+    /// for at most `within`. Call [`shutdown`](Self::shutdown) afterwards.
+    ///
+    /// # Errors
+    /// [`Error::CannotLeave`], as for the only member; [`Error::StillLeaving`] after `within`; or
+    /// another reason why the node has [`ended`](Self::ended).
+    pub async fn leave(&self, within: Duration) -> Result<(), Arc<Error>> {
+        let service = self.parts.service();
+        let refused = async {
+            match service.leave(pb::LeaveRequest::default()).await {
+                Ok(_) => std::future::pending().await,
+                Err(refusal) => refusal.to_string(),
+            }
+        };
+
+        let reason = tokio::select! {
+            biased;
+            reason = self.ended() => reason,
+            reason = refused => Arc::new(Error::CannotLeave { reason }),
+            () = sleep(within) => Arc::new(Error::StillLeaving { within }),
+        };
+        match *reason {
+            Error::Left => Ok(()),
+            _ => Err(reason),
+        }
+    }
+
+    /// Shuts down a node that has [`ended`](Self::ended) for `reason`, and starts it again if its
+    /// store has failed. A damaged database is first rebuilt from what can be read of it; the other
+    /// replicas have the rest. Attempts are repeated, with pauses of 1 to 30 s, until one succeeds.
+    ///
+    /// The node's [clients](Self::client) go on with the new node, and their watches wait for it.
+    ///
+    /// # Errors
+    /// `reason` itself if it is no [`Error::Storage`], or if the program has given the node an
+    /// engine or a network. Otherwise the error of a start that needs an operator.
+    pub fn recover(mut self, reason: Arc<Error>) -> BoxFuture<'static, Result<Self, Arc<Error>>> {
+        Box::pin(async move {
+            let (Error::Storage(failure), Some(builder)) = (&*reason, self.builder.take()) else {
+                self.stop().await?;
+                return Err(reason);
+            };
+
+            // A store that has failed cannot be closed cleanly, and does not have to be.
+            let local = Arc::clone(&self.local);
+            let _ = self.stop().await;
+            tracing::error!(%failure, "node restarts");
+
+            if matches!(failure, StorageError::Corrupted { .. }) {
+                engine_restart::retry(|| engine::rebuild(builder().config).boxed()).await?;
+            }
+            let mut node = engine_restart::retry(|| builder().start()).await?;
+            node.local = local;
+            node.serve_local();
+            Ok(node)
+        })
+    }
+
+    pub(super) fn serve_local(&self) {
+        let services = self.parts.services();
+        let config = services.core.config.server();
+        let pauses = Arc::clone(self.parts.pauses());
+        let server = &self.local.server;
+        server.open(services.gate.clone(), &config, self.server.load(), pauses);
+    }
+}

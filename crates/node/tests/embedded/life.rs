@@ -1,0 +1,148 @@
+//! Waits for the probe, leaves, stops and recoveries.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv::storage::Error as StorageError;
+use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig};
+use dynamokv_testkit::{
+    PATIENCE, TestNode, cluster, cluster_with, config, eventually, memory, on_all_replicas,
+    patient_clock, reserved_address, settle,
+};
+use futures_util::FutureExt;
+
+use super::client::assert_stopped;
+
+const A_WHILE: Duration = Duration::from_secs(3);
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_the_probe_tells_why_it_fails() {
+    let mut nodes = cluster(3).await;
+    let mut joiner = config("n4");
+    joiner.seeds = vec![nodes[0].address().to_owned()];
+    nodes[0].stop().await;
+    let joiner = TestNode::start(joiner).await;
+
+    let waited = joiner.running().wait_until_next_may_go(A_WHILE).await;
+    assert!(matches!(*waited.unwrap_err(), Error::NotReady { .. }));
+
+    nodes[0].restart().await.unwrap();
+    let joiner = joiner.running();
+    joiner.wait_until_next_may_go(PATIENCE).await.unwrap();
+    assert!(joiner.parts().next_may_go());
+
+    joiner.leave(PATIENCE).await.unwrap();
+    let waited = joiner.wait_until_next_may_go(PATIENCE).await;
+    assert!(matches!(*waited.unwrap_err(), Error::Left));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_hands_the_data_over_and_a_shutdown_does_not_leave() {
+    let exchanging = |_, config: &mut NodeConfig| {
+        config.exchange_interval_ms = 500;
+        memory()
+    };
+    let mut nodes = cluster_with(4, exchanging).await;
+    nodes[0].client().fill(20).await;
+    nodes[2].stop().await;
+
+    let left = nodes[3].running().leave(A_WHILE).await;
+    assert!(matches!(*left.unwrap_err(), Error::StillLeaving { .. }));
+
+    nodes[2].restart().await.unwrap();
+    for _ in 0..2 {
+        nodes[3].running().leave(PATIENCE).await.unwrap();
+    }
+    nodes[3].stop().await;
+    settle(&nodes, 3).await;
+    let returned = nodes[2].running();
+    returned.wait_until_next_may_go(PATIENCE).await.unwrap();
+    on_all_replicas(&nodes[0].client(), 20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_member_cannot_leave() {
+    let nodes = cluster(1).await;
+    let refusal = nodes[0].running().leave(PATIENCE).await.unwrap_err();
+    assert!(matches!(*refusal, Error::CannotLeave { .. }));
+    assert!(refusal.to_string().contains("only member"), "{refusal}");
+}
+
+fn single(folder: &Path) -> NodeBuilder {
+    let mut config = config("n1");
+    config.single = true;
+    config.listen = reserved_address();
+    config.engine = EngineKind::Log;
+    config.data_dir = folder.to_owned();
+    Node::builder(config).pause_clock(patient_clock())
+}
+
+async fn start(builder: NodeBuilder) -> Node {
+    let node = builder.start().await.unwrap();
+    node.wait_until_next_may_go(PATIENCE).await.unwrap();
+    node
+}
+
+fn damage() -> Arc<Error> {
+    Arc::new(Error::Storage(StorageError::Corrupted {
+        engine: "log",
+        reason: "a checksum differs".into(),
+    }))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_frees_the_folder_whatever_its_clients_hold() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(single(folder.path())).await;
+    let client = node.client();
+    let put = async || client.put("key", "value").await.is_ok();
+    eventually("it is written", put).await;
+
+    // Neither of these is polled during the shutdown.
+    let mut watch = client.watch("key");
+    watch.next().await.unwrap().unwrap();
+    assert!(watch.next().now_or_never().is_none());
+    let mut abandoned = Box::pin(client.put("other", "value"));
+    let _ = (&mut abandoned).now_or_never();
+    node.shutdown().await.unwrap();
+
+    let node = start(single(folder.path())).await;
+    assert!(!node.client().get("key").await.unwrap().is_empty());
+    assert_stopped(&client.get("key").await.unwrap_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_and_watches_go_on_after_a_recovery() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(single(folder.path())).await;
+    let id = node.id();
+    let client = node.client();
+    let mut watch = client.watch("key");
+    watch.next().await.unwrap().unwrap();
+
+    let recovered = async {
+        let node = node.recover(damage()).await.unwrap();
+        let put = async || client.put("key", "value").await.is_ok();
+        eventually("it is written", put).await;
+        node
+    };
+    let (state, node) = tokio::join!(watch.next(), recovered);
+    assert_eq!(state.unwrap().unwrap().values[0].bytes, "value");
+    assert_eq!(node.id(), id);
+
+    // Any other reason ends the node.
+    let reason = node.recover(Arc::new(Error::Removed)).await.err().unwrap();
+    assert!(matches!(*reason, Error::Removed));
+    assert_stopped(&client.get("key").await.unwrap_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_does_not_recover_with_another_engine_than_it_was_given() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(single(folder.path()).engine(memory())).await;
+
+    let reason = node.recover(damage()).await.err().unwrap();
+    assert!(matches!(*reason, Error::Storage(_)));
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+}

@@ -1,0 +1,4 @@
+//! A node as the program that embeds it uses it.
+
+mod client;
+mod life;
