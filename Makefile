@@ -31,7 +31,7 @@ test-processes test-features: export FULL_SIZE = 1
 # The tests that `cargo test` ignores. They start examples as processes.
 test-processes:
 	@scripts/setup.sh cargo-nextest redis-server
-	scripts/cargo.sh lean build --example lock
+	scripts/cargo.sh lean build --example carts --example lock
 	cargo nextest run --run-ignored only
 
 # The command line as a program, and the links of the manual.
