@@ -31,7 +31,7 @@ pub const PAUSES: Backoff = Backoff {
     max: Duration::from_secs(10),
 };
 
-/// Cleans up once at the start, and after each finished membership change.
+/// Cleans up once at the start, and whenever the current ring has changed.
 pub(super) async fn run(repair: &Repair) -> Infallible {
     let cleanup = Cleanup::new(repair);
     let status = repair.status(Task::Cleanup);
@@ -40,14 +40,16 @@ pub(super) async fn run(repair: &Repair) -> Infallible {
     loop {
         let changed = repair.host.changed();
         let view = repair.cluster.view();
-        if done_for == Some(view.fence.number) {
+        let ring = (view.fence.number, view.current.fingerprint());
+
+        if done_for == Some(ring) || view.current.members().is_empty() {
             let _idle = status.resting();
             changed.await;
         } else if let Err(error) = cleanup.pass(&view).await {
             status.report(Event::Retrying(&error));
             status.rest(PAUSES.min).await;
         } else {
-            done_for = Some(view.fence.number);
+            done_for = Some(ring);
         }
     }
 }

@@ -70,7 +70,8 @@
 //!   and the refusal of old disks, which the package `dynamokv` has.
 //! - After a start the trees are built from the whole store, at the rate of
 //!   [`Config::exchange_bytes_per_second`]. A partition is compared once its tree is built.
-//! - The tasks read the disk on the threads of the runtime, unless [`Host::run_blocking`] moves them.
+//! - The tasks read the disk on the threads of the runtime, unless [`Host::run_blocking`] moves
+//!   them.
 
 mod anti_entropy;
 mod bisection;

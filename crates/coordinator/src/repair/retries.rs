@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Event;
 use super::status::Status;
 
-/// Names a partition as an item. Formatted only when it is needed: nearly always nothing has failed.
+/// Names a partition as an item. Formatted only when needed: nearly always nothing has failed.
 pub(super) struct PartitionName(pub(super) PartitionId);
 
 impl Display for PartitionName {

@@ -10,8 +10,8 @@ use dynamokv_ring::NodeId;
 use super::{ItemScan, ItemStates};
 use crate::{Fence, ReplicaError, ReplicaTransport};
 
-/// Calls to the [`Repair`](super::Repair) of other nodes. Each is answered by its method of the same
-/// name. `timeout` limits a call, and errors are those of [`ReplicaTransport`].
+/// Calls to the [`Repair`](super::Repair) of other nodes. Each is answered by its method of the
+/// same name. `timeout` limits a call, and errors are those of [`ReplicaTransport`].
 pub trait RepairTransport: ReplicaTransport {
     /// Sends entries that belong on `to`. Returns for each whether that node has it, synced.
     fn send_hints(

@@ -1,8 +1,8 @@
 //! Data movement during and after a membership change, by `dynamokv_coordinator::repair`.
 //!
-//! A new owner [streams its partitions in](Streaming) from the previous owners, before it enters the
-//! stage *streamed*. When the change has finished, each node sends data that it no longer owns to
-//! the owners, and [deletes its own copy](clean_up). A node that leaves the cluster stops only
+//! A new owner [streams its partitions in](Streaming) from the previous owners, before it enters
+//! the stage *streamed*. When the change has finished, each node sends data that it no longer owns
+//! to the owners, and [deletes its own copy](clean_up). A node that leaves the cluster stops only
 //! after that.
 
 use std::sync::Arc;

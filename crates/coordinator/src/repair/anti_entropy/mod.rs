@@ -3,8 +3,8 @@
 //!
 //! Once an interval, [`run`] makes a [`comparison`] with every live [`peer`]; of two owners, one
 //! leads the exchange. Partitions that differ are repaired in both directions ([`partitions`]), and
-//! the other side answers ([`answer`](mod@answer)). A node that may lack writes counts in reads again
-//! after its [`Refill`].
+//! the other side answers ([`answer`](mod@answer)). A node that may lack writes counts in reads
+//! again after its [`Refill`].
 //!
 //! Writes in flight look like differences. [`partition_sums`] and [`item_sums`] rule them out with
 //! few hashes, and a [`busy`] partition is compared less often.

@@ -74,6 +74,11 @@ impl<'a> Handover<'a> {
         entries: &[Entry],
         recipients: impl Fn(Token) -> Vec<NodeId>,
     ) -> Result<Vec<bool>, Error> {
+        // A node that knows no ring would find no recipient, and take that for a success.
+        if self.view.current.members().is_empty() {
+            return Ok(vec![false; entries.len()]);
+        }
+
         let strays = self.repair.host.strays(self.view)?;
         if strays != Strays::Send {
             return Ok(vec![strays == Strays::Discard; entries.len()]);

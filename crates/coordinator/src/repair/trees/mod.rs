@@ -23,9 +23,9 @@ use self::scrub::Scrub;
 use super::retries::Retries;
 use super::{Event, Repair, Task};
 
-/// The Merkle trees of a store. Give a clone to
-/// [`ObjectStore::open_observed`](dynamokv_storage::ObjectStore::open_observed), and another one to
-/// [`Repair::new`]. An observer of your own must pass `changed`, `damaged` and `cleared` on to them.
+/// The Merkle trees of a store. Give a clone to [`ObjectStore::open_observed`], and another one to
+/// [`Repair::new`]. An observer of your own must pass `changed`, `damaged` and `cleared` on to
+/// them.
 #[derive(Clone)]
 pub struct Trees(#[doc(hidden)] pub Arc<HashTrees>);
 
