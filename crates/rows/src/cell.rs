@@ -5,7 +5,7 @@ use std::{borrow::Cow, time::UNIX_EPOCH};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 
-use crate::{Expiry, split::Split};
+use crate::{Expiry, error::quoted, split::Split};
 
 const BASE64: &str = "base64:";
 const MONTHS: [&str; 12] = [
@@ -139,6 +139,7 @@ pub(crate) fn expiry(cell: &str) -> Result<Expiry, String> {
         .strip_suffix("ms")
         .map_or_else(date, |ms| ms.parse().ok());
     ms.map(Expiry::At).ok_or_else(|| {
-        format!("the expiry {text:?} is not a time in UTC; write it as 2030-01-31T12:00:00.000Z")
+        let text = quoted(text);
+        format!("the expiry {text} is not a time in UTC; write it as 2030-01-31T12:00:00.000Z")
     })
 }

@@ -1,10 +1,17 @@
 //! Makes records of the columns or fields that the options name.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    io::{self, Write},
+};
 
 use bytes::Bytes;
 
-use crate::{Expiry, Options, Record, Value};
+use crate::{
+    Expiry, Options, Record, Value,
+    error::quoted,
+    limits::{BoundedValue, MAX_ROW_BYTES},
+};
 
 /// A cell of CSV, or a field of JSON.
 pub(crate) trait Field {
@@ -13,7 +20,7 @@ pub(crate) trait Field {
     /// Returns the field as a value of its own.
     fn as_value(&self) -> Result<Value, String>;
     /// Appends the field as JSON.
-    fn write_json(&self, out: &mut Vec<u8>) -> serde_json::Result<()>;
+    fn write_json(&self, out: &mut impl Write) -> serde_json::Result<()>;
 }
 
 /// The places of the columns that the options name.
@@ -90,24 +97,24 @@ impl Columns {
         })
     }
 
-    fn object(&self, names: &[String], fields: &[impl Field]) -> serde_json::Result<Vec<u8>> {
-        let mut out = Vec::with_capacity(128);
-        out.push(b'{');
+    fn object(&self, names: &[String], fields: &[impl Field]) -> io::Result<Vec<u8>> {
+        let mut out = BoundedValue::new(MAX_ROW_BYTES);
+        out.write_all(b"{")?;
         for (column, (name, field)) in names.iter().zip(fields).enumerate() {
             let is_padding = self.unnamed.contains(&column)
                 && field.as_key().is_some_and(|text| text.is_empty());
             if is_padding || !self.is_in_object(column) {
                 continue;
             }
-            if out.len() > 1 {
-                out.push(b',');
+            if out.bytes.len() > 1 {
+                out.write_all(b",")?;
             }
             serde_json::to_writer(&mut out, name)?;
-            out.push(b':');
+            out.write_all(b":")?;
             field.write_json(&mut out)?;
         }
-        out.push(b'}');
-        Ok(out)
+        out.write_all(b"}")?;
+        Ok(out.bytes)
     }
 }
 
@@ -151,7 +158,8 @@ pub(crate) fn check_distinct(names: &[String]) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     match names.iter().find(|name| !seen.insert(*name)) {
         Some(name) => Err(format!(
-            "the name {name:?} occurs twice; rename one of them"
+            "the name {} occurs twice; rename one of them",
+            quoted(name)
         )),
         None => Ok(()),
     }
@@ -176,11 +184,10 @@ pub(crate) fn not_an_export(names: &[String]) -> String {
 /// Lists names, cut so that a file of the wrong kind does not fill the screen.
 fn list(names: &[String]) -> String {
     const SHOWN: usize = 40;
-    let quote = |name: &String| format!("{:?}", name.chars().take(80).collect::<String>());
     let shown = names
         .iter()
         .take(SHOWN)
-        .map(quote)
+        .map(|name| quoted(name))
         .collect::<Vec<_>>()
         .join(", ");
     match names.len() {

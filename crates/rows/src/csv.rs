@@ -1,6 +1,6 @@
 //! Finds the header of CSV, and reads the rows below it.
 
-use std::io::Read;
+use std::io::{Read, Write};
 
 use bytes::Bytes;
 
@@ -9,8 +9,9 @@ use crate::{
     columns::{self, Columns, Field},
     element_csv::ElementColumns,
     header::{HEADER_REACH, Header},
-    own_csv::{self, OwnColumns},
-    source::{MAX_ROW_BYTES, Source, too_long},
+    limits::{MAX_ROW_BYTES, MAX_SIBLINGS},
+    own_csv::{self, OwnColumns, Siblings},
+    source::Source,
     split::{Reach, Split},
     warning,
 };
@@ -72,7 +73,11 @@ impl Table {
         {
             if let Some(declared) = declared_delimiter(&source.text(&line).0) {
                 delimiter.get_or_insert(declared);
-                preamble.extend_from_slice(&source.take(line.end, 1).1);
+                let (_, text) = source.take(line.end, 1);
+                // Only the first of these lines has an effect.
+                if preamble == BOM.as_bytes() {
+                    preamble.extend_from_slice(&text);
+                }
                 continue;
             }
 
@@ -162,12 +167,7 @@ impl Table {
             None => self.next_cells(source)?,
             ahead => ahead.transpose()?,
         };
-        let Some(Cells {
-            line,
-            mut text,
-            split,
-        }) = first
-        else {
+        let Some(Cells { line, text, split }) = first else {
             return Ok(None);
         };
 
@@ -177,30 +177,57 @@ impl Table {
                 None => columns.record(&self.header.columns, &split.cells),
             },
             Layout::Elements(columns) => columns.record(split),
-            Layout::Own(columns) => {
-                let mut siblings = vec![split];
-                while let Some(next) = self.next_cells(source).transpose() {
-                    let next = match next {
-                        Ok(next) if columns.is_sibling(&siblings[0], &next.split) => next,
-                        // The unread row may be a sibling, without which the record is incomplete.
-                        Err(error) if columns.has_siblings() => return Err(error),
-                        other => {
-                            self.ahead = Some(other);
-                            break;
-                        }
-                    };
-                    let mut joined = Vec::from(text);
-                    joined.extend_from_slice(&next.text);
-                    text = joined.into();
-                    if text.len() > MAX_ROW_BYTES {
-                        return Err(too_long(line, MAX_ROW_BYTES));
-                    }
-                    siblings.push(next.split);
-                }
-                columns.record(siblings)
+            &Layout::Own(columns) => {
+                let first = Cells { line, text, split };
+                return self.with_siblings(source, columns, first).map(Some);
             }
         };
         Ok(Some(Row { line, text, record }))
+    }
+
+    /// Reads the rows that continue the record of `first`, and returns all as one.
+    fn with_siblings<R: Read>(
+        &mut self,
+        source: &mut Source<R>,
+        columns: OwnColumns,
+        first: Cells,
+    ) -> Result<Row, Error> {
+        let line = first.line;
+        let mut bytes = first.text.len();
+        let mut texts = vec![first.text];
+        let mut siblings = Siblings::new(columns, first.split);
+
+        while let Some(next) = self.next_cells(source).transpose() {
+            let next = match next {
+                Ok(next) if siblings.is_continued_by(&next.split) => next,
+                // The unread row may be a sibling, without which the record is incomplete.
+                Err(error) if columns.has_siblings() => return Err(error),
+                other => {
+                    self.ahead = Some(other);
+                    break;
+                }
+            };
+
+            bytes += next.text.len();
+            if texts.len() == MAX_SIBLINGS || bytes > MAX_ROW_BYTES {
+                let mib = MAX_ROW_BYTES >> 20;
+                let cause = format!(
+                    "the column \"sibling\" continues this key in line {}, above the limit of \
+                     {MAX_SIBLINGS} siblings or {mib} MiB; remove some, or give them sort keys",
+                    next.line
+                );
+                return Err(Error::at(line, cause));
+            }
+            texts.push(next.text);
+            siblings.push(next.split);
+        }
+
+        let text = match &texts[..] {
+            [only] => only.clone(),
+            all => all.concat().into(),
+        };
+        let record = siblings.record();
+        Ok(Row { line, text, record })
     }
 
     /// Reads the next row that is neither empty nor the header again.
@@ -352,7 +379,7 @@ impl Field for String {
         Ok(columns::text_value(self.clone()))
     }
 
-    fn write_json(&self, out: &mut Vec<u8>) -> serde_json::Result<()> {
+    fn write_json(&self, out: &mut impl Write) -> serde_json::Result<()> {
         serde_json::to_writer(out, self)
     }
 }

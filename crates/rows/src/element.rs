@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::Expiry;
+use crate::{Expiry, error::quoted};
 
 /// A counter, a member of a set, or a field of a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,8 +81,9 @@ impl Parts {
     pub(crate) fn element(self) -> Result<Element, String> {
         let written = self.kind.unwrap_or_default();
         let kind = Kind::named(&written).ok_or_else(|| {
+            let written = quoted(&written);
             format!(
-                "the type is {written:?}, but must be counter, set or map; to import rows as JSON \
+                "the type is {written}, but must be counter, set or map; to import rows as JSON \
                  objects, pass --key"
             )
         })?;

@@ -11,6 +11,7 @@ use crate::{
     cell::{bare, expiry, key, optional},
     columns::{are_among, find},
     element::{NOT_PLAIN, Parts},
+    error::quoted,
     split::Split,
 };
 
@@ -165,6 +166,7 @@ impl ElementColumns {
 fn number(cell: &[u8]) -> Result<i64, String> {
     let text = String::from_utf8_lossy(cell);
     text.trim().parse().map_err(|_| {
-        format!("the number {text:?} is not a whole one of 64 bits; write digits, such as -1200")
+        let text = quoted(&text);
+        format!("the number {text} is not a whole one of 64 bits; write digits, such as -1200")
     })
 }

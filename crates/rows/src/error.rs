@@ -40,3 +40,8 @@ pub(crate) fn describe(error: serde_json::Error) -> String {
         format!("the row is not valid JSON: {cause}")
     }
 }
+
+/// Quotes the beginning of a text, so that a message stays short whatever the file has.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("{:?}", text.chars().take(80).collect::<String>())
+}

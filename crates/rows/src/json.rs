@@ -1,14 +1,18 @@
 //! Reads the rows of JSON Lines.
 
-use std::{fmt, io::Read};
+use std::{
+    fmt,
+    io::{Read, Write},
+};
 
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::{
     Error, Options, Record, Row, Value,
     columns::{self, Columns, Field},
     error::describe,
+    limits::{MAX_CELLS, MAX_FIELDS},
     own_json,
     source::Source,
     warning,
@@ -150,6 +154,19 @@ impl<'de> Visitor<'de> for Object<'de> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some((name, field)) = map.next_entry()? {
+            let count = self.names.len();
+            if count == MAX_FIELDS {
+                return Err(de::Error::custom(format_args!(
+                    "the object is above the limit of {MAX_FIELDS} fields; end it before the one"
+                )));
+            }
+            // Repeated names compress to almost nothing, so a long list is checked before it doubles.
+            if count >= MAX_CELLS && count.is_power_of_two() {
+                columns::check_distinct(&self.names).map_err(|cause| {
+                    de::Error::custom(format_args!("{cause}, before the field"))
+                })?;
+            }
+
             self.names.push(name);
             self.fields.push(field);
         }
@@ -184,7 +201,7 @@ impl Field for &RawValue {
         }
     }
 
-    fn write_json(&self, out: &mut Vec<u8>) -> serde_json::Result<()> {
+    fn write_json(&self, out: &mut impl Write) -> serde_json::Result<()> {
         serde_json::to_writer(out, self)
     }
 }

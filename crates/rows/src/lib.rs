@@ -9,6 +9,7 @@ mod element_csv;
 mod error;
 mod header;
 mod json;
+mod limits;
 mod options;
 mod own_csv;
 mod own_json;

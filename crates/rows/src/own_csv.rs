@@ -11,6 +11,7 @@ use crate::{
     cell::{bare, escape, expiry, key, optional},
     columns::{are_among, find},
     element_csv,
+    error::quoted,
     split::Split,
 };
 
@@ -79,6 +80,7 @@ fn write_rows<'a>(
 }
 
 /// The places of the columns of an export.
+#[derive(Clone, Copy)]
 pub(crate) struct OwnColumns {
     key: usize,
     sort: Option<usize>,
@@ -105,54 +107,9 @@ impl OwnColumns {
         self.sibling.is_some()
     }
 
-    /// Returns whether a row belongs to the record that `first` begins.
-    pub(crate) fn is_sibling(&self, first: &Split, row: &Split) -> bool {
-        let same = |column| first.cells.get(column) == row.cells.get(column);
-        let follows = match self.number(row) {
-            "1" => false,
-            label if element_csv::is_label(label) => {
-                element_csv::are_halves(self.number(first), label)
-            }
-            _ => !element_csv::is_label(self.number(first)),
-        };
-        follows && same(self.key) && self.sort.is_none_or(same)
-    }
-
-    pub(crate) fn record(&self, siblings: Vec<Split>) -> Result<Record, String> {
-        let mut record = Record::default();
-        let mut labels = Vec::new();
-        for (expected, mut row) in (1u64..).zip(siblings) {
-            if let Some(fault) = row.fault {
-                return Err(fault);
-            }
-            let number = self.number(&row);
-            if element_csv::is_label(number) {
-                labels.push(number.to_owned());
-            } else if number.parse() != Ok(expected) {
-                return Err(format!(
-                    "the sibling is {number:?} where {expected} is due; \
-                     keep the rows of a key together, numbered from 1"
-                ));
-            }
-
-            record.key = key(&mut row, self.key)?;
-            record.sort = optional(&mut row, self.sort, "sort key")?;
-            record.values.push(Value {
-                bytes: optional(&mut row, Some(self.value), "value")?.unwrap_or_default(),
-                content_type: optional(&mut row, self.content_type, "content type")?
-                    .map(|bytes| String::from_utf8(bytes.into()))
-                    .transpose()
-                    .map_err(|_| "the content type is not UTF-8; write it as text")?,
-                expiry: self
-                    .expires
-                    .map_or(Ok(Expiry::Unstated), |column| expiry(&row.take(column)))?,
-            });
-        }
-
-        match labels.is_empty() {
-            true => Ok(record),
-            false => element_csv::from_labelled(&labels, record),
-        }
+    /// Returns the cells that the rows of one record have in common.
+    fn address<'a>(&self, row: &'a Split) -> [Option<&'a String>; 2] {
+        [Some(self.key), self.sort].map(|column| row.cells.get(column?))
     }
 
     fn number<'a>(&self, row: &'a Split) -> &'a str {
@@ -160,5 +117,92 @@ impl OwnColumns {
         cell.map(|cell| bare(cell))
             .filter(|number| !number.is_empty())
             .unwrap_or("1")
+    }
+}
+
+/// The consecutive rows of one record. Each becomes a value at once, since its cells can take many
+/// times the memory of its text.
+pub(crate) struct Siblings {
+    columns: OwnColumns,
+    /// The cells of the first row for the key and the sort key.
+    address: [Option<String>; 2],
+    /// The cell of the first row in the column `sibling`.
+    first_number: String,
+    labels: Vec<String>,
+    record: Record,
+    /// The cause for which the first bad row is bad.
+    fault: Option<String>,
+}
+
+impl Siblings {
+    pub(crate) fn new(columns: OwnColumns, first: Split) -> Self {
+        let mut siblings = Self {
+            columns,
+            address: columns.address(&first).map(Option::<&String>::cloned),
+            first_number: columns.number(&first).to_owned(),
+            labels: Vec::new(),
+            record: Record::default(),
+            fault: None,
+        };
+        siblings.push(first);
+        siblings
+    }
+
+    pub(crate) fn is_continued_by(&self, row: &Split) -> bool {
+        let follows = match self.columns.number(row) {
+            "1" => false,
+            label if element_csv::is_label(label) => {
+                element_csv::are_halves(&self.first_number, label)
+            }
+            _ => !element_csv::is_label(&self.first_number),
+        };
+        follows && self.columns.address(row) == self.address.each_ref().map(Option::as_ref)
+    }
+
+    pub(crate) fn push(&mut self, row: Split) {
+        if self.fault.is_none() {
+            self.fault = self.convert(row).err();
+        }
+    }
+
+    fn convert(&mut self, mut row: Split) -> Result<(), String> {
+        if let Some(fault) = row.fault {
+            return Err(fault);
+        }
+
+        let columns = self.columns;
+        let number = columns.number(&row);
+        let expected = self.record.values.len() + 1;
+        if element_csv::is_label(number) {
+            self.labels.push(number.to_owned());
+        } else if number.parse() != Ok(expected) {
+            return Err(format!(
+                "the sibling is {} where {expected} is due; \
+                 keep the rows of a key together, numbered from 1",
+                quoted(number)
+            ));
+        }
+
+        self.record.key = key(&mut row, columns.key)?;
+        self.record.sort = optional(&mut row, columns.sort, "sort key")?;
+        self.record.values.push(Value {
+            bytes: optional(&mut row, Some(columns.value), "value")?.unwrap_or_default(),
+            content_type: optional(&mut row, columns.content_type, "content type")?
+                .map(|bytes| String::from_utf8(bytes.into()))
+                .transpose()
+                .map_err(|_| "the content type is not UTF-8; write it as text")?,
+            expiry: columns
+                .expires
+                .map_or(Ok(Expiry::Unstated), |column| expiry(&row.take(column)))?,
+        });
+        Ok(())
+    }
+
+    pub(crate) fn record(self) -> Result<Record, String> {
+        match self.fault {
+            Some(fault) => Err(fault),
+            None if self.labels.is_empty() => Ok(self.record),
+            None => element_csv::from_labelled(&self.labels, self.record),
+        }
     }
 }

@@ -1,15 +1,22 @@
 //! The JSON Lines of an export.
 
-use std::io::{self, Write};
+use std::{
+    fmt,
+    io::{self, Write},
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer};
+use serde::{
+    Deserialize, Deserializer,
+    de::{self, SeqAccess, Visitor},
+};
 
 use crate::{
     Element, Expiry, Kind, Record, Value,
     element::{NOT_PLAIN, Parts},
     error::describe,
+    limits::MAX_SIBLINGS,
 };
 
 pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) -> io::Result<()> {
@@ -78,7 +85,7 @@ struct Line {
     key_base64: Option<String>,
     sort: Option<String>,
     sort_base64: Option<String>,
-    values: Option<Vec<Sibling>>,
+    values: Option<Siblings>,
     value: Option<String>,
     value_base64: Option<String>,
     content_type: Option<String>,
@@ -101,6 +108,36 @@ struct Sibling {
     content_type: Option<String>,
     #[serde(default, deserialize_with = "expiry")]
     expires_ms: Expiry,
+}
+
+/// The field `values`.
+#[derive(Default)]
+struct Siblings(Vec<Sibling>);
+
+impl<'de> Deserialize<'de> for Siblings {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Siblings {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str("a sequence")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
+        while let Some(sibling) = list.next_element()? {
+            if self.0.len() == MAX_SIBLINGS {
+                return Err(de::Error::custom(format_args!(
+                    "\"values\" is above the limit of {MAX_SIBLINGS} siblings; end it before the one"
+                )));
+            }
+            self.0.push(sibling);
+        }
+        Ok(self)
+    }
 }
 
 /// Returns whether the fields have a key and a value or element, as a line of an export has.
@@ -158,8 +195,10 @@ pub(crate) fn record(text: &str) -> Result<Record, String> {
         Some(_) if short != Sibling::default() => {
             return Err("the row has a value's fields beside \"values\"; move them into it".into());
         }
-        Some(values) if values.is_empty() => return Err("\"values\" is empty; add a value".into()),
-        Some(values) => values,
+        Some(Siblings(values)) if values.is_empty() => {
+            return Err("\"values\" is empty; add a value".into());
+        }
+        Some(Siblings(values)) => values,
     };
     Ok(Record {
         key,

@@ -1,17 +1,17 @@
 //! Finds and counts the lines of the input.
 
-use std::{borrow::Cow, io::Read, ops::Range};
+use std::{borrow::Cow, io::Read, mem, ops::Range};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use encoding_rs::UTF_8;
 
 use crate::{
     BOM, Error,
     decoder::{CHUNK_BYTES, Decoder},
+    limits::MAX_ROW_BYTES,
     warning::Warnings,
 };
 
-pub(crate) const MAX_ROW_BYTES: usize = 256 << 20;
 const CTRL_Z: u8 = 0x1A;
 
 /// The input that has not been taken yet. Lines can be looked at before they are taken.
@@ -179,7 +179,16 @@ impl<R: Read> Source<R> {
     pub(crate) fn take(&mut self, end: usize, lines: u64) -> (u64, Bytes) {
         let first = self.line;
         self.line += lines;
-        (first, self.buffer.split_to(end).freeze())
+
+        // A short text that shared the buffer would keep all of it in memory.
+        if end <= CHUNK_BYTES {
+            let text = Bytes::copy_from_slice(&self.buffer[..end]);
+            self.buffer.advance(end);
+            return (first, text);
+        }
+        let rest = BytesMut::from(&self.buffer[end..]);
+        self.buffer.truncate(end);
+        (first, mem::replace(&mut self.buffer, rest).freeze())
     }
 
     /// Removes blank lines from the front, and returns the line after them.
@@ -195,7 +204,7 @@ impl<R: Read> Source<R> {
     }
 }
 
-pub(crate) fn too_long(line: u64, limit: usize) -> Error {
+fn too_long(line: u64, limit: usize) -> Error {
     let mib = limit >> 20;
     let cause = format!("the row is longer than {mib} MiB; look for a quote that is not closed");
     Error::at(line, cause)

@@ -4,9 +4,7 @@
 
 use std::{io::Read, mem};
 
-use crate::{Error, Options, source::Source};
-
-const MAX_CELLS: usize = 65_536;
+use crate::{Error, Options, limits::MAX_CELLS, source::Source};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Dialect {

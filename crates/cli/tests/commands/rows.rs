@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::process::Command;
 
 use crate::backups::run;
-use crate::program::{Dynamokv, exit, single};
+use crate::program::{Dynamokv, exit, limited, single};
 use crate::support::{TestNode, cluster};
 
 const EXPORT: &str = r#"{"key":"007","values":[{"value":"=1+1","expires_ms":null}]}
@@ -176,6 +176,22 @@ async fn an_unclosed_quote_is_named_in_little_memory() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("line 2: a quote is not closed"), "{said}");
     assert_eq!(exit(&output), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_of_a_key_share_the_text_of_its_expiry() {
+    let node = single().await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let padding = " ".repeat(2 << 20);
+    let expiry = format!(r#"{{"key":"k","type":"expiry","expires_ms":null{padding}}}"#);
+    let member = |name| format!("\n{{\"key\":\"k\",\"type\":\"set\",\"member\":\"{name}\"}}");
+    let members: String = (0..250).map(member).collect();
+    fs::write(&file, format!("{}\n{expiry}{members}", member(250))).unwrap();
+
+    let mut import = limited("-d 262144");
+    import.args(["import", "--dry-run", "--node", node.address()]);
+    let output = import.arg(file.path()).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

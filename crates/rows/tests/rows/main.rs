@@ -3,6 +3,7 @@
 
 mod elements;
 mod exports;
+mod limits;
 mod programs;
 mod properties;
 mod saved;

@@ -22,6 +22,8 @@ use crate::error::{Error, Result};
 use crate::output::Screen;
 use crate::view::{Imported, Tally};
 
+/// The loader keeps the text of a row until that is written, but counts only the bytes of its record.
+const KEPT_TEXT_BYTES_MAX: usize = 64 << 20;
 /// The media types of the collections of Redis that are stored as one value.
 const COLLECTIONS: &str = "application/vnd.dynamokv.";
 const UNREADABLE: &str = "Redis clients cannot read this collection in a keyspace that keeps \
@@ -49,15 +51,23 @@ pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> R
         has_expiries: false,
         keeps_siblings: None,
     };
+    let mut text_bytes = 0;
     while let Some(rows) = input.next().await {
         progress.advance(rows.len(), None);
         for mut row in rows {
             checks.prepare(&mut row).await?;
 
-            let source = (row.line, row.text);
+            text_bytes += row.expiry_text.len() + row.text.len();
+            let source = (row.line, [row.expiry_text, row.text]);
             match row.record {
                 Ok(record) => loader.add(method, record, source).await.map_err(advise)?,
                 Err(cause) => reject(&mut rejects, &name, source, &cause)?,
+            }
+
+            if text_bytes > KEPT_TEXT_BYTES_MAX {
+                text_bytes = 0;
+                loader.flush().await.map_err(advise)?;
+                reject_refused(&mut rejects, &name, &mut loader)?;
             }
         }
         reject_refused(&mut rejects, &name, &mut loader)?;
@@ -154,11 +164,12 @@ fn advise(error: Error) -> Error {
     }
 }
 
-/// The number of the first line of a row, and its text.
-type Source = (u64, Bytes);
+/// The number of the first line of a row, and its text after that of its key's expiry. So a rejected
+/// row keeps its expiry when it is imported again.
+type Source = (u64, [Bytes; 2]);
 
-fn reject(rejects: &mut Rejects, input: &str, (line, text): Source, cause: &str) -> Result<()> {
-    rejects.add(&format!("{input}, line {line}"), &text, cause)
+fn reject(rejects: &mut Rejects, input: &str, (line, texts): Source, cause: &str) -> Result<()> {
+    rejects.add(&format!("{input}, line {line}"), &texts.concat(), cause)
 }
 
 fn reject_refused(rejects: &mut Rejects, input: &str, loader: &mut Loader<Source>) -> Result<()> {

@@ -128,6 +128,7 @@ impl Input {
         Row {
             line: row.line,
             text: row.text,
+            expiry_text: Bytes::new(),
             record,
             key_expires_ms: None,
         }
@@ -172,7 +173,8 @@ fn read(mut reader: Reader<impl Read>, to: &mpsc::Sender<Message>) -> Option<()>
             Some(Ok(row)) => row,
             end => break end.and_then(Result::err),
         };
-        bytes += row.text.len();
+        // A value can be far longer than its row, since it has the names of the header.
+        bytes += row.text.len() + row.record.as_ref().map_or(0, value_bytes);
         chunk.push(row);
 
         if chunk.len() >= CHUNK_ROWS || bytes >= CHUNK_BYTES {
@@ -199,8 +201,7 @@ fn record_of(
     row: Result<dynamokv_rows::Record, String>,
 ) -> Result<pb::Record, String> {
     let row = element::into_item(row?)?;
-    let bytes: usize = row.values.iter().map(|value| value.bytes.len()).sum();
-    if bytes + row.key.len() > ROW_BYTES_MAX {
+    if value_bytes(&row) + row.key.len() > ROW_BYTES_MAX {
         return Err(format!(
             "key and values have more than {ROW_BYTES_MAX} bytes"
         ));
@@ -222,6 +223,10 @@ fn record_of(
         values: values.collect(),
         ..pb::Record::default()
     })
+}
+
+fn value_bytes(record: &dynamokv_rows::Record) -> usize {
+    record.values.iter().map(|value| value.bytes.len()).sum()
 }
 
 fn unreadable(name: &str, error: dynamokv_rows::Error) -> Error {

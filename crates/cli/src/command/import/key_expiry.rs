@@ -42,8 +42,7 @@ impl KeyExpiry {
         if self.expires_ms.is_some() && element_of(&record.sort).is_some() {
             self.unused = None;
             row.key_expires_ms = self.expires_ms;
-            // A rejected row keeps its expiry when it is imported again.
-            row.text = [&self.text[..], &row.text].concat().into();
+            row.expiry_text = self.text.clone();
         }
         rows.push(row);
     }
