@@ -16,6 +16,7 @@ mod first_steps;
 mod floods;
 mod frozen;
 mod full_disks;
+mod gzip;
 mod inputs;
 mod items;
 mod keyspaces;

@@ -186,7 +186,7 @@ async fn the_rows_of_a_key_share_the_text_of_its_expiry() {
     let expiry = format!(r#"{{"key":"k","type":"expiry","expires_ms":null{padding}}}"#);
     let member = |name| format!("\n{{\"key\":\"k\",\"type\":\"set\",\"member\":\"{name}\"}}");
     let members: String = (0..250).map(member).collect();
-    fs::write(&file, format!("{}\n{expiry}{members}", member(250))).unwrap();
+    fs::write(&file, expiry + &members).unwrap();
 
     let mut import = limited("-d 262144");
     import.args(["import", "--dry-run", "--node", node.address()]);

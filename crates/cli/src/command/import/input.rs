@@ -1,18 +1,18 @@
 //! Reads a file or a pipe as records, and warns of what may be misread.
 
 use std::fs::File;
-use std::io::{self, Cursor, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use bytes::Bytes;
 use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv_rows::{Expiry, Format, Reader, Warning};
 use dynamokv_rpc::pb;
-use flate2::read::MultiGzDecoder;
 use tokio::sync::mpsc;
 
 use super::ROW_BYTES_MAX;
 use super::duplicates::Duplicates;
+use super::gzip::{self, Unpacked};
 use super::key_expiry::KeyExpiry;
 use super::row::Row;
 use crate::args::ImportArgs;
@@ -23,7 +23,12 @@ use crate::output::note;
 /// Rows that pass from the thread that reads them at once.
 const CHUNK_ROWS: usize = 256;
 const CHUNK_BYTES: usize = 1 << 20;
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+const NOT_READ: &str = "the rest of the input is not read; correct it, and retry the command";
+const DAMAGED: &str = "nothing was written; get a sound copy, which passes `gzip -t`";
+const UNCHECKED: &str = "the rest of the input is not read, and written records may be wrong, \
+    since gzip has its checksum at the end; if `gzip -t` finds the source damaged, delete them or \
+    clear the keyspace before you retry, since their keys may be wrong too";
 
 pub(super) struct Input {
     /// The name in messages.
@@ -35,6 +40,8 @@ pub(super) struct Input {
     pub(super) duplicates: Duplicates,
     /// The cause for which the rows have ended before the input has.
     pub(super) failure: Option<Error>,
+    /// What to do after such a failure.
+    advice: &'static str,
     key_expiry: KeyExpiry,
     messages: mpsc::Receiver<Message>,
 }
@@ -53,15 +60,14 @@ enum Message {
 impl Input {
     /// Reads up to the first row.
     pub(super) async fn open(path: &Path, args: &ImportArgs) -> Result<Self> {
-        let (name, stream) = open(path)?;
+        let (name, file) = open(path)?;
         let mut options = args.options();
         options.quoted_bytes_max = Some(ROW_BYTES_MAX);
         let has_delimiter = options.delimiter.is_some();
 
-        let begin = move || Reader::new(unpacked(stream)?, &options);
-        let reader = tokio::task::spawn_blocking(begin).await;
-        let reader = reader.map_err(|error| Error::Failed(error.to_string()))?;
-        let reader = reader.map_err(|error| unreadable(&name, error))?;
+        let unpacked = begin(&name, move || Ok(Unpacked::of(file)?)).await?;
+        let may_write_wrong = unpacked.is_unchecked && !args.dry_run;
+        let reader = begin(&name, move || Reader::new(unpacked.text, &options)).await?;
         if reader.skipped_lines() > 0 {
             note(&format!(
                 "warning: {name}: lines above the header are left out: {}",
@@ -82,6 +88,7 @@ impl Input {
             header: reader.header(),
             duplicates: Duplicates::default(),
             failure: None,
+            advice: if may_write_wrong { UNCHECKED } else { NOT_READ },
             key_expiry: KeyExpiry::default(),
             messages,
         };
@@ -110,8 +117,8 @@ impl Input {
                 }
                 self.duplicates.summarize(&self.name);
 
-                let hint = "the rest of the input is not read; correct it, and retry the command";
-                self.failure = failure.map(|error| unreadable(&self.name, error).with_hint(hint));
+                let failure = failure.map(|error| unreadable(&self.name, error));
+                self.failure = failure.map(|error| error.with_hint(self.advice));
             }
             None => self.failure = Some(Error::Failed(format!("{}: reading failed", self.name))),
         }
@@ -136,32 +143,40 @@ impl Input {
 }
 
 /// Returns the name of the input in messages, and the input.
-fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>)> {
+fn open(path: &Path) -> Result<(String, File)> {
     if path != Path::new("-") {
         let file = File::open(path).map_err(Error::io(path.display()))?;
-        return Ok((path.display().to_string(), Box::new(file)));
+        return Ok((path.display().to_string(), file));
     } else if io::stdin().is_terminal() {
         return Err(Error::Usage(
             "name a file, or pipe one into the command".to_owned(),
         ));
     }
-    Ok(("standard input".to_owned(), Box::new(io::stdin())))
+
+    // The shell may have opened a file, which can be read twice.
+    #[cfg(unix)]
+    let input = std::os::fd::AsFd::as_fd(&io::stdin()).try_clone_to_owned();
+    #[cfg(windows)]
+    let input = std::os::windows::io::AsHandle::as_handle(&io::stdin()).try_clone_to_owned();
+    let name = "standard input";
+    Ok((name.to_owned(), input.map_err(Error::io(name))?.into()))
 }
 
-/// Decompresses gzip. The content decides, since earlier releases have exported plain text as `.gz`.
-fn unpacked(mut stream: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
-    let mut start = Vec::new();
-    stream
-        .by_ref()
-        .take(GZIP_MAGIC.len() as u64)
-        .read_to_end(&mut start)?;
-
-    let is_compressed = start == GZIP_MAGIC;
-    let whole = Cursor::new(start).chain(stream);
-    Ok(match is_compressed {
-        true => Box::new(MultiGzDecoder::new(whole)),
-        false => Box::new(whole),
+/// Runs a blocking step that precedes the first row.
+async fn begin<T: Send + 'static>(
+    name: &str,
+    step: impl FnOnce() -> Result<T, dynamokv_rows::Error> + Send + 'static,
+) -> Result<T> {
+    let done = tokio::task::spawn_blocking(step).await;
+    let done = done.map_err(|error| Error::Failed(error.to_string()))?;
+    done.map_err(|error| match is_damage(&error) {
+        true => unreadable(name, error).with_hint(DAMAGED),
+        false => unreadable(name, error),
     })
+}
+
+fn is_damage(error: &dynamokv_rows::Error) -> bool {
+    matches!(error, dynamokv_rows::Error::Io(error) if gzip::is_damage(error))
 }
 
 /// Passes on the rows up to the first error, for as long as they are taken.
@@ -186,6 +201,11 @@ fn read(mut reader: Reader<impl Read>, to: &mpsc::Sender<Message>) -> Option<()>
             .ok()?;
         }
     };
+
+    // Any row of damaged data may be wrong.
+    if failure.as_ref().is_some_and(is_damage) {
+        chunk.clear();
+    }
 
     let warnings = reader.warnings().to_vec();
     to.blocking_send(Message::Rows {

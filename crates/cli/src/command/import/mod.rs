@@ -3,6 +3,7 @@
 mod dry_run;
 mod duplicates;
 mod file;
+mod gzip;
 mod input;
 mod key_expiry;
 mod limits;
