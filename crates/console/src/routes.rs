@@ -12,14 +12,14 @@ use axum::{Extension, Json, Router};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use dynamokv_api::{Caller, Get, Request};
+use dynamokv_api::{Caller, Get, Request, RequestId};
 use dynamokv_http::{AllowedHosts, Server};
 use dynamokv_rpc::operator;
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::cancel_request::Scope;
 use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{self, RankedKey};
-use dynamokv_security::{Access, Guard, Identity, Role};
+use dynamokv_security::{Access, Guard, Identity, Role, audit};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -321,9 +321,11 @@ async fn cancel(
     if let Some(viewer) = access.identity() {
         let name = viewer.name();
         if !viewer.has(Role::Maintain) {
-            return Err(Error::Denied(format!(
-                "{name} does not have the role `maintain`"
-            )));
+            let reason = format!("{name} does not have the role `maintain`");
+            let id = RequestId::current();
+            let id = id.as_ref().map(RequestId::as_str);
+            audit(access.caller(), Some(name), id, "POST /api/cancel", &reason);
+            return Err(Error::Denied(reason));
         }
         name.clone_into(&mut call.on_behalf_of);
     }

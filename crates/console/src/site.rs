@@ -1,8 +1,10 @@
 //! Serves the files of the page, and keeps the pages of other hosts away.
 
+use axum::Extension;
 use axum::http::header::{self, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_http::{AllowedHosts, Site};
 use subtle::ConstantTimeEq;
 
@@ -96,25 +98,24 @@ impl Screen {
 impl Site for Screen {
     fn answer(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Response> {
         if let Some(reason) = self.refusal(headers) {
-            return Some((StatusCode::FORBIDDEN, reason).into_response());
+            return Some(forbidden(reason));
         } else if method == Method::OPTIONS {
             return Some(StatusCode::NO_CONTENT.into_response());
         } else if let Some(file) = method.is_safe().then(|| self.file(uri.path())).flatten() {
             return Some(file);
         }
         let refusal = match (headers.get(PROOF), &self.secret) {
-            (None, _) => (StatusCode::NOT_FOUND, "no such page; the console is at /"),
+            (None, _) => {
+                (StatusCode::NOT_FOUND, "no such page; the console is at /").into_response()
+            }
             (Some(given), Some(secret))
                 if !bool::from(given.as_bytes().ct_eq(secret.as_bytes())) =>
             {
-                (
-                    StatusCode::FORBIDDEN,
-                    "open the whole address that `dynamokv console` has printed",
-                )
+                forbidden("open the whole address that `dynamokv console` has printed")
             }
             _ => return None,
         };
-        Some(refusal.into_response())
+        Some(refusal)
     }
 
     fn headers(&self, request: &HeaderMap) -> HeaderMap {
@@ -136,6 +137,11 @@ impl Site for Screen {
         }
         headers
     }
+}
+
+fn forbidden(reason: &'static str) -> Response {
+    let failure = Failure::new(ErrorKind::Denied, Reason::Denied, reason);
+    (StatusCode::FORBIDDEN, Extension(failure), reason).into_response()
 }
 
 fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {

@@ -197,7 +197,12 @@ impl Http {
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
         let headers = site.headers(request.headers());
         let answer = match site.answer(request.method(), request.uri(), request.headers()) {
-            Some(answer) => std::future::ready(Ok(answer)).boxed(),
+            Some(answer) => {
+                if let Some(failure) = answer.extensions().get::<Failure>() {
+                    audit_refusal(session, &request, &failure.message);
+                }
+                std::future::ready(Ok(answer)).boxed()
+            }
             None => self.authorized(session, None, routes, request),
         };
         answer
@@ -220,17 +225,11 @@ impl Http {
         } else {
             Need::Identity
         };
-        let named = || {
-            let method = format!("{} {path}", request.method());
-            (method, request_id(request.headers()))
-        };
         if need != Need::Nothing
             && session.guard().clients != TlsMode::Required
             && let Some(Err(reason)) = hosts.map(|hosts| hosts.check(request.headers()))
         {
-            let (method, id) = named();
-            let id = id.as_ref().map(RequestId::as_str);
-            audit(session.caller(), None, id, &method, reason);
+            audit_refusal(session, &request, reason);
             let failure = Failure::new(ErrorKind::Denied, Reason::Denied, reason);
             return Box::pin(std::future::ready(Ok(
                 Problem::from(failure).into_response()
@@ -240,7 +239,8 @@ impl Http {
         let access = match session.authorize(need, header) {
             Ok(access) => access,
             Err(refusal) => {
-                let (method, id) = named();
+                let method = method_of(&request);
+                let id = request_id(request.headers());
                 return Box::pin(async move {
                     let denied = refusal.into_failure(&method, id).await;
                     Ok(Problem::from(denied).into_response())
@@ -295,6 +295,18 @@ async fn charged(answer: Response, account: &Account) -> Response {
     // A value has a charge of its own, which ends with this copy. So does the spare room of JSON.
     let copy = Bytes::copy_from_slice(&bytes);
     Response::from_parts(head, Body::from(account.unsent(copy)))
+}
+
+/// Returns the `method` of a request in the audit log.
+fn method_of(request: &Request<UnreadBody>) -> String {
+    format!("{} {}", request.method(), request.uri().path())
+}
+
+/// Records a request that is refused before its caller is identified.
+fn audit_refusal(session: &Session, request: &Request<UnreadBody>, reason: &str) {
+    let id = request_id(request.headers());
+    let id = id.as_ref().map(RequestId::as_str);
+    audit(session.caller(), None, id, &method_of(request), reason);
 }
 
 /// Prevents caching, which is otherwise allowed for some responses.

@@ -1,6 +1,7 @@
 //! Certificates, tokens and roles on real nodes.
 
 mod changes;
+mod console;
 mod endings;
 mod far;
 mod gate;

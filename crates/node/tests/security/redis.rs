@@ -11,6 +11,10 @@ use super::support::Redis;
 use super::*;
 
 async fn by_tls(certificates: &Certificates, address: &str) -> Redis<TlsStream<TcpStream>> {
+    Redis::over(tls_stream(certificates, address).await)
+}
+
+pub(super) async fn tls_stream(certificates: &Certificates, address: &str) -> TlsStream<TcpStream> {
     let mut roots = rustls::RootCertStore::empty();
     let authority = CertificateDer::from_pem_file(certificates.authority()).unwrap();
     roots.add(authority).unwrap();
@@ -24,7 +28,7 @@ async fn by_tls(certificates: &Certificates, address: &str) -> Redis<TlsStream<T
     let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
     let stream = TcpStream::connect(address).await.unwrap();
     let stream = connector.connect("localhost".try_into().unwrap(), stream);
-    Redis::over(stream.await.unwrap())
+    stream.await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
