@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::crdt::Crdt;
+use dynamokv_api::crdt::{self, Crdt};
 use dynamokv_api::{
-    Action, DeleteKey, ErrorKind, Failure, Get, Mutation, Operation, Reason, Request, Response,
-    Store, Ticket, Values, Write,
+    Action, Caller, DeleteKey, ErrorKind, Failure, Get, Mutation, Operation, Reason, Request,
+    Response, Store, Ticket, Values, Write,
 };
 use dynamokv_outbox::Backoff;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol};
@@ -103,6 +103,21 @@ impl<'a> Keyspace<'a> {
     /// Returns what the store tells of a key and its keyspace.
     pub(crate) async fn look(&self, key: &Bytes) -> Result<Answer, Fault> {
         self.run(key, &Program::default()).await
+    }
+
+    /// Checks that the caller may write a key, for a write command that has found nothing to change.
+    pub(crate) async fn authorize_write(&self, key: &Bytes) -> Result<(), Fault> {
+        let nothing = Crdt::new(crdt::Kind::Set, crdt::Action::Remove(Vec::new()));
+        let request = Request::new(self.name, key.clone(), nothing);
+        if self.access.identity().is_some() || self.access.credential().is_none() {
+            return Ok(self.access.authorize(&request)?);
+        }
+
+        // A gateway does not know the roles of a token. A node checks them before all else.
+        match self.attempt(request, false).await {
+            Err(failure) if failure.kind == ErrorKind::Denied => Err(failure.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Sends a request for the selected database.

@@ -203,8 +203,13 @@ impl Keyspace<'_> {
         let found = self.run(from, &read).await?.replies.into_iter().map(decode);
         let (payload, end_ms) = match &found.collect::<Result<Vec<_>, _>>()?[..] {
             [Reply::Bulk(payload), Reply::Integer(end_ms)] => (payload.clone(), *end_ms.max(&0)),
-            _ if name == "copy" => return Ok(Reply::Integer(0)),
-            _ => return Err(Fault::new("ERR no such key")),
+            _ => {
+                self.authorize_write(to).await?;
+                return match name {
+                    "copy" => Ok(Reply::Integer(0)),
+                    _ => Err(Fault::new("ERR no such key")),
+                };
+            }
         };
         let mut arguments = vec![
             to.clone(),

@@ -41,9 +41,15 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
         let issued = authority.issue(&identity.parse().unwrap(), &local, lifetime(DAY));
         issued.unwrap().certificate
     };
-    let node = single(issue("n1 node"), |config| config.redis_listen = any.clone()).await;
+    let databases = vec!["1=default".to_owned()];
+    let node = single(issue("n1 node"), |config| {
+        config.redis_listen = any.clone();
+        config.redis_databases = databases.clone();
+    })
+    .await;
     let gateway = gateways::gateway_with(&certificates, vec![node.address().into()], |config| {
         config.redis_listen = any;
+        config.redis_databases = databases;
         config.tls_cert = Some(issue("front gateway"));
     })
     .await;
@@ -67,6 +73,7 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
         let reader = create("read").await;
         let keeper = create("maintain").await;
         let neighbour = create("write/blog").await;
+        let shopper = create("write/default/cart").await;
         let mut plain = Redis::connect(address).await;
         plain
             .check(
@@ -110,6 +117,12 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
         redis
             .check("SCRIPT EXISTS 00; SCRIPT FLUSH", "*1 :0; -NOPERM…")
             .await;
+
+        // In a keyspace with siblings, these only read if they find nothing to change.
+        let idle = "SELECT 1; TTL cart; EXPIRE cart 9; PERSIST cart";
+        redis.check(idle, "+OK; :-2; -NOPERM…; -NOPERM…").await;
+        other.check(&format!("AUTH {shopper}"), "+OK").await;
+        other.check(idle, "+OK; :-2; :0; :0").await;
 
         let id = format!(
             "{:016x}",

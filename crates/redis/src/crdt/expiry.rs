@@ -33,6 +33,13 @@ impl Run<'_> {
                 self.expire_crdt(expiry).await?
             }
             (Change::Expire(expiry), None) => self.expire_plain(expiry, now_ms).await?,
+            _ if command.spec().is_write => {
+                return self
+                    .keyspace
+                    .authorize_write(self.key)
+                    .await
+                    .map(|()| reply);
+            }
             _ => return Ok(reply),
         };
         Ok(Reply::Integer(exists.into()))
