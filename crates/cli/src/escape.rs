@@ -1,6 +1,8 @@
 //! Escapes control characters, so that text from files, keys and servers cannot command a terminal
 //! or pass for a line of this program.
 
+use std::io::{self, Write};
+
 /// Returns the text on one line, without any control character.
 pub(crate) fn line(text: &str) -> String {
     except(text, |_| false)
@@ -27,6 +29,20 @@ pub(crate) fn json(text: &str) -> String {
     escaped
 }
 
+/// Applies [`json()`] to all that is written. No write may end within a character.
+pub(crate) struct Json<W>(pub(crate) W);
+
+impl<W: Write> Write for Json<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let escaped = json(&String::from_utf8_lossy(bytes));
+        self.0.write_all(escaped.as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// `keeps` gets the text from a control character on.
 fn except(text: &str, keeps: impl Fn(&str) -> bool) -> String {
     let mut escaped = String::with_capacity(text.len());
@@ -51,8 +67,30 @@ fn starts_with_colour(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dynamokv_rows::{Format, Options, Reader, Record, Value, Writer};
+
     use super::*;
     use crate::output::{Ink, Tone, lines};
+
+    #[test]
+    fn an_escaped_export_has_the_same_records_and_no_control_characters() {
+        let mut record = Record::default();
+        record.key = "\u{9b}2J\x7f\x1b".into();
+        record.values = vec![Value::default()];
+        record.values[0].bytes = "€\u{85}".repeat(20_000).into();
+
+        for format in [Format::JsonLines, Format::Csv] {
+            let mut writer = Writer::new(Json(Vec::new()), format).unwrap();
+            writer.write(&record).unwrap();
+            let text = String::from_utf8(writer.finish().unwrap().0).unwrap();
+            assert!(!text.lines().any(|line| line.contains(char::is_control)));
+
+            let mut rows = Reader::new(text.as_bytes(), &Options::default()).unwrap();
+            let read = rows.next().unwrap().unwrap().record.unwrap();
+            assert_eq!(read.key, record.key);
+            assert_eq!(read.values[0].bytes, record.values[0].bytes);
+        }
+    }
 
     #[test]
     fn a_page_keeps_the_own_colours_and_no_other_sequence() {

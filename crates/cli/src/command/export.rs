@@ -1,7 +1,7 @@
 //! Writes the keys of a keyspace to a file or a pipe.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -20,10 +20,10 @@ use super::console::stop_signal;
 use super::{late_keys, printed};
 use crate::args::ExportArgs;
 use crate::bulk::{Nodes, Pace, Pages, Progress, check_empty_keyspace};
-use crate::element;
 use crate::error::{Error, Result};
 use crate::output::{Destination, Screen, note};
 use crate::view::{Exported, counted};
+use crate::{element, escape};
 
 pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
     let path = args.to.as_deref().filter(|path| *path != Path::new("-"));
@@ -64,9 +64,9 @@ async fn export_to(
         ));
     }
 
-    let out: Box<dyn Write + Send> = match partial.as_ref().map(|partial| &*partial.0).or(path) {
-        Some(path) => Box::new(create_private(path).map_err(Error::io(&name))?),
-        None => Box::new(io::stdout()),
+    let out = match partial.as_ref().map(|partial| &*partial.0).or(path) {
+        Some(path) => output(create_private(path).map_err(Error::io(&name))?),
+        None => output(io::stdout()),
     };
 
     // The next page is read while this one is written.
@@ -114,6 +114,14 @@ async fn export_to(
     }
 
     lacking.check()
+}
+
+/// Protects a terminal from the control characters that JSON allows. CSV has them as base64.
+fn output(out: impl Write + IsTerminal + Send + 'static) -> Box<dyn Write + Send> {
+    match out.is_terminal() {
+        true => Box::new(escape::Json(out)),
+        false => Box::new(out),
+    }
 }
 
 /// What the pages of an export lack.

@@ -6,6 +6,7 @@ use dynamokv_console::cancel_warnings;
 use dynamokv_rpc::pb::{CancelResponse, Member};
 use serde::Serialize;
 
+use crate::escape;
 use crate::output::{Ink, Tone, View};
 
 /// Membership requests that were withdrawn, or would be.
@@ -57,7 +58,7 @@ impl Cancelled {
         let mut text = String::new();
 
         for request in &self.withdrawn {
-            let _ = writeln!(text, "{} {is} withdrawn", request.what);
+            let _ = writeln!(text, "{} {is} withdrawn", escape::line(&request.what));
         }
         if let Some(number) = self.aborted {
             let _ = writeln!(text, "change {number} {is} aborted");

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::survival::Survival;
 use super::{bytes, counted, name_of};
+use crate::escape;
 use crate::output::{Ink, Tone, View, lines};
 
 /// How much data a change would move.
@@ -152,12 +153,13 @@ impl Ordered {
 
     /// Returns what was ordered, as text.
     pub(crate) fn subject(&self) -> String {
+        let name = escape::line(&self.name);
         match self.replicas {
             Some(replicas) => counted(replicas.into(), "replica", "replicas") + " of each key",
             None if self.order == Self::SET_PLACE => {
-                format!("new weight or zone of {} ({})", self.name, self.node)
+                format!("new weight or zone of {name} ({})", self.node)
             }
-            None => format!("{} of {} ({})", self.order, self.name, self.node),
+            None => format!("{} of {name} ({})", self.order, self.node),
         }
     }
 }

@@ -9,6 +9,7 @@ use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
 
 use super::{bytes, counted, exact_span, names_of};
+use crate::escape;
 use crate::output::{Ink, Tone, View, lines};
 
 /// Keyspaces, ascending by name.
@@ -272,7 +273,8 @@ impl View for Keyspaces {
             let what = if *pending { "created" } else { "dropped" };
             let _ = writeln!(
                 text,
-                "{name} is being {what}: waiting for {waits_for_names}"
+                "{name} is being {what}: waiting for {}",
+                escape::line(waits_for_names)
             );
         }
         text

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{ShownBackup, bytes, counted, utc};
 use crate::bulk::Nodes;
+use crate::escape;
 use crate::output::{Ink, View, lines};
 
 /// The plan of a restore, and after it the outcome.
@@ -160,7 +161,11 @@ impl View for Restoration {
         } else {
             ""
         };
-        let _ = writeln!(text, "into cluster {} with {nodes}{again}", self.cluster);
+        let _ = writeln!(
+            text,
+            "into cluster {} with {nodes}{again}",
+            escape::line(&self.cluster)
+        );
 
         let mut table = ink.table(&["KEYSPACE", "INTO", "KEYS", "DATA", "MODE", "CREATED WITH"]);
         for keyspace in &self.keyspaces {

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::survival::Survival;
 use super::{by_name, counted, name_of, names_of, percent};
+use crate::escape;
 use crate::output::{Ink, Tone, View, lines};
 
 /// The shares of the nodes, their balance, and the open change.
@@ -243,7 +244,11 @@ impl Ring {
             let _ = writeln!(text, "\n{}", ink.paint(Tone::Warn, &line));
 
             if !open.duty.is_empty() {
-                let _ = writeln!(text, "the next stage begins when {}", open.duty);
+                let _ = writeln!(
+                    text,
+                    "the next stage begins when {}",
+                    escape::line(&open.duty)
+                );
             }
             if !open.blocked_by.is_empty() {
                 let line = format!("waiting for {}", names_of(&self.known, &open.blocked_by));
@@ -255,9 +260,9 @@ impl Ring {
             let _ = writeln!(
                 text,
                 "pending: {} will {}: {}",
-                name_of(&self.known, &pending.node),
+                escape::line(name_of(&self.known, &pending.node)),
                 pending.wish,
-                pending.waits_for
+                escape::line(&pending.waits_for)
             );
         }
     }

@@ -7,6 +7,7 @@ use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
 
 use super::{name_of, names_of};
+use crate::escape;
 use crate::output::{Ink, Tone, View, lines};
 
 /// The settings of the whole cluster.
@@ -99,7 +100,7 @@ impl View for ClusterSettings {
             if !setting.unaware.is_empty() && KeyspaceSettings::keyspace_of(&setting.name).is_none()
             {
                 let name = &setting.name;
-                let nodes = &setting.unaware_names;
+                let nodes = escape::line(&setting.unaware_names);
                 let _ = writeln!(
                     text,
                     "{name} cannot be enabled yet: not supported by {nodes}"
@@ -114,7 +115,8 @@ impl View for ClusterSettings {
             let _ = writeln!(
                 text,
                 "version {}, changed by {}",
-                self.version, self.writer_name
+                self.version,
+                escape::line(&self.writer_name)
             );
         }
         text

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use dynamokv_rpc::pb::{self, Paragraph, SurvivalResponse};
 use serde::Serialize;
 
+use crate::escape;
+
 /// The effects of the loss of each zone. It is empty if there is one zone and all nodes are up,
 /// or the node runs an earlier release.
 #[derive(Debug, Serialize)]
@@ -52,9 +54,9 @@ impl Survival {
     pub(super) fn text(&self, lead: &str) -> String {
         let mut text = String::new();
         for paragraph in &self.summary {
-            let _ = writeln!(text, "\n{lead}{}:", paragraph.heading);
+            let _ = writeln!(text, "\n{lead}{}:", escape::line(&paragraph.heading));
             for line in &paragraph.lines {
-                let _ = writeln!(text, "  {line}");
+                let _ = writeln!(text, "  {}", escape::line(line));
             }
         }
         text
@@ -103,4 +105,17 @@ pub(super) fn example() -> SurvivalResponse {
     response.zones = vec![zone];
     response.summary = vec![paragraph];
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_cannot_begin_a_line() {
+        let mut response = example();
+        response.summary[0].heading += "\nforged";
+        response.summary[0].lines[0] += "\nforged";
+        assert!(!Survival::new(response).text("").contains("\nforged"));
+    }
 }

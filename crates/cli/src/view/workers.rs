@@ -81,8 +81,8 @@ impl View for Workers {
                 ]);
                 if let (Some(error), Some(ms)) = (&worker.last_error, worker.last_error_ms_ago) {
                     let ago = span(ms);
-                    let error = escape::line(error);
-                    errors += &format!("last error of {title} on {name}, {ago} ago: {error}\n");
+                    let line = format!("last error of {title} on {name}, {ago} ago: {error}");
+                    errors += &(escape::line(&line) + "\n");
                 }
             }
         }

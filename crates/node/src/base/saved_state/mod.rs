@@ -538,5 +538,19 @@ mod tests {
         assert_eq!(with(100, "a b"), ordered);
         assert_eq!(with(100, "c"), place(300, "c"));
         assert_eq!(with(50, "a b"), place(50, ""));
+
+        for zones in [
+            ["a\n", "a\n"],
+            ["a\n1 b", "a\n1 b"],
+            ["a\nb", "c"],
+            ["c", "a\n1 b"],
+        ] {
+            let ordered = place(300, zones[0]);
+            let configured = place(100, zones[1]);
+            let saved = save_weight_and_zone(&store, &ordered, &configured);
+            saved.await.unwrap();
+            let saved = load_ordered_place(&store).unwrap().unwrap();
+            assert_eq!(saved.given(&configured), ordered);
+        }
     }
 }

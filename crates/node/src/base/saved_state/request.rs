@@ -27,7 +27,6 @@ pub(crate) struct JoinStart {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WeightAndZone {
     pub(crate) weight: NonZeroU32,
-    /// Contains no line break.
     pub(crate) zone: Zone,
 }
 
@@ -71,17 +70,22 @@ pub(crate) fn load_ordered_place(store: &ObjectStore) -> Result<Option<OrderedPl
     }
 
     let text = std::str::from_utf8(&bytes).map_err(|_| unreadable())?;
-    let (ordered, then_configured) = text.split_once('\n').ok_or_else(unreadable)?;
     let place = |text: &str| {
         let (weight, zone) = text.split_once(' ')?;
         let weight = weight.parse().ok()?;
         let zone = Zone::from(zone);
         Some(WeightAndZone { weight, zone })
     };
-    Ok(Some(OrderedPlace {
-        place: place(ordered).ok_or_else(unreadable)?,
-        then_configured: place(then_configured).ok_or_else(unreadable)?,
-    }))
+
+    // A zone from an earlier release can have line breaks, and is then mostly in both places.
+    let readings = text.match_indices('\n').filter_map(|(at, _)| {
+        Some(OrderedPlace {
+            place: place(&text[..at])?,
+            then_configured: place(&text[at + 1..])?,
+        })
+    });
+    let likeliest = readings.min_by_key(|it| it.place.zone != it.then_configured.zone);
+    likeliest.map(Some).ok_or_else(unreadable)
 }
 
 /// Saves the weight and zone set by an operator, with those configured at that time.
