@@ -10,6 +10,7 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
 
+use crate::durable::sync_name;
 use crate::files::{AUTHORITY, read_key};
 use crate::{Error, Identity, Result, Role};
 
@@ -51,7 +52,8 @@ impl Authority {
                 return Err(Error::file(path, &exists));
             }
         }
-        fs::create_dir_all(folder).map_err(|reason| Error::file(folder, &reason))?;
+        let created = fs::create_dir_all(folder).and_then(|()| sync_name(folder));
+        created.map_err(|reason| Error::file(folder, &reason))?;
         let pair = new_key(&key)?;
         let params = dated(authority_params(), lifetime);
         let signed = params.self_signed(&pair);
@@ -173,7 +175,8 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
         let mut file = options.open(&new)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&new, path)
+        fs::rename(&new, path)?;
+        sync_name(path)
     };
     write().map_err(|reason| Error::file(path, &reason))
 }

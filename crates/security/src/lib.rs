@@ -12,6 +12,8 @@ mod client;
 mod client_settings;
 mod credentials;
 mod denied;
+#[doc(hidden)]
+pub mod durable;
 mod error;
 mod exposure;
 mod failures;

@@ -12,6 +12,7 @@ use dynamokv_backup::Gaps;
 use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::{Expiry, Format, Record, Value, Writer};
 use dynamokv_rpc::pb;
+use dynamokv_security::durable::sync_name;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tokio::sync::mpsc;
@@ -286,7 +287,8 @@ impl Partial {
             let _ = file.set_permissions(replaced.permissions());
         }
         file.sync_all()?;
-        fs::rename(&self.0, path)
+        fs::rename(&self.0, path)?;
+        sync_name(path)
     }
 }
 

@@ -1,9 +1,10 @@
 //! The certificates in the folder of an authority, and those that they have replaced.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use dynamokv_security::durable::sync_name;
 use dynamokv_security::{CertificateInfo, serial_number};
 use serde::Serialize;
 
@@ -35,7 +36,13 @@ pub(super) fn keep_previous(folder: &Path, name: &str) -> Result<Option<String>>
     let previous = folder.join(PREVIOUS);
     let copy = path_of(&previous, &format!("{name}.{serial}"));
     fs::create_dir_all(&previous).map_err(Error::io(previous.display()))?;
-    fs::copy(path, &copy).map_err(Error::io(copy.display()))?;
+    let keep = || {
+        fs::copy(path, &copy)?;
+        File::open(&copy)?.sync_all()?;
+        sync_name(&copy)?;
+        sync_name(&previous)
+    };
+    keep().map_err(Error::io(copy.display()))?;
     Ok(Some(serial))
 }
 
