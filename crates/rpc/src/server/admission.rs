@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dynamokv_api::Failure;
+use dynamokv_serve::Budget;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -13,6 +14,7 @@ use super::Load;
 use super::budgeted::BudgetedCall;
 use super::call::Answer;
 use super::paths::{STORE_BATCH, serves, serves_clients, serves_peers};
+use super::screened::screened;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::status_of;
 
@@ -61,7 +63,7 @@ async fn call(
 ) -> Answer {
     match budgeted {
         Some(budgeted) => Ok(Box::pin(budgeted.run(routes, request)).await),
-        None => routes.call(request).await,
+        None => routes.call(screened(request, Budget::of_process())).await,
     }
 }
 

@@ -164,7 +164,7 @@ fn omit_read(result: pb::Reply) -> pb::Reply {
     pb::Reply::failed(result.id, failure)
 }
 
-const OPERATIONS_MAX: usize = 1_024;
+pub(super) const OPERATIONS_MAX: usize = 1_024;
 const AT_ONCE_MAX: usize = 64;
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 

@@ -24,6 +24,7 @@ use super::KvFrontEnd;
 use super::inbound::{HEADER_BYTES, Inbound, Received, refusal};
 use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use super::pipeline::{Charged, Input};
+use super::shape;
 use crate::pb;
 
 const KV_PIPELINE: &str = "/dynamokv.v1.Kv/Pipeline";
@@ -91,7 +92,8 @@ impl Budgeted {
 
     async fn call(&self, routes: Routes, request: Request<Body>, charge: Charge) -> Response<Body> {
         let account = self.account.clone();
-        let mut request = request.map(|body| Inbound::new(body, account, self.window_bytes));
+        let shape = shape::of_request(request.uri().path());
+        let mut request = request.map(|body| Inbound::new(body, shape, account, self.window_bytes));
         request.extensions_mut().insert(self.account.clone());
         if request.uri().path() == STORE_BATCH {
             request.extensions_mut().insert(Charges::default());

@@ -11,18 +11,22 @@ use dynamokv_api::Failure;
 use dynamokv_serve::{Account, Charge, Purpose};
 use futures_util::{Stream, stream};
 use http_body::Body as _;
-use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use tonic::Status;
 use tonic::body::Body;
 
+use super::shape::Shape;
+use super::walk::{Size, Walk};
 use crate::status_of;
 
 /// A flag of compression, and the length of the message.
 pub(super) const HEADER_BYTES: usize = 5;
+/// What a decoded element of a nested list takes, such as a field of a map.
+const ELEMENT_BYTES: usize = 64;
 
 /// The body of a request.
 pub(super) struct Inbound {
     body: Body,
+    shape: &'static Shape,
     /// What is left of the last frame.
     rest: Bytes,
     account: Account,
@@ -37,17 +41,23 @@ pub(super) struct Received {
 }
 
 impl Inbound {
-    pub(super) fn new(body: Body, account: Account, window_bytes: usize) -> Self {
+    pub(super) fn new(
+        body: Body,
+        shape: &'static Shape,
+        account: Account,
+        window_bytes: usize,
+    ) -> Self {
         Self {
             body,
+            shape,
             rest: Bytes::new(),
             account,
             window_bytes,
         }
     }
 
-    /// Reads a body that has at most one message. Each of its fields takes `field_bytes` once it is
-    /// decoded.
+    /// Reads a body that has at most one message. Each element of its outermost lists takes
+    /// `field_bytes` once it is decoded.
     pub(super) async fn only(mut self, field_bytes: usize) -> Result<Option<Received>, Status> {
         let Some(mut message) = self.next(field_bytes).await? else {
             return Ok(None);
@@ -83,11 +93,23 @@ impl Inbound {
         self.fill(&mut framed, length).await?;
         charge.set_awaits_client(false);
 
-        let decoded = count_fields(&framed[HEADER_BYTES..]).saturating_mul(field_bytes);
-        self.reserve(&mut charge, length.max(decoded)).await?;
+        let lists = self.lists_of(&framed)?;
+        let outer = length.max(lists.outermost * field_bytes);
+        // Nested lists make a message wait for room, but they do not make it too large.
+        let nested = (lists.room * ELEMENT_BYTES).min(self.account.budget().message_bytes_max());
+        self.reserve(&mut charge, outer.max(nested)).await?;
 
         let framed = framed.into();
         Ok(Some(Received { framed, charge }))
+    }
+
+    fn lists_of(&self, framed: &[u8]) -> Result<Size, Status> {
+        let message = &framed[HEADER_BYTES..];
+        // A compressed message is refused later.
+        if self.shape.is_empty() || framed[0] != 0 {
+            return Ok(Size::default());
+        }
+        Walk::new(self.shape, message.len()).read(message)
     }
 
     async fn reserve(&mut self, charge: &mut Charge, bytes: usize) -> Result<(), Status> {
@@ -132,16 +154,4 @@ impl Inbound {
 
 pub(super) fn refusal(error: dynamokv_serve::Error) -> Status {
     status_of(Failure::from(error).into())
-}
-
-/// Counts the fields of a message that have a length. One of two bytes may decode to hundreds.
-fn count_fields(mut message: &[u8]) -> usize {
-    let mut count = 0;
-    while !message.is_empty()
-        && let Ok((tag, kind)) = decode_key(&mut message)
-        && skip_field(kind, tag, &mut message, DecodeContext::default()).is_ok()
-    {
-        count += usize::from(kind == WireType::LengthDelimited);
-    }
-    count
 }

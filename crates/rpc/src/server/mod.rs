@@ -28,7 +28,10 @@ mod records;
 mod reflection;
 mod replication;
 mod running;
+mod screened;
+mod shape;
 mod traced;
+mod walk;
 mod watches;
 mod workers;
 

@@ -10,6 +10,7 @@ mod fakes;
 mod flags;
 mod in_memory;
 mod kv;
+mod long_lists;
 mod orders;
 mod panics;
 mod peers;

@@ -1,0 +1,353 @@
+//! Counts the elements of the lists in an encoded message, before prost allocates them: an element
+//! of two bytes may decode to hundreds.
+//!
+//! The walk takes the message in pieces of any size, and keeps none. It enters only the fields of
+//! the [`Shape`]. Each element of a list has counts of its own. A single message shares those of
+//! its parent, because protobuf merges its occurrences.
+//!
+//! Invariant: a message that passes decodes to lists with room for at most [`ROOM_MAX`] elements.
+
+use std::{mem, ptr};
+
+use dynamokv_api::crdt::ELEMENTS_MAX;
+use dynamokv_api::{Failure, Reason};
+use prost::encoding::WireType;
+use tonic::Status;
+
+use super::batch::OPERATIONS_MAX;
+use super::shape::{Field, List, Shape};
+use crate::status_of;
+
+/// So many elements do no harm. Such a list passes even beyond its limit, so that its handler fails
+/// only the one operation. A message of at most as many bytes needs no check.
+pub(super) const HARMLESS: usize = 16 << 10;
+
+/// Enough for the most operations, each with the most members.
+const ROOM_MAX: usize = OPERATIONS_MAX * (1 + ELEMENTS_MAX.next_power_of_two());
+
+/// The progress through one message.
+pub(super) struct Walk {
+    /// The innermost message at the position, and those around it.
+    scope: Scope,
+    around: Vec<Scope>,
+    /// The lists of these messages, from the outermost.
+    counts: Vec<Count>,
+    size: Size,
+    /// The bytes that are read, or are still `to_skip`.
+    position: usize,
+    to_skip: usize,
+    /// The varint that is being read, and its bits so far.
+    expected: Expected,
+    varint: u64,
+    varint_bits: u32,
+}
+
+/// The size of the lists of a message.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Size {
+    /// The elements that are in no other element, such as operations or records.
+    pub(super) outermost: usize,
+    /// The capacity of all lists, in elements. A list doubles as it grows.
+    pub(super) room: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Scope {
+    shape: &'static Shape,
+    end: usize,
+    /// The index of its first count.
+    counts_from: usize,
+}
+
+struct Count {
+    list: &'static List,
+    elements: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Expected {
+    Key,
+    Value,
+    /// The length of a field; `None` if that has no list.
+    Length(Option<&'static Field>),
+}
+
+impl Walk {
+    /// Begins a message of `length` bytes.
+    pub(super) fn new(shape: &'static Shape, length: usize) -> Self {
+        Self {
+            scope: Scope {
+                shape,
+                end: length,
+                counts_from: 0,
+            },
+            around: Vec::new(),
+            counts: Vec::new(),
+            size: Size::default(),
+            position: 0,
+            to_skip: 0,
+            expected: Expected::Key,
+            varint: 0,
+            varint_bits: 0,
+        }
+    }
+
+    /// Reads the next piece, and returns the size so far.
+    ///
+    /// # Errors
+    /// A list is too long, or the message is malformed. prost would decode a field that exceeds its
+    /// parent before it notices that.
+    pub(super) fn read(&mut self, mut piece: &[u8]) -> Result<Size, Status> {
+        loop {
+            let skipped = self.to_skip.min(piece.len());
+            self.to_skip -= skipped;
+            let [byte, rest @ ..] = &piece[skipped..] else {
+                return Ok(self.size);
+            };
+            piece = rest;
+
+            self.end_after(1)?;
+            self.position += 1;
+            let bits = u64::from(byte & 0x7f).checked_shl(self.varint_bits);
+            self.varint |= bits.ok_or_else(|| malformed("a varint has more than 10 bytes"))?;
+            self.varint_bits += 7;
+            if *byte < 0x80 {
+                self.end_varint()?;
+            }
+        }
+    }
+
+    fn end_varint(&mut self) -> Result<(), Status> {
+        let varint = mem::take(&mut self.varint);
+        self.varint_bits = 0;
+        match mem::replace(&mut self.expected, Expected::Key) {
+            Expected::Key => self.take_key(varint)?,
+            Expected::Value => {}
+            Expected::Length(field) => {
+                self.take_length(field, usize::try_from(varint).unwrap_or(usize::MAX))?;
+            }
+        }
+
+        while self.position == self.scope.end
+            && matches!(self.expected, Expected::Key)
+            && let Some(parent) = self.around.pop()
+        {
+            if self.scope.counts_from > parent.counts_from {
+                self.counts.truncate(self.scope.counts_from);
+            }
+            self.scope = parent;
+        }
+        Ok(())
+    }
+
+    fn take_key(&mut self, key: u64) -> Result<(), Status> {
+        let shape = self.scope.shape;
+        let field = shape.iter().find(|field| field.number == key >> 3);
+        match WireType::try_from(key & 7) {
+            Ok(WireType::LengthDelimited) => {
+                self.expected = Expected::Length(field);
+                return Ok(());
+            }
+            Ok(WireType::Varint) => self.expected = Expected::Value,
+            Ok(WireType::SixtyFourBit) => self.skip(8)?,
+            Ok(WireType::ThirtyTwoBit) => self.skip(4)?,
+            _ => return Err(malformed("a field has no wire type of proto3")),
+        }
+
+        let list = field.and_then(|field| field.list.as_ref());
+        list.map_or(Ok(()), |list| self.count(list, 1))
+    }
+
+    fn take_length(&mut self, field: Option<&'static Field>, length: usize) -> Result<(), Status> {
+        let Some(field) = field else {
+            return self.skip(length);
+        };
+        let end = self.end_after(length)?;
+
+        let mut counts_from = self.scope.counts_from;
+        if let Some(list) = &field.list {
+            // Packed varints count by their bytes, so that they can be skipped.
+            self.count(list, list.packed_bytes.map_or(1, |bytes| length / bytes))?;
+            counts_from = self.counts.len();
+        }
+
+        if field.shape.is_empty() {
+            return self.skip(length);
+        }
+        let inner = Scope {
+            shape: &field.shape,
+            end,
+            counts_from,
+        };
+        self.around.push(mem::replace(&mut self.scope, inner));
+        Ok(())
+    }
+
+    fn skip(&mut self, bytes: usize) -> Result<(), Status> {
+        self.position = self.end_after(bytes)?;
+        self.to_skip = bytes;
+        Ok(())
+    }
+
+    /// Returns the position after further bytes of the innermost message.
+    fn end_after(&self, bytes: usize) -> Result<usize, Status> {
+        if bytes > self.scope.end - self.position {
+            return Err(malformed("a field is longer than its message"));
+        }
+        Ok(self.position + bytes)
+    }
+
+    fn count(&mut self, list: &'static List, added: usize) -> Result<(), Status> {
+        let mut own = self.scope.counts_from..self.counts.len();
+        let found = own.find(|at| ptr::eq(self.counts[*at].list, list));
+        let at = found.unwrap_or_else(|| {
+            self.counts.push(Count { list, elements: 0 });
+            self.counts.len() - 1
+        });
+        let before = self.counts[at].elements;
+        let after = before.saturating_add(added);
+        self.counts[at].elements = after;
+
+        let List { name, limit, .. } = list;
+        let passing = HARMLESS.max(*limit);
+        if after > passing {
+            let message = format!(
+                "{name}: more than {passing} elements, but the limit is {limit}; split the request"
+            );
+            return Err(too_many(*limit, message));
+        }
+
+        self.size.room += capacity(after) - capacity(before);
+        if self.size.room > ROOM_MAX {
+            let message = format!(
+                "{name}: the lists of this message need room for {} elements, but the limit is \
+                 {ROOM_MAX}; split the request",
+                self.size.room
+            );
+            return Err(too_many(ROOM_MAX, message));
+        }
+
+        if self.scope.counts_from == 0 {
+            self.size.outermost += added;
+        }
+        Ok(())
+    }
+}
+
+fn capacity(elements: usize) -> usize {
+    match elements {
+        0 => 0,
+        _ => elements.next_power_of_two(),
+    }
+}
+
+fn too_many(limit: usize, message: String) -> Status {
+    status_of(Failure::beyond(Reason::Count, limit as u64, message).into())
+}
+
+/// Returns the status that tonic has for a message that prost cannot decode.
+fn malformed(reason: &str) -> Status {
+    Status::internal(format!("failed to decode Protobuf message: {reason}"))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use proptest::prelude::*;
+    use prost::Message;
+    use prost::encoding::{encode_key, encode_varint};
+
+    use super::*;
+    use crate::pb;
+    use crate::server::paths::STORE_BATCH;
+    use crate::server::shape;
+
+    fn field(number: u32, content: &[u8]) -> Vec<u8> {
+        let mut field = Vec::new();
+        encode_key(number, WireType::LengthDelimited, &mut field);
+        encode_varint(content.len() as u64, &mut field);
+        [&field, content].concat()
+    }
+
+    /// Returns the field of a `Call` that reads so many members.
+    fn get(names: usize) -> Vec<u8> {
+        field(10, &field(10, &field(1, b"").repeat(names)))
+    }
+
+    /// Returns encoded `Calls`, each of which reads so many members.
+    pub(in crate::server) fn gets(calls: usize, names: usize) -> Vec<u8> {
+        field(1, &get(names)).repeat(calls)
+    }
+
+    fn walk(calls: &[u8]) -> Result<Size, Status> {
+        Walk::new(shape::of_request(STORE_BATCH), calls.len()).read(calls)
+    }
+
+    fn refusal(calls: &[u8]) -> String {
+        walk(calls).unwrap_err().message().to_owned()
+    }
+
+    #[test]
+    fn the_most_operations_with_the_most_members_pass_but_no_more() {
+        let size = walk(&gets(OPERATIONS_MAX, ELEMENTS_MAX)).unwrap();
+        assert_eq!([size.outermost, size.room], [OPERATIONS_MAX, ROOM_MAX]);
+
+        let message = refusal(&gets(OPERATIONS_MAX, 1_025));
+        assert!(message.contains(&ROOM_MAX.to_string()), "{message}");
+    }
+
+    #[test]
+    fn a_harmless_excess_is_left_to_the_handler() {
+        assert!(walk(&gets(2, HARMLESS)).is_ok());
+        assert_eq!(
+            refusal(&gets(1, HARMLESS + 1)),
+            "CrdtNames.names: more than 16384 elements, but the limit is 1000; split the request"
+        );
+    }
+
+    #[test]
+    fn the_occurrences_of_a_message_count_together() {
+        let message = refusal(&field(1, &get(ELEMENTS_MAX).repeat(17)));
+        assert!(message.starts_with("CrdtNames.names"), "{message}");
+    }
+
+    #[test]
+    fn a_field_that_exceeds_its_parent_hides_no_list() {
+        let get = get(ELEMENTS_MAX);
+        let (head, rest) = get.split_at(3);
+        let message = refusal(&[&field(1, head), rest].concat());
+        assert!(message.contains("longer than its message"), "{message}");
+    }
+
+    proptest! {
+        #[test]
+        fn pieces_of_any_size_give_the_lists_that_prost_decodes(
+            lists in prop::collection::vec((any::<u64>(), 0..5_usize, 0..200_usize), 0..5),
+            piece_bytes in 1..50_usize,
+        ) {
+            let mut message = pb::Calls::default();
+            let mut room = capacity(lists.len());
+            for (id, count, bytes) in &lists {
+                let mut names = pb::CrdtNames::default();
+                names.names = vec![vec![10; *bytes].into(); *count];
+                let mut crdt = pb::CrdtRequest::default();
+                crdt.action = Some(pb::crdt_request::Action::Remove(names));
+                let mut call = pb::Call::default();
+                call.id = *id;
+                call.operation = Some(pb::call::Operation::Crdt(crdt));
+                message.calls.push(call);
+                room += capacity(*count);
+            }
+
+            let encoded = message.encode_to_vec();
+            let mut walk = Walk::new(shape::of_request(STORE_BATCH), encoded.len());
+            let sizes = encoded.chunks(piece_bytes).map(|piece| walk.read(piece).unwrap());
+            let size = sizes.fold(Size::default(), |_, size| size);
+            prop_assert_eq!(size, Size { outermost: lists.len(), room });
+        }
+
+        #[test]
+        fn no_bytes_cause_a_panic(bytes in prop::collection::vec(0..90_u8, 0..30)) {
+            let _ = walk(&field(1, &bytes));
+        }
+    }
+}
