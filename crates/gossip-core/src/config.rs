@@ -161,7 +161,7 @@ impl Config {
 }
 
 /// Half of a message must hold a collection and the greatest item; the other half holds digests.
-const MESSAGE_BYTES_MIN: usize = 32 * 1024;
+pub(crate) const MESSAGE_BYTES_MIN: usize = 32 * 1024;
 const _: () =
     assert!(MESSAGE_BYTES_MIN / 2 > COLLECTION_BYTES_MAX + VALUE_BYTES_MAX + 8 * TEXT_BYTES_MAX);
 

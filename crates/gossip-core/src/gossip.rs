@@ -239,6 +239,13 @@ impl Gossip {
         &self.config
     }
 
+    /// Lowers [`Config::max_message_bytes`] to what a transport can carry, but not below 32 KiB.
+    #[doc(hidden)]
+    pub fn limit_message_bytes(&mut self, bytes: usize) {
+        let limit = bytes.max(crate::config::MESSAGE_BYTES_MIN);
+        self.config.max_message_bytes = self.config.max_message_bytes.min(limit);
+    }
+
     /// Returns the id of this node.
     pub fn id(&self) -> NodeId {
         self.local.id

@@ -5,6 +5,7 @@ mod metrics;
 mod rounds;
 mod transport;
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
@@ -29,5 +30,13 @@ pub fn spawn<T: GossipTransport>(
 /// Runs the gossip loop of a handle, for programs that spawn it themselves. Call it once for each
 /// handle.
 pub async fn run<T: GossipTransport>(handle: GossipHandle, transport: Arc<T>) {
-    rounds::Rounds::new(handle, transport).run().await;
+    let serving = transport.serve_gossip(&handle);
+    let mut rounds = pin!(rounds::Rounds::new(handle.clone(), transport.clone()).run());
+
+    tokio::select! {
+        // A flood of messages must not delay the rounds.
+        biased;
+        () = &mut rounds => {}
+        () = serving => rounds.await,
+    }
 }

@@ -18,7 +18,9 @@ use std::sync::Arc;
 use tokio::net::{ToSocketAddrs, UdpSocket, lookup_host};
 use tokio::task::JoinHandle;
 
-use crate::{Error, Gossip, GossipHandle, GossipTransport, Message, Result, TransportError};
+use crate::{
+    Config, Error, Gossip, GossipHandle, GossipTransport, Message, Result, TransportError,
+};
 
 use datagram::Datagram;
 use receiver::Receiver;
@@ -39,7 +41,8 @@ pub struct UdpTransport {
 }
 
 impl UdpTransport {
-    /// Greatest [`max_message_bytes`](crate::Config::max_message_bytes) that fits a datagram.
+    /// Greatest message that fits a datagram. A node on this transport sends none that is larger,
+    /// whatever its [`max_message_bytes`](Config::max_message_bytes).
     pub const MESSAGE_BYTES_MAX: usize = 60 * 1024;
 
     /// Binds a socket.
@@ -98,24 +101,16 @@ impl UdpTransport {
     /// Starts gossiping and receiving. The task ends after [`GossipHandle::stop`].
     ///
     /// # Errors
-    /// [`Error::Config`] if messages may exceed [`MESSAGE_BYTES_MAX`](Self::MESSAGE_BYTES_MAX).
+    /// [`Error::Config`] if [`max_message_bytes`](Config::max_message_bytes) was raised above its
+    /// default.
     pub fn spawn(self, gossip: Gossip) -> Result<(GossipHandle, JoinHandle<()>)> {
-        if gossip.config().max_message_bytes > Self::MESSAGE_BYTES_MAX {
+        if gossip.config().max_message_bytes > Config::new("").max_message_bytes {
             return Err(Error::Config {
                 field: "max_message_bytes",
                 limit: "<= 60 KiB over UDP",
             });
         }
-        let udp = Arc::new(self);
-        let handle = GossipHandle::new(gossip);
-        let running = handle.clone();
-        let task = tokio::spawn(async move {
-            tokio::select! {
-                () = crate::run(running.clone(), udp.clone()) => {}
-                () = Receiver::new(&udp, &running).run() => {}
-            }
-        });
-        Ok((handle, task))
+        Ok(crate::spawn(gossip, Arc::new(self)))
     }
 
     /// Sends a message to the addresses of one name; of many, to a sample that changes with each
@@ -199,6 +194,11 @@ impl GossipTransport for UdpTransport {
         let sent = self.send_to_host(&message, addresses.collect()).await;
         sent.map(|()| None).map_err(unreachable)
     }
+
+    fn serve_gossip(&self, handle: &GossipHandle) -> impl Future<Output = ()> + Send {
+        handle.with(|gossip| gossip.limit_message_bytes(Self::MESSAGE_BYTES_MAX));
+        async move { Receiver::new(self, handle).run().await }
+    }
 }
 
 /// Returns a hash that no other process needs to reproduce.
@@ -222,7 +222,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::{Config, LocalNode, NodeId};
+    use crate::{LocalNode, NodeId};
 
     #[tokio::test]
     async fn few_addresses_of_a_name_are_reached_at_once_and_many_in_time() {

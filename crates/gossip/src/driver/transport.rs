@@ -1,16 +1,16 @@
-use std::future::Future;
+use std::future::{self, Future};
 
 use dynamokv_ring::NodeId;
 
-use crate::{Message, Refusal};
+use crate::{GossipHandle, Message, Refusal};
 
 /// Sends messages to other nodes.
 pub trait GossipTransport: Send + Sync + 'static {
     /// Delivers a message and returns the response of the peer's [`handle`](crate::Gossip::handle).
     ///
-    /// A datagram transport sends the message and returns `None` at once. It passes what arrives to
-    /// [`receive`](crate::GossipHandle::receive), and sends the response back. The driver sets the
-    /// timeout. The transport may lose, duplicate or reorder messages.
+    /// A datagram transport sends the message and returns `None` at once. The response reaches it in
+    /// [`serve_gossip`](Self::serve_gossip). The driver sets the timeout. The transport may lose,
+    /// duplicate or reorder messages.
     fn exchange(
         &self,
         to_address: &str,
@@ -27,6 +27,13 @@ pub trait GossipTransport: Send + Sync + 'static {
         message: Message,
     ) -> impl Future<Output = Result<Option<Message>, TransportError>> + Send {
         self.exchange(to_address, message)
+    }
+
+    /// Passes what arrives to [`receive`](GossipHandle::receive), and sends each response back.
+    /// The driver runs this beside its rounds, until it stops. The default does nothing, for a
+    /// transport whose messages arrive at a server of the program.
+    fn serve_gossip(&self, _handle: &GossipHandle) -> impl Future<Output = ()> + Send {
+        future::ready(())
     }
 }
 

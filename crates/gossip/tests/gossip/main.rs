@@ -5,3 +5,4 @@ mod discovery;
 mod driver;
 mod key_change;
 mod narrow_path;
+mod udp;
