@@ -96,7 +96,10 @@ pub enum Error {
     },
     /// A member was given no token, or only tokens that earlier members have. Give it one of its
     /// own, or leave it out.
-    #[error("the member {id} has no token of its own: give it at least 1, or leave it out")]
+    #[error(
+        "the member {id} has no token, or only tokens of earlier members: give it one of its own, \
+         or leave it out"
+    )]
     NoTokens {
         /// The member.
         id: NodeId,

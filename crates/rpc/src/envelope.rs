@@ -26,7 +26,9 @@ pub struct Envelope {
 
 /// The call was meant for another node. It had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("node {node}, generation {generation}, refused a call for another node")]
+#[error(
+    "node {node}, generation {generation}, has this address now, and refused a call for another node"
+)]
 pub struct WrongNode {
     /// The node that refused the call.
     pub node: NodeId,

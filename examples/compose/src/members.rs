@@ -94,10 +94,26 @@ impl Node {
             return "no seed knows a cluster; start all seeds, one with `bootstrap`".to_owned();
         }
 
-        let is_awaited = |member: &Member| !member.is_live && member.status != Status::Removing;
-        match self.members().into_iter().find(is_awaited) {
-            Some(Member { id, .. }) => format!("node {id} is down; start it, or remove it"),
-            None => "waiting for a join to finish".to_owned(),
+        let me = self.view().me;
+        let mut others = self.members();
+        others.retain(|member| member.id != me && member.status != Status::Removing);
+        if !others.is_empty() && others.iter().all(|member| !member.is_live) {
+            return "no other node answers; start them, or check the network".to_owned();
+        }
+
+        let advice = |Member { id, address, .. }: &Member| match address.as_deref() {
+            Some(address) if address == self.address => {
+                format!("node {id} had this address before; remove it if its disk is lost")
+            }
+            address => format!(
+                "node {id} at {} is down; start it, and remove it only if its disk is lost",
+                address.unwrap_or("an unknown address")
+            ),
+        };
+        let down = others.iter().filter(|member| !member.is_live);
+        match &down.map(advice).collect::<Vec<_>>()[..] {
+            [] => "waiting for a join to finish".to_owned(),
+            all => all.join(". "),
         }
     }
 }
