@@ -130,7 +130,9 @@ class Crate:
             other.item({**target, "name": use["name"]}, path, lines, set())
         self.definitions.update(other.definitions)
         for item, lines in items.items():
-            self.reexported.setdefault(item, set()).update(lines)
+            # An implementation that has stayed here names the types of this crate without it.
+            stayed = {line.replace(f"{self.name}::", "") for line in lines if line.startswith("impl")}
+            self.reexported.setdefault(item, set()).update(lines, stayed)
             kind, name = item.split("<")[0].split(" ")[:2]
             aliases = [name_of(line).removeprefix("type ") for line in lines if line.startswith("type ")]
             for name in aliases if kind == "mod" else [name.split("::")[-1]]:

@@ -98,7 +98,7 @@ mod trees;
 mod worker;
 
 pub use config::Config;
-pub use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
+pub use dynamokv_antientropy::{self as antientropy, ExchangeRequest, ExchangeResponse};
 pub use error::Error;
 #[doc(no_inline)]
 pub use futures_util::future::BoxFuture;
