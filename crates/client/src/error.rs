@@ -82,7 +82,7 @@ pub enum Error {
     /// type that fits, or replace it by [`Client::put`](crate::Client::put).
     #[error(
         "a value of the key is no `{expected}`: {reason}; read it with a type that fits, or \
-         replace it by `Client::put`"
+         replace it by the untyped `Client::put`"
     )]
     #[non_exhaustive]
     Undecodable {

@@ -180,6 +180,16 @@ pub enum Error {
         /// What the probe `/rolloutz` reports.
         reason: String,
     },
+    /// A keyspace is not open. Correct what the reason names; a creation that waits for members goes
+    /// on.
+    #[error("cannot create the keyspace {name:?}: {reason}")]
+    #[non_exhaustive]
+    CannotCreateKeyspace {
+        /// Its name.
+        name: String,
+        /// Why it is refused, or what it waits for.
+        reason: String,
+    },
     /// The node has not begun to leave, and goes on. Correct what the reason names.
     #[error("this node cannot leave: {reason}")]
     #[non_exhaustive]
@@ -191,7 +201,7 @@ pub enum Error {
     /// [`leave`](crate::Node::leave) again.
     #[error(
         "this node has not handed over its data after {within:?}, and may go on leaving; check \
-         that the other members run, and call `leave` again"
+         that the other members run, and call `leave` again. If it stops before, they wait for it"
     )]
     #[non_exhaustive]
     StillLeaving {
@@ -209,7 +219,8 @@ fn advice(error: &dynamokv_storage::Error) -> &'static str {
     match error {
         Storage::Unfinished { .. } => " (run `dynamokv restore` again)",
         Storage::Corrupted { .. } | Storage::DamagedMeta { .. } | Storage::MissingFamily { .. } => {
-            ", or replace this node by an empty one"
+            ", or empty the folder and start with `replace = \"former-self\"`, which fetches the \
+             data from the other replicas"
         }
         _ => "",
     }

@@ -142,7 +142,11 @@ fn obstacle(
     );
     (!awaited.is_empty()).then(|| {
         let awaited = awaited.join(", ");
-        format!("these replicas must first be up and refilled, and find it down: {awaited}")
+        format!(
+            "these replicas must be up and refilled, and must see that it is down: {awaited}. If \
+             one has lost its data too, set `replace = \"{twin}\"`; writes that only those two had \
+             are lost"
+        )
     })
 }
 

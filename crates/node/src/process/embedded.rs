@@ -1,12 +1,13 @@
-//! What a program does with the node in its own process: it calls the node, waits for it, lets it
-//! leave, and starts it again after a failure of its store.
+//! What a program does with the node in its own process: it calls the node, waits for it, creates a
+//! keyspace for locks, lets it leave, and starts it again after a failure of its store.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::Failure;
 use dynamokv_client::{Client, Local, LocalNode};
-use dynamokv_rpc::{AdminService, LocalChannel, LocalServer, pb};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_rpc::{AdminError, AdminService, LocalChannel, LocalServer, pb};
 use dynamokv_storage::Error as StorageError;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -14,6 +15,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
+use crate::local::config::FORMER_SELF;
 use crate::local::engine;
 use crate::recovery::engine_restart;
 use crate::services::health::rollout;
@@ -21,6 +23,8 @@ use crate::{Error, Node};
 
 /// Interval between checks of the probe.
 const PROBE_EVERY: Duration = Duration::from_millis(50);
+/// Pause after a refused command, whose cause may pass.
+const ORDER_EVERY: Duration = Duration::from_millis(500);
 
 /// The server for the program's own calls, with its client. Both outlast a [`Node::recover`].
 pub(super) struct LocalPort {
@@ -89,6 +93,61 @@ impl Node {
         }
     }
 
+    /// Creates a keyspace for locks and exact updates, and waits until it is open, for at most
+    /// `within`. Succeeds if it exists, so each copy of a program can call this at its start.
+    ///
+    /// # Errors
+    /// [`Error::CannotCreateKeyspace`] for an invalid name, for a keyspace that has another kind or
+    /// keys, or after `within`.
+    pub async fn create_linearizable_keyspace(
+        &self,
+        name: &str,
+        within: Duration,
+    ) -> Result<(), Arc<Error>> {
+        let mut obstacle =
+            "the other members have not confirmed it; check that they run".to_owned();
+        let opened = timeout(within, self.open_keyspace(name, &mut obstacle)).await;
+
+        opened.unwrap_or(Err(obstacle)).map_err(|reason| {
+            let name = name.to_owned();
+            Arc::new(Error::CannotCreateKeyspace { name, reason })
+        })
+    }
+
+    /// Repeats the command until it is accepted, and keeps its last refusal in `obstacle`.
+    async fn open_keyspace(&self, name: &str, obstacle: &mut String) -> Result<(), String> {
+        let request = pb::ChangeSettingsRequest {
+            changes: vec![pb::SettingChange {
+                name: KeyspaceSettings::name_of(name),
+                value: Some("create linearizable".to_owned()),
+            }],
+            without_other_keyspaces: true,
+            wait_ms: 0,
+        };
+        let mut is_ordered = false;
+
+        loop {
+            let table = self.parts.services().core.keyspaces.table();
+            match table.by_name.get(name).and_then(|defined| defined.settings) {
+                Some(settings) if !settings.linearizable => {
+                    return Err("it exists with another kind; choose another name".to_owned());
+                }
+                Some(settings) if settings.pending => sleep(PROBE_EVERY).await,
+                Some(_) => return Ok(()),
+                // A member that finds a key withdraws the creation.
+                None if is_ordered => return Err("it has keys; choose another name".to_owned()),
+                None => match self.parts.service().change_settings(request.clone()).await {
+                    Ok(_) => is_ordered = true,
+                    Err(AdminError::InvalidArgument(reason)) => return Err(reason),
+                    Err(refusal) => {
+                        *obstacle = refusal.to_string();
+                        sleep(ORDER_EVERY).await;
+                    }
+                },
+            }
+        }
+    }
+
     /// Leaves the cluster for good, and waits until the other members have the data of this node,
     /// for at most `within`. Call [`shutdown`](Self::shutdown) afterwards.
     ///
@@ -121,10 +180,12 @@ impl Node {
     /// replicas have the rest. Attempts are repeated, with pauses of 1 to 30 s, until one succeeds.
     ///
     /// The node's [clients](Self::client) go on with the new node, and their watches wait for it.
+    /// If the damage has destroyed its id, it replaces its former self.
     ///
     /// # Errors
     /// `reason` itself if it is no [`Error::Storage`], or if the program has given the node an
-    /// engine or a network. Otherwise the error of a start that needs an operator.
+    /// engine or a network. Otherwise the error of a start that needs an operator, as after
+    /// damage to the node's own metadata, of which no replica has a copy.
     pub fn recover(mut self, reason: Arc<Error>) -> BoxFuture<'static, Result<Self, Arc<Error>>> {
         Box::pin(async move {
             let (Error::Storage(failure), Some(builder)) = (&*reason, self.builder.take()) else {
@@ -137,10 +198,21 @@ impl Node {
             let _ = self.stop().await;
             tracing::error!(%failure, "node restarts");
 
-            if matches!(failure, StorageError::Corrupted { .. }) {
+            let is_damaged = matches!(failure, StorageError::Corrupted { .. });
+            if is_damaged {
                 engine_restart::retry(|| engine::rebuild(builder().config).boxed()).await?;
             }
-            let mut node = engine_restart::retry(|| builder().start()).await?;
+
+            let start = || {
+                let mut next = builder();
+                // The folder is the same, so the data of a former self cannot come back.
+                if is_damaged && !next.config.replaces_by_id() {
+                    next.config.replace = Some(FORMER_SELF.to_owned());
+                }
+                next.start()
+            };
+            let mut node = engine_restart::retry(start).await?;
+            node.builder = Some(builder);
             node.local = local;
             node.serve_local();
             Ok(node)

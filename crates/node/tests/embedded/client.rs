@@ -35,11 +35,31 @@ pub(super) fn assert_stopped(error: &Error) {
 
 /// Returns a client of a linearizable keyspace that can take locks.
 async fn locks(nodes: &[TestNode]) -> Client<Local> {
-    set_keyspace(nodes, "locks", "linearizable").await;
-    let locks = local(&nodes[0]).in_keyspace("locks");
-    let has_receipts = async || locks.settle("first", "none", None).await == Ok(None);
-    eventually("receipts are on", has_receipts).await;
-    locks
+    let created = nodes.iter().map(|node| {
+        let node = node.running();
+        node.create_linearizable_keyspace("locks", PATIENCE)
+    });
+    try_join_all(created).await.unwrap();
+    local(&nodes[0]).in_keyspace("locks")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyspace_for_locks_is_refused_with_the_cause() {
+    let nodes = cluster(3).await;
+    set_keyspace(&nodes, "carts", "strict").await;
+    let used = local(&nodes[0]).in_keyspace("used");
+    used.put("key", "value").await.unwrap();
+
+    let node = nodes[1].running();
+    for (name, cause) in [("carts", "another kind"), ("used", "keys"), ("A B", "a-z")] {
+        let created = node.create_linearizable_keyspace(name, TTL).await;
+        let message = created.unwrap_err().to_string();
+        assert!(
+            message.contains(name) && message.contains(cause),
+            "{message}"
+        );
+    }
+    assert!(!used.get("key").await.unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

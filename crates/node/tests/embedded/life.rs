@@ -11,6 +11,7 @@ use dynamokv_testkit::{
     patient_clock, reserved_address, settle,
 };
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 
 use super::client::assert_stopped;
 
@@ -135,6 +136,40 @@ async fn clients_and_watches_go_on_after_a_recovery() {
     let reason = node.recover(Arc::new(Error::Removed)).await.err().unwrap();
     assert!(matches!(*reason, Error::Removed));
     assert_stopped(&client.get("key").await.unwrap_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_id_is_destroyed_recovers_in_place_of_its_former_self() {
+    let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let seeds = [(); 3].map(|()| reserved_address());
+    let started = folders.iter().zip(&seeds).map(|(folder, address)| {
+        let mut config = config(address);
+        config.bootstrap = true;
+        config.listen.clone_from(address);
+        config.seeds = seeds.to_vec();
+        config.engine = EngineKind::Log;
+        config.data_dir = folder.path().to_owned();
+        start(Node::builder(config).pause_clock(patient_clock()))
+    });
+    let mut nodes = join_all(started).await;
+    let node = nodes.pop().unwrap();
+    let id = node.id();
+    let client = node.client();
+    client.put("key", "value").await.unwrap();
+
+    for file in folders[2].path().read_dir().unwrap() {
+        let file = file.unwrap();
+        let name = file.file_name().into_string().unwrap();
+        if name.starts_with("log-") || name == "SYNCED" {
+            let noise = vec![0x55; file.metadata().unwrap().len() as usize];
+            std::fs::write(file.path(), noise).unwrap();
+        }
+    }
+
+    let node = node.recover(damage()).await.unwrap();
+    assert_ne!(node.id(), id);
+    node.wait_until_next_may_go(PATIENCE).await.unwrap();
+    assert_eq!(client.get("key").await.unwrap().values[0].bytes, "value");
 }
 
 #[tokio::test(flavor = "multi_thread")]
