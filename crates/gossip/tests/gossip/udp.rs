@@ -32,7 +32,7 @@ async fn nodes_share_more_than_a_datagram_however_they_are_started() {
         let address = seed_udp.address().to_string();
         let mut seed = gossip(1, &config, &seed_udp, &address);
         for key in 0..100 {
-            seed.set_kv(&format!("key{key}"), &value).unwrap();
+            seed.set_kv(format!("key{key}"), &value).unwrap();
         }
         let _seed = start(seed, seed_udp);
 

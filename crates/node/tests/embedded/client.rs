@@ -8,7 +8,7 @@ use dynamokv::client::{
     Client, ClientConfig, Context, Error, Local, Lock, Operation, Outcome, Reason,
 };
 use dynamokv::rpc::security::Access;
-use dynamokv_testkit::{PATIENCE, TestNode, cluster, config, eventually, network, set_keyspace};
+use dynamokv_testkit::{PATIENCE, TestNode, cluster, config, network, set_keyspace};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, TryStreamExt};
 use tokio::time::{Instant, sleep, timeout};
