@@ -281,7 +281,7 @@ mod tests {
         let entry = "format".into();
         for (error, advice) in [
             (Storage::Unfinished { path }, "run `dynamokv restore` again"),
-            (Storage::DamagedMeta { entry }, "replace this node"),
+            (Storage::DamagedMeta { entry }, "empty the folder"),
         ] {
             assert!(!error.to_string().contains(advice));
             let told = Error::from(error).in_folder(Path::new("data")).to_string();

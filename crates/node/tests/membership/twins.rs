@@ -155,7 +155,7 @@ async fn no_former_self_is_replaced_while_another_replica_is_empty_too() {
     start_empty(&mut nodes, 3, Some("former-self")).await;
     start_empty(&mut nodes, 4, Some("former-self")).await;
     for node in &nodes[3..] {
-        is_held(node, "must first be up and refilled").await;
+        is_held(node, "must be up and refilled").await;
     }
     assert!(
         nodes[0].running().parts().next_may_go(),
