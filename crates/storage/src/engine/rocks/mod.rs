@@ -23,8 +23,8 @@ use std::task::Poll;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, FlushOptions, IteratorMode, Options,
-    ReadOptions, WriteBatch, WriteOptions, properties,
+    ColumnFamily, DB, ErrorKind, FlushOptions, IteratorMode, Options, ReadOptions, WriteBatch,
+    WriteOptions, properties,
 };
 
 pub use setup::RocksOptions;
@@ -117,13 +117,13 @@ impl RocksEngine {
         let noted = noted(path)?;
 
         let setup = Setup::new(options);
-        let descriptors = families
+        let names: Vec<&str> = families
             .iter()
             .filter(|family| **family != Family::DEFAULT)
             .chain([&Family::DEFAULT]) // RocksDB insists on having it open.
             .map(Family::as_str)
-            .map(|name| ColumnFamilyDescriptor::new(name, setup.family(name)));
-        let db = DB::open_cf_descriptors(&setup.database, path, descriptors)
+            .collect();
+        let db = DB::open_cf_descriptors(&setup.database, path, setup.families(&names))
             .map_err(|error| explain(path, &error))?;
         let mark = Mark::keep(path).map_err(|error| Error::NotWritable {
             path: path.into(),
@@ -159,9 +159,7 @@ impl RocksEngine {
             .map(|name| Family::new(name))
             .collect::<Result<Vec<Family>>>()?;
         families.sort();
-        let descriptors = names
-            .iter()
-            .map(|name| ColumnFamilyDescriptor::new(name, setup.family(name)));
+        let descriptors = setup.families(&Vec::from_iter(names.iter().map(String::as_str)));
         let db = DB::open_cf_descriptors_read_only(&setup.database, path, descriptors, false)
             .map_err(|error| explain(path, &error))?;
         Ok(Self::opened(db, path, noted, families, setup, options))

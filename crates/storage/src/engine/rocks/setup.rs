@@ -2,8 +2,8 @@
 
 use rocksdb::statistics::StatsLevel;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode,
-    DataBlockIndexType, Options, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
+    DBRecoveryMode, DataBlockIndexType, Options, WriteBufferManager,
 };
 
 use crate::engine::Family;
@@ -65,6 +65,8 @@ const WRITE_BUFFER_BYTES_MAX: usize = 64 << 20;
 const ARENA_BLOCK_BYTES: usize = 128 << 10;
 /// Number of young tables that are merged at once.
 const YOUNG_TABLES: usize = 8;
+/// The filter of a write buffer takes 1 % of the limit of all buffers, even while it is empty.
+const FILTERED_FAMILIES_MAX: usize = 8;
 const MEMORY_BYTES_MIN: usize = 4 << 20;
 const BACKGROUND_BYTES_MIN: u64 = 1 << 20;
 
@@ -97,7 +99,19 @@ impl Setup {
         self.write_buffers.get_usage() >= self.write_buffers_max
     }
 
-    pub(super) fn family(&self, name: &str) -> Options {
+    /// Returns the options of all families of a database.
+    pub(super) fn families(&self, names: &[&str]) -> Vec<ColumnFamilyDescriptor> {
+        let filtered = names.iter().filter(|name| gains_by_filter(name));
+        let has_room = filtered.count() <= FILTERED_FAMILIES_MAX;
+
+        let describe = |name: &&str| {
+            let options = self.family(has_room && gains_by_filter(name));
+            ColumnFamilyDescriptor::new(*name, options)
+        };
+        names.iter().map(describe).collect()
+    }
+
+    fn family(&self, filters_write_buffers: bool) -> Options {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(&self.cache);
         // Charged to the cache too, since they grow with the data. Those of the newest tables stay
@@ -135,15 +149,19 @@ impl Setup {
         family.set_max_write_buffer_number(4);
         family.set_arena_block_size(ARENA_BLOCK_BYTES);
 
-        // A filter for data that is in no table yet. Its size does not follow the data, so the
-        // small families of a node have none.
-        let is_of_node = Family::CLUSTER.iter().any(|family| family.as_str() == name);
-        if !is_of_node || name == Family::OBJECTS.as_str() {
+        if filters_write_buffers {
             family.set_memtable_prefix_bloom_ratio(0.02);
             family.set_memtable_whole_key_filtering(true);
         }
         family
     }
+}
+
+/// Returns whether a family should have a filter for data that is in no table yet. Its size does not
+/// follow the data, so the small families of a node have none.
+fn gains_by_filter(name: &str) -> bool {
+    let is_of_node = Family::CLUSTER.iter().any(|family| family.as_str() == name);
+    !is_of_node || name == Family::OBJECTS.as_str()
 }
 
 fn database(options: &RocksOptions, write_buffers: &WriteBufferManager) -> Options {

@@ -269,6 +269,18 @@ fn one_setting_limits_the_memory_for_any_load() {
 }
 
 #[test]
+fn empty_families_leave_the_write_buffers_to_the_writers() {
+    for count in [8, 9, 200] {
+        let folder = tempfile::tempdir().unwrap();
+        let families = (0..count).map(|number| Family::new(&format!("f{number}")).unwrap());
+        let engine = RocksEngine::open(folder.path(), families, &RocksOptions::default()).unwrap();
+
+        let used = engine.setup.write_buffers.get_usage();
+        assert!(used < 8 << 20, "{count} families take {used} bytes");
+    }
+}
+
+#[test]
 fn statistics_count_hits_misses_and_written_bytes() {
     let folder = tempfile::tempdir().unwrap();
     let engine = open(folder.path(), &FAMILIES).unwrap();
