@@ -173,7 +173,7 @@ async fn an_interrupted_wait_has_named_its_cause_and_says_that_the_order_stands(
     settle(&nodes[..4], 4).await;
 }
 
-/// Passes the next connection on to a node while `until` runs, and returns the client's socket too.
+/// Passes connections on to a node while `until` runs, and returns the socket of the first too.
 async fn relay<T>(
     listener: &TcpListener,
     node: &str,
@@ -182,8 +182,16 @@ async fn relay<T>(
     let mut client = None;
     let relaying = async {
         let client = client.insert(listener.accept().await.unwrap().0);
-        let mut node = TcpStream::connect(node).await.unwrap();
-        let _ = copy_bidirectional(client, &mut node).await;
+        let mut upstream = TcpStream::connect(node).await.unwrap();
+
+        // A command asks for the id of its cluster on a further connection.
+        let further = async {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let mut upstream = TcpStream::connect(node).await.unwrap();
+                tokio::spawn(async move { copy_bidirectional(&mut client, &mut upstream).await });
+            }
+        };
+        let _ = tokio::join!(copy_bidirectional(client, &mut upstream), further);
         pending().await
     };
 
