@@ -11,7 +11,7 @@ WORKDIR /src
 COPY . .
 RUN ./scripts/setup.sh \
     && cargo build --release --locked -p dynamokv-cli \
-    && install -d -m 1777 /out/root/data \
+    && install -d -m 1777 /out/image/data \
     && cp target/release/dynamokv /out/dynamokv
 
 FROM ${BINARIES} AS binaries
@@ -20,7 +20,7 @@ FROM ${BASE_IMAGE}
 COPY --from=binaries /out/dynamokv /usr/local/bin/dynamokv
 # A new volume takes its mode from /data, which any user id may write. COPY keeps the mode only of
 # folders below its source.
-COPY --from=binaries --chown=65532:65532 /out/root /
+COPY --from=binaries --chown=65532:65532 /out/image /
 USER 65532:65532
 ENV DYNAMOKV_LISTEN=0.0.0.0:7070 \
     DYNAMOKV_ADMIN_LISTEN=0.0.0.0:9100 \

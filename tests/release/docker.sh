@@ -129,7 +129,7 @@ make_base() {
     doc=$(dirname "$1")/../share/doc/dynamokv
     [ ! -d "$doc" ] || { mkdir -p "$root/usr/share/doc"; cp --recursive "$doc" "$root/usr/share/doc"; }
     tar -C "$root" --owner=0 --group=0 -c . | docker import - "$project-base" >/dev/null
-    install -d -m 1777 "$work/binaries/out/root/data"
+    install -d -m 1777 "$work/binaries/out/image/data"
     strip --strip-debug -o "$work/binaries/out/dynamokv" "$1" 2>/dev/null || cp "$1" "$work/binaries/out/dynamokv"
     tar -C "$work/binaries" -c . | docker import - "$project-binaries" >/dev/null
 }
