@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dynamokv_testkit::process::{Process, refused};
+use dynamokv_testkit::process::Process;
 use serde_json::json;
 
 use crate::program::{Dynamokv, single};
@@ -60,26 +60,19 @@ async fn a_script_gets_a_value_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_new_node_refuses_control_characters_in_its_names() {
+async fn the_names_of_a_node_cannot_begin_a_line() {
     let folder = tempfile::tempdir().unwrap();
-    let serve = |more: &[&str]| {
-        let mut serve = Dynamokv::through([]).command(&["serve", "--single", "--engine=log"]);
-        serve.args(["--listen=127.0.0.1:0", "--data-dir"]);
-        serve.arg(folder.path()).args(more);
-        serve
-    };
+    let forged = "a\nforged";
+    let mut serve = Dynamokv::through([]).command(&["serve", "--single", "--engine=log"]);
+    serve.args(["--zone", forged, "--name", forged, "--cluster", forged]);
+    serve.args(["--listen=127.0.0.1:0", "--data-dir"]);
+    let node = Process::run(serve.arg(folder.path())).await;
 
-    for setting in ["zone", "name", "cluster"] {
-        let said = refused(serve(&[&format!("--{setting}"), HOSTILE])).await;
-        assert!(said.contains(setting) && said.contains("control"), "{said}");
-    }
-
-    let mut node = Process::run(&mut serve(&[])).await;
     let shell = Dynamokv::through([node.address.as_str()]);
     shell.text(&["put", "cart", "tea"]).await;
-    node.terminate().await;
-
-    let node = Process::run(&mut serve(&["--zone", HOSTILE])).await;
-    let shell = Dynamokv::through([node.address.as_str()]);
-    assert_eq!(shell.text(&["get", "cart"]).await, "tea\n");
+    for command in ["ring", "members", "status"] {
+        let shown = shell.text(&[command]).await;
+        assert!(shown.contains("forged"), "{shown}");
+        assert!(!shown.contains("\nforged"), "{shown}");
+    }
 }

@@ -8,8 +8,8 @@
 
 use dynamokv_coordinator::View;
 use dynamokv_ring::TokenRange;
+use dynamokv_storage::Error;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{Error, ObjectStore};
 
 use crate::base::Base;
 use crate::base::saved_state::{self, JoinStart};
@@ -18,7 +18,7 @@ use crate::base::saved_state::{self, JoinStart};
 pub(crate) fn note_start(base: &Base, is_in_change: bool) -> Result<(), Error> {
     let start = JoinStart {
         at_ms: base.clock.machine_ms(),
-        had_records: has_records(&base.store)?,
+        had_records: has_records(base)?,
     };
     if !start.had_records || is_in_change && saved_state::load_join_start(&base.store)?.is_none() {
         saved_state::save_join_start(&base.store, start)?;
@@ -38,11 +38,11 @@ pub(crate) fn too_old(base: &Base, view: &View) -> Result<Option<JoinStart>, Err
 
     let age_ms = base.clock.machine_ms().saturating_sub(start.at_ms);
     let is_old = u128::from(age_ms) > base.config.tombstone_grace().as_millis() / 2;
-    Ok((is_old && has_records(&base.store)?).then_some(start))
+    Ok((is_old && has_records(base)?).then_some(start))
 }
 
 /// Returns whether this node has any record of an ordinary key.
-pub(crate) fn has_records(store: &ObjectStore) -> Result<bool, Error> {
-    let page = store.scan(TokenRange::ALL, None, 1, 1)?;
+pub(crate) fn has_records(base: &Base) -> Result<bool, Error> {
+    let page = base.store.scan(TokenRange::ALL, None, 1, 1)?;
     Ok(!page.entries.is_empty() || page.next.is_some())
 }

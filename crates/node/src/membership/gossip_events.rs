@@ -135,7 +135,7 @@ fn removed(base: &Base) -> Error {
         .with(|gossip| gossip.local().profile.status);
     let has_left = matches!(status, Status::Leaving | Status::Left)
         && !base.cluster.view().has_member(base.me);
-    if has_left && matches!(joiner_copies::has_records(&base.store), Ok(false)) {
+    if has_left && matches!(joiner_copies::has_records(base), Ok(false)) {
         return Error::Left;
     }
 

@@ -26,7 +26,6 @@ pub(crate) mod gossip_events;
 pub(crate) mod inheritance;
 pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
-pub(crate) mod labels;
 pub(crate) mod place;
 pub(crate) mod rebalance;
 pub(crate) mod twins;

@@ -104,18 +104,19 @@ impl Node {
         name: &str,
         within: Duration,
     ) -> Result<(), Arc<Error>> {
-        let mut obstacle =
-            "the other members have not confirmed it; check that they run".to_owned();
-        let opened = timeout(within, self.open_keyspace(name, &mut obstacle)).await;
+        let mut refusal = None;
+        let opened = timeout(within, self.open_keyspace(name, &mut refusal)).await;
 
-        opened.unwrap_or(Err(obstacle)).map_err(|reason| {
+        let unconfirmed = "the other members have not confirmed it; check that they run";
+        let late = |_| Err(refusal.unwrap_or_else(|| unconfirmed.to_owned()));
+        opened.unwrap_or_else(late).map_err(|reason| {
             let name = name.to_owned();
             Arc::new(Error::CannotCreateKeyspace { name, reason })
         })
     }
 
-    /// Repeats the command until it is accepted, and keeps its last refusal in `obstacle`.
-    async fn open_keyspace(&self, name: &str, obstacle: &mut String) -> Result<(), String> {
+    /// Repeats the command until it is accepted, and keeps the last `refusal` until then.
+    async fn open_keyspace(&self, name: &str, refusal: &mut Option<String>) -> Result<(), String> {
         let request = pb::ChangeSettingsRequest {
             changes: vec![pb::SettingChange {
                 name: KeyspaceSettings::name_of(name),
@@ -137,10 +138,13 @@ impl Node {
                 // A member that finds a key withdraws the creation.
                 None if is_ordered => return Err("it has keys; choose another name".to_owned()),
                 None => match self.parts.service().change_settings(request.clone()).await {
-                    Ok(_) => is_ordered = true,
+                    Ok(_) => {
+                        *refusal = None;
+                        is_ordered = true;
+                    }
                     Err(AdminError::InvalidArgument(reason)) => return Err(reason),
-                    Err(refusal) => {
-                        *obstacle = refusal.to_string();
+                    Err(error) => {
+                        *refusal = Some(error.to_string());
                         sleep(ORDER_EVERY).await;
                     }
                 },

@@ -20,7 +20,6 @@ use crate::base::saved_state;
 use crate::base::transport::{DynTransport, Transport};
 use crate::base::view::ViewPublisher;
 use crate::membership::bootstrap::Bootstrap;
-use crate::membership::labels;
 use crate::membership::place::Place;
 use crate::process::assembly::{Loaded, assemble};
 use crate::process::service::Service;
@@ -306,7 +305,6 @@ fn start(
     // Load what the previous start has saved.
     let (store, observers) = open_store(config, &around)?;
     power_loss::check(&store, config.durability)?;
-    labels::check(config, &store)?;
     let me = NodeId(store.options().node);
     let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
     let saved = load_membership(&store, me, &bootstrap)?;
