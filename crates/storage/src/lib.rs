@@ -18,8 +18,6 @@ pub mod testing;
 mod tier;
 pub mod waiting;
 
-#[doc(hidden)]
-pub use engine::DiskSpace;
 pub use engine::raw::{RawOptions, RawPage, RawStore};
 pub use engine::sync::{Durability, SyncMode, SyncWait, WriteSeq};
 #[doc(inline)]
@@ -43,6 +41,8 @@ pub use objects::store::{
     Applied, Cursor, ItemRange, ObjectStore, Page, StoreOptions, StoreSnapshot,
 };
 pub use objects::value::{State, Value, visible_values};
+#[doc(hidden)]
+pub use {engine::DiskSpace, objects::store::Loan};
 
 // A glob that is not inlined takes one line of the front page, and keeps its names at the root.
 #[doc(no_inline)]

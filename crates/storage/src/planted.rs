@@ -256,6 +256,14 @@ bugs! {
     StringKeepsTotal = "string-keeps-total",
     /// A node that is offered a state by its hash declines it if it has any state of the key.
     AnyHashAccepted = "any-hash-accepted",
+    /// Background work gives up after a fixed time, although its bytes move.
+    ProgressIgnored = "progress-ignored",
+    /// A join waits for a full member to copy the few partitions that it gains.
+    FullReceiverAwaited = "full-receiver-awaited",
+    /// A full member may not use its reserve for a change that relieves it.
+    ReserveNotLent = "reserve-not-lent",
+    /// The removal of a zone keeps the number of replicas.
+    ReplicasKept = "replicas-kept",
 }
 
 thread_local! {

@@ -15,6 +15,8 @@ pub(super) struct FreeSpaceGuard {
     pub(super) bytes_min: u64,
     /// Bytes that the engine needs to compact its data. Writes leave them free besides the reserve.
     pub(super) compaction_bytes: AtomicU64,
+    /// The size up to which those grow with the data.
+    compaction_bytes_max: u64,
     /// Approximate number of bytes written since the last check of the disk.
     written: AtomicU64,
     full: AtomicBool,
@@ -40,9 +42,19 @@ impl FreeSpaceGuard {
             free: Box::new(free),
             bytes_min,
             compaction_bytes: AtomicU64::new(0),
+            compaction_bytes_max: 0,
             // The first write checks the disk.
             written: AtomicU64::new(CHECK_EVERY_BYTES),
             full: AtomicBool::new(false),
+        }
+    }
+
+    /// Declares that the room for compaction grows with the data, up to so many bytes.
+    #[cfg(feature = "rocksdb")]
+    pub(super) fn compacting_up_to(self, compaction_bytes_max: u64) -> Self {
+        Self {
+            compaction_bytes_max,
+            ..self
         }
     }
 
@@ -83,10 +95,17 @@ impl FreeSpaceGuard {
 
     pub(super) fn space(&self) -> Option<DiskSpace> {
         let free_bytes = (self.free)()?;
-        let reserve_bytes = self.bytes_min + self.compaction_bytes.load(Ordering::Relaxed);
+        let compaction_bytes = self.compaction_bytes.load(Ordering::Relaxed);
+        let reserve_bytes = self.bytes_min + compaction_bytes;
+        let missing_bytes = reserve_bytes.saturating_sub(free_bytes);
+
         Some(DiskSpace {
             free_bytes,
             room_bytes: free_bytes.saturating_sub(reserve_bytes),
+            missing_bytes,
+            // Half of the reserve is for deletes, and the last loan may exceed its bound.
+            can_lend: missing_bytes < self.bytes_min / 8 * 3,
+            doubled_bytes: self.compaction_bytes_max.saturating_sub(compaction_bytes),
         })
     }
 
@@ -106,9 +125,11 @@ impl FreeSpaceGuard {
 
     /// Refuses a large batch that does not fit behind the `unwritten` bytes of earlier ones. It
     /// would hold up all later batches. Even a delete can be large, since it writes the remaining
-    /// siblings again.
+    /// siblings again. On a full disk small batches count together, or a burst of them would take
+    /// the room that compaction needs.
     pub(super) fn check_fit(&self, batch: &Batch, bytes: usize, unwritten: usize) -> Result<()> {
-        if (bytes as u64) < CHECK_EVERY_BYTES {
+        let is_burst = unwritten > 0 && self.full.load(Ordering::Relaxed);
+        if (bytes as u64) < CHECK_EVERY_BYTES && !is_burst {
             return Ok(());
         }
 

@@ -69,6 +69,25 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// The part of them that writes can use. The engine keeps the rest in reserve.
     pub room_bytes: u64,
+    /// The bytes that must be freed before there is any room.
+    missing_bytes: u64,
+    /// Whether enough of the reserve is left for a [loan](crate::ObjectStore::lend_reserve).
+    pub can_lend: bool,
+    /// The growth of the data up to which the engine keeps as much again free, to compact it.
+    doubled_bytes: u64,
+}
+
+impl DiskSpace {
+    /// Returns the bytes of further data that fit.
+    pub fn capacity(&self) -> u64 {
+        self.room_bytes - self.doubled_bytes.min(self.room_bytes / 2)
+    }
+
+    /// Returns by how much the disk must grow to take so many further bytes.
+    pub fn shortfall(&self, bytes: u64) -> u64 {
+        let needed = bytes + bytes.min(self.doubled_bytes) + self.missing_bytes;
+        needed.saturating_sub(self.room_bytes)
+    }
 }
 
 /// An ordered key-value store with named families, atomic batches, snapshots and explicit syncs.

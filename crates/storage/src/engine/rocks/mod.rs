@@ -180,15 +180,13 @@ impl RocksEngine {
             path: path.into(),
             families,
             setup,
-            free_space: Arc::new(FreeSpaceGuard::new(
-                "rocksdb",
-                path,
-                options.room_bytes_min,
-                {
+            free_space: Arc::new(
+                FreeSpaceGuard::new("rocksdb", path, options.room_bytes_min, {
                     let path = path.to_owned();
                     move || free_space::free_bytes(&path)
-                },
-            )),
+                })
+                .compacting_up_to(2 * setup::COMPACTION_BYTES_TARGET),
+            ),
             pending: Pending::default(),
             stalls: Stalls::default(),
             resume: Resume::default(),

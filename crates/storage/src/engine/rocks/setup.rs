@@ -165,7 +165,10 @@ fn gains_by_filter(name: &str) -> bool {
 }
 
 fn database(options: &RocksOptions, write_buffers: &WriteBufferManager) -> Options {
-    let mut database = Options::default();
+    // By default RocksDB claims the room for a whole log or table when it creates the file, which
+    // can exceed the reserve of the disk. That option has no setter, and a test checks its effect.
+    let without_claims = Options::default().get_options_from_string("allow_fallocate=false");
+    let mut database = without_claims.unwrap_or_default();
     database.create_if_missing(true);
     database.create_missing_column_families(true);
     database.set_write_buffer_manager(write_buffers);

@@ -123,6 +123,22 @@ fn with_low_disk_space_only_store_entries_are_written() {
     assert!(!holds(&engine, "key"));
 }
 
+#[cfg(unix)]
+#[test]
+fn no_file_claims_room_in_advance() {
+    use std::os::unix::fs::MetadataExt;
+
+    let folder = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(folder.path(), FAMILIES, &RocksOptions::default()).unwrap();
+    put(&engine, "key");
+    engine.sync().unwrap();
+
+    let files = std::fs::read_dir(folder.path()).unwrap();
+    let blocks = files.map(|file| file.unwrap().metadata().unwrap().blocks());
+    let bytes = blocks.sum::<u64>() * 512;
+    assert!(bytes < 1 << 20, "{bytes}");
+}
+
 #[test]
 fn a_full_disk_takes_deletes_and_gets_their_room_back() {
     const KEYS: u32 = 256;

@@ -180,6 +180,7 @@ impl ObjectStore {
         let changed = join_states(&mut state, incoming.state);
         let position = position.filter(|_| own_totals.is_none_or(|own| own.are_in(&state)));
         let claim = Removal::claim(removal, &engine_key, &state);
+        let claim = self.claim_with_loans(key.token(), claim);
         self.admit(key, &engine_key, engine_entries, &state)?;
 
         // Write the record if it has changed, or if a failed deletion may yet remove it.

@@ -16,6 +16,7 @@ mod index;
 mod items;
 mod join;
 mod live_items;
+mod loans;
 mod lost;
 mod meta;
 mod observer;
@@ -48,6 +49,7 @@ pub use expiry::Expired;
 pub use identity::Opened;
 pub use items::ItemRange;
 pub use join::Joined;
+pub use loans::Loan;
 pub use lost::LostRecord;
 pub use observer::{Change, Observer};
 pub use options::StoreOptions;
@@ -153,6 +155,7 @@ pub struct ObjectStore {
     dropped: DroppedKeyspaces,
     replaced_damage: ReplacedDamage,
     memory: OptionalGate,
+    loans: loans::Loans,
     meters: Meters,
 }
 
@@ -232,6 +235,7 @@ impl ObjectStore {
             dropped: DroppedKeyspaces::default(),
             replaced_damage,
             memory: OptionalGate::default(),
+            loans: loans::Loans::default(),
             meters: Meters::default(),
         }))
     }

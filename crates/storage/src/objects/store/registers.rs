@@ -104,7 +104,7 @@ impl ObjectStore {
             Bytes::copy_from_slice(&engine_key),
             stored.clone(),
         );
-        batch.set_claim(claim);
+        batch.set_claim(self.claim_with_loans(key.token(), claim));
 
         let _lock = self.stripes.lock(key.token());
         let seq = self.write(batch)?;

@@ -187,3 +187,43 @@ fn the_planted_bug_refuses_the_reserve() {
         delete(&store, "large").unwrap_err();
     });
 }
+
+#[test]
+fn a_loan_lets_only_the_copies_of_its_range_use_a_part_of_the_reserve() {
+    let token = key("lent").token();
+    let range = TokenRange {
+        first: token,
+        last: token,
+    };
+    let join = |store: &ObjectStore, name| {
+        let delta = delta(store, name, value("x"));
+        store.join(&key(name), &delta, |_| {}).is_ok()
+    };
+    let vote = |store: &ObjectStore, name| {
+        let append = |record: &mut Vec<u8>| record.push(1);
+        store.write_register(&key(name), 1, append).is_ok()
+    };
+
+    for (free, is_lent) in [(21, true), (19, false)] {
+        let store = World::with_free(free).store;
+        let loan = store.lend_reserve(range);
+        assert_eq!([join(&store, "lent"), vote(&store, "lent")], [is_lent; 2]);
+        assert_eq!([join(&store, "other"), vote(&store, "other")], [false; 2]);
+        assert!(blind(&store, "lent", "x").is_err());
+
+        drop(loan);
+        assert!(!vote(&store, "lent"));
+    }
+}
+
+#[test]
+fn a_disk_that_grows_by_its_shortfall_has_the_capacity() {
+    for free in [8, 31, 33, 40] {
+        let World { disk, store, .. } = World::with_free(free);
+        let space = || store.engine().disk_space().unwrap();
+        let size = disk.used() + space().free_bytes;
+
+        disk.set_room(size + space().shortfall(RESERVE));
+        assert_eq!(space().capacity(), RESERVE, "{free}");
+    }
+}
