@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
@@ -16,6 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::access::bearer;
 use crate::exposure::is_local;
+use crate::keep_alive::KeepAlive;
 use crate::{Access, ClientStream, Credentials, Role, TlsMode, Token, connect};
 
 /// How a client connects to servers, and identifies itself. By default without TLS and identity.
@@ -127,6 +129,25 @@ impl ClientSecurity {
         }
     }
 
+    /// As [`channel`](Self::channel), with connections that end when no bytes move on them.
+    #[doc(hidden)]
+    pub fn watched_channel(&self, endpoint: &Endpoint, keep_alive: KeepAlive) -> Channel {
+        self.warn_if_exposed(endpoint);
+        match (&self.tls, self.dial) {
+            (Some(tls), _) => {
+                let (endpoint, connector) = Connector::of(endpoint, tls);
+                let (endpoint, connector) = keep_alive.apply(&endpoint, connector);
+                endpoint.connect_with_connector_lazy(connector)
+            }
+            (None, None) => {
+                let (endpoint, connector) = plain_connector(endpoint);
+                let (endpoint, connector) = keep_alive.apply(&endpoint, connector);
+                endpoint.connect_with_connector_lazy(connector)
+            }
+            (None, Some(dial)) => dial(&keep_alive.pinging(endpoint)),
+        }
+    }
+
     /// Adds the identity to a request: that of the caller for whom a gateway sends it, or else the
     /// own token.
     pub fn identify(&self, metadata: &mut MetadataMap) {
@@ -141,6 +162,16 @@ impl ClientSecurity {
             }
         }
     }
+}
+
+/// Returns the connector that tonic would use, which takes over the connect timeout. tonic would
+/// apply that to the look-up of the name too.
+fn plain_connector(endpoint: &Endpoint) -> (Endpoint, HttpConnector) {
+    let mut connector = HttpConnector::new();
+    connector.enforce_http(false);
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(endpoint.get_connect_timeout());
+    (endpoint.clone().connect_timeout(Duration::MAX), connector)
 }
 
 #[derive(Clone)]

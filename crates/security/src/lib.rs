@@ -20,6 +20,8 @@ mod failures;
 mod files;
 mod guard;
 mod identity;
+#[doc(hidden)]
+pub mod keep_alive;
 mod mode;
 mod presented;
 mod replay;
