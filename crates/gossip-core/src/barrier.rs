@@ -5,6 +5,9 @@
 //! only add copies, so the partitions that have their owners are copied meanwhile, unless double
 //! writes would make keys fail that work now.
 //!
+//! A node without room may *defer* the partitions that it gains, and do all else that `Streamed`
+//! asks for. It is then absent only among the new owners of those partitions.
+//!
 //! An excused node may still run, and read from the old ring. So before writes leave that ring, the
 //! others *seal* `ReadNew`: they refuse such reads. Decision 0013 has the argument.
 //!
@@ -46,6 +49,8 @@ pub(crate) struct Attendance {
     pub(crate) absent: Nodes,
     /// The nodes that have sealed `ReadNew`.
     pub(crate) sealed: Nodes,
+    /// The nodes that have sealed `Double`, and defer the partitions that they gain.
+    pub(crate) deferring: Nodes,
 }
 
 impl Barrier {
@@ -78,13 +83,15 @@ impl Barrier {
             }
         }
 
-        missing.retain(|id| attendance.absent.contains(id));
+        let defers = |id: &NodeId| stage == Stage::ReadNew && attendance.deferring.contains(id);
+        missing.retain(|id| attendance.absent.contains(id) || defers(id));
         &missing - &self.indispensable(stage, &missing, attendance)
     }
 
-    /// Returns the absent nodes without which reads cannot move to the next ring.
+    /// Returns the absent or deferring nodes without which reads cannot move to the next ring.
     pub(crate) fn blockers(&self, attendance: &Attendance) -> Nodes {
-        let missing = &self.behind(Stage::ReadNew, attendance) & &attendance.absent;
+        let not_coming = &attendance.absent | &attendance.deferring;
+        let missing = &self.behind(Stage::ReadNew, attendance) & &not_coming;
         self.indispensable(Stage::ReadNew, &missing, attendance)
     }
 
@@ -122,7 +129,10 @@ impl Barrier {
         // A node that is excused from its transfer refills from the other owners. One that has
         // streamed and then failed is of no use for that.
         let mut present = &self.awaited(attendance) - missing;
+        let mut deferring = Nodes::new();
         if stage == Stage::ReadNew {
+            deferring = missing & &attendance.deferring;
+            present.extend(&deferring);
             present.retain(|id| !attendance.absent.contains(id));
         }
 
@@ -138,8 +148,14 @@ impl Barrier {
             |owners: &Nodes| owners.intersection(&present).count() * 2 > owners.len();
         for Move { old, new } in &self.moves {
             if stage >= Stage::ReadNew {
-                let without_majority = [old, new].into_iter().filter(|set| !has_majority(set));
-                in_minority.extend(without_majority.flatten());
+                let has_data = |id: &&NodeId| old.contains(id) || !deferring.contains(id);
+                for owners in [old, new] {
+                    let counted = owners.intersection(&present).filter(has_data);
+                    let counted: Nodes = counted.copied().collect();
+                    if counted.len() * 2 <= owners.len() {
+                        in_minority.extend(owners - &counted);
+                    }
+                }
             } else if stage <= Stage::Double && has_majority(old) && !has_majority(new) {
                 // Strict double writes must not fail where single ones succeed.
                 in_minority.extend(new);

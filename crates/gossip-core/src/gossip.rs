@@ -10,6 +10,7 @@ mod contacts;
 mod exchange;
 mod forgetting;
 mod heartbeats;
+mod joint_removal;
 mod liveness;
 mod membership;
 mod memory;
@@ -38,6 +39,8 @@ use crate::{
     AddedSetting, ClusterFacts, Config, Error, Event, LocalNode, NodeState, Profile, Refusal,
     Result, Seen, Snapshot, Status,
 };
+
+pub use joint_removal::KEY_JOINT_REMOVAL;
 
 use clock::Clocks;
 use forgetting::Forgetting;

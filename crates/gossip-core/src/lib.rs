@@ -36,7 +36,7 @@ pub use event::Event;
 pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
 pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KnownNode, Outgoing};
 #[doc(hidden)]
-pub use gossip::{HeldRequests, Twin};
+pub use gossip::{HeldRequests, KEY_JOINT_REMOVAL, Twin};
 pub use ids::{format_ids, parse_ids};
 pub use message::{
     Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, FactsPart, FactsState, Header, Heartbeat,

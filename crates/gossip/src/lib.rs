@@ -20,11 +20,11 @@ pub use udp::Keyring;
 pub use udp::UdpTransport;
 pub use updates::{Update, Updates};
 
-#[doc(hidden)]
-pub use dynamokv_gossip_core::HeldRequests;
 pub use dynamokv_gossip_core::{
     Config, Error, Event, Gossip, LocalNode, Message, NodeId, NodeState, Profile, Refusal, Result,
 };
+#[doc(hidden)]
+pub use dynamokv_gossip_core::{HeldRequests, KEY_JOINT_REMOVAL};
 
 // A glob that is not inlined takes one line of the front page, and keeps its names at the root.
 #[doc(no_inline)]

@@ -31,6 +31,8 @@ enum Rule {
     ReadsAreSealed,
     OwnersAreMajorities,
     LateOwnerRefills,
+    DeferringSeals,
+    DeferredAreNotCounted,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -38,6 +40,8 @@ struct Progress {
     stages: [Option<Stage>; OWNERS_MAX],
     /// The owners that have sealed their present stage.
     sealed: Set,
+    /// The owners that have deferred the partitions that they gain, this one or others.
+    deferring: Set,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -128,7 +132,13 @@ impl Model {
     fn next_stage(&self, progress: Progress, node: usize) -> Option<Stage> {
         let change = self.barrier.change.id();
         let mark = |node: usize| progress.stages[node].map(|stage| StageMark { change, stage });
-        let marks = (0..OWNERS_MAX).filter_map(|node| Some((NodeId(node as u64), mark(node)?)));
+        let shown = |node: usize| {
+            let is_counted =
+                progress.deferring >> node & 1 == 1 && !self.follows(Rule::DeferredAreNotCounted);
+            let stage = progress.stages[node].max(is_counted.then_some(Stage::Streamed))?;
+            Some((NodeId(node as u64), StageMark { change, stage }))
+        };
+        let marks = (0..OWNERS_MAX).filter_map(shown);
         let refuses_reads = |node: &usize| match self.follows(Rule::ReadsAreSealed) {
             true => !progress.admits(*node, Some(Stage::Streamed)),
             false => progress.stages[*node] >= Some(Stage::ReadNew),
@@ -140,11 +150,12 @@ impl Model {
             },
             absent: self.facts.needed(),
             sealed: ids(set_of((0..OWNERS_MAX).filter(refuses_reads))),
+            deferring: ids(progress.deferring),
         };
 
         let stage = Stage::after(progress.stages[node])?;
         if stage == Stage::ReadNew {
-            attendance.absent = self.barrier.behind(stage, &attendance);
+            attendance.absent = &self.barrier.behind(stage, &attendance) - &attendance.deferring;
         }
         attendance.view.excused = self.barrier.excused(stage, &attendance);
         let own = ChangeProgress::new(NodeId(node as u64), mark(node));
@@ -177,6 +188,7 @@ impl Model {
 
         state.progress.stages[node] = Some(stage);
         state.progress.sealed &= !(1 << node);
+        state.progress.deferring &= !(1 << node);
         Some(state)
     }
 
@@ -198,6 +210,13 @@ impl Model {
     fn seal(mut state: State, node: usize) -> Option<State> {
         state.progress.sealed |= 1 << node;
         (state.progress.stages[node] == Some(Stage::ReadNew)).then_some(state)
+    }
+
+    /// Any owner may have a full disk.
+    fn defer(&self, mut state: State, node: usize) -> Option<State> {
+        state.progress.deferring |= 1 << node;
+        state.progress.sealed |= Set::from(self.follows(Rule::DeferringSeals)) << node;
+        (state.progress.stages[node] == Some(Stage::Double)).then_some(state)
     }
 
     /// Ends a refill by comparing with both other owners.
@@ -258,6 +277,7 @@ impl Model {
                 let steps = [
                     self.advance(state, node),
                     Self::seal(state, node),
+                    self.defer(state, node),
                     self.refill(state, node),
                     self.write(state, node),
                 ];
@@ -300,6 +320,8 @@ fn each_rule_is_needed() {
         Rule::ReadsAreSealed,
         Rule::OwnersAreMajorities,
         Rule::LateOwnerRefills,
+        Rule::DeferringSeals,
+        Rule::DeferredAreNotCounted,
     ] {
         let is_caught = models(Some(rule)).any(|mut model| model.explore().is_err());
         assert!(is_caught, "{rule:?}");
@@ -322,9 +344,39 @@ fn a_transfer_is_waited_for_if_another_new_owner_has_failed_after_its_own() {
         },
         absent: late.clone(),
         sealed: Nodes::new(),
+        deferring: Nodes::new(),
     };
     assert_eq!(barrier.excused(Stage::ReadNew, &attendance), late);
 
     attendance.absent = ids(0b11000);
     assert_eq!(barrier.excused(Stage::ReadNew, &attendance), Nodes::new());
+}
+
+#[test]
+fn deferring_nodes_are_waited_for_only_where_they_leave_no_majority() {
+    for (new, deferring, absent, excused) in [
+        (0b01011, 0b01111, 0, 0b01111),
+        (0b11001, 0b01111, 0, 0b01111),
+        (0b11001, 0b11111, 0, 0b00111),
+        (0b01011, 0b01000, 0b00100, 0b01100),
+        (0b01011, 0b01000, 0b00001, 0),
+    ] {
+        let barrier = Model::new(new, None, None).barrier;
+        let streamed = StageMark {
+            change: barrier.change.id(),
+            stage: Stage::Streamed,
+        };
+        let others = &barrier.needed - &ids(deferring | absent);
+        let attendance = Attendance {
+            view: ChangeView {
+                marks: others.into_iter().map(|id| (id, streamed)).collect(),
+                excused: Nodes::new(),
+            },
+            absent: ids(absent),
+            sealed: Nodes::new(),
+            deferring: ids(deferring),
+        };
+        let found = barrier.excused(Stage::ReadNew, &attendance);
+        assert_eq!(found, ids(excused), "{new:b} {deferring:b} {absent:b}");
+    }
 }

@@ -13,6 +13,8 @@ use crate::{ChangeProgress, ChangeView, ClusterFacts, Event, Result, Stage};
 
 /// Key of the id of the last change in which a node has sealed `ReadNew`.
 const KEY_SEALED: &str = "change-sealed";
+/// Key of the id of the last change in which a node has deferred the partitions that it gains.
+const KEY_DEFERRED: &str = "change-deferred";
 
 impl Gossip {
     /// Opens the change of `chosen`, on which a majority has agreed by consensus. It replaces a
@@ -80,10 +82,15 @@ impl Gossip {
 
         let progress = ChangeProgress::new(self.local.id, self.local.stage_mark());
         let mut nodes = BTreeSet::from_iter(progress.blocked_by(facts, &self.next_stage_view()));
-        if let Some(barrier) = self.barrier() {
-            nodes.extend(barrier.blockers(&self.attendance(barrier)));
-        }
+        nodes.extend(self.change_blockers());
         nodes
+    }
+
+    /// Returns the absent or deferring nodes without which reads cannot move to the next ring.
+    #[doc(hidden)]
+    pub fn change_blockers(&self) -> BTreeSet<NodeId> {
+        let blockers = |barrier: &Barrier| barrier.blockers(&self.attendance(barrier));
+        self.barrier().map(blockers).unwrap_or_default()
     }
 
     /// Returns whether this node should seal `ReadNew` now: refuse senders that read from the old
@@ -107,6 +114,26 @@ impl Gossip {
         Ok(())
     }
 
+    /// Lets the others go on without the partitions that this node gains, where the remaining
+    /// owners are a majority. It must have sealed `Double`, and done all else for `Streamed`.
+    ///
+    /// # Errors
+    /// As for [`set_sealed`](Self::set_sealed).
+    #[doc(hidden)]
+    pub fn defer_gains(&mut self) -> Result<()> {
+        if let Some(mark) = self.local.stage_mark() {
+            self.set_kv(KEY_DEFERRED, mark.change.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a node [defers](Self::defer_gains) its gains in the open change.
+    #[doc(hidden)]
+    pub fn defers_gains(&self, id: NodeId) -> bool {
+        let deferred = self.kv(id, KEY_DEFERRED).zip(self.open_change());
+        deferred.is_some_and(|(deferred, open)| deferred == open.id().to_string())
+    }
+
     fn own_stage(&self) -> Option<Stage> {
         self.local.stage_mark()?.stage_of(self.open_change()?.id())
     }
@@ -118,9 +145,12 @@ impl Gossip {
 
     fn attendance(&self, barrier: &Barrier) -> Attendance {
         let change = barrier.change.id().to_string();
-        let sealed = self
-            .members()
-            .filter(|state| state.value(KEY_SEALED) == Some(&change));
+        let nodes_with = |key| {
+            let states = self
+                .members()
+                .filter(|state| state.value(key) == Some(&change));
+            states.map(|state| state.id).collect()
+        };
 
         // A node that leaves is waited for. Outside the rings it would be forgotten, with the writes
         // that only it has.
@@ -131,7 +161,8 @@ impl Gossip {
         Attendance {
             view: self.change_view(),
             absent: self.absent.iter().copied().filter(may_be_absent).collect(),
-            sealed: sealed.map(|state| state.id).collect(),
+            sealed: nodes_with(KEY_SEALED),
+            deferring: nodes_with(KEY_DEFERRED),
         }
     }
 }

@@ -70,7 +70,13 @@ impl Gossip {
             let planned = planner.change_keeping(me, &self.held_removals(planner.remove));
             self.with_replicas(&planner, me, planned)
         })?;
-        change.filter(|change| !self.only_closes_vacancies(change))
+        let change = change.filter(|change| !self.only_closes_vacancies(change))?;
+
+        let is_whole = self.joint_removal().is_none_or(|joint| {
+            let stays = |id: &NodeId| change.target.contains(*id);
+            self.has_replicas_set(joint.replicas) && !joint.nodes.iter().any(stays)
+        });
+        is_whole.then_some(change)
     }
 
     /// As [`is_proposer`](Self::is_proposer), among the members that are not absent.
@@ -105,6 +111,7 @@ impl Gossip {
     ) -> Option<Change> {
         let current = &planner.facts.current;
         let ordered = self.ordered_replicas().filter(|_| !self.held.replicas);
+        let ordered = self.replicas_of_removal().or(ordered);
         let Some(replicas) = ordered.filter(|ordered| *ordered != current.replicas) else {
             return planned;
         };

@@ -64,54 +64,59 @@ impl Gossip {
     }
 
     fn ask_to_remove(&mut self, id: NodeId, without_majority: bool) -> Result<()> {
-        if id == self.local.id {
-            return Err(Error::OwnNode { id });
+        // A node outside the rings has no data to move, and has left at once.
+        if self.facts.is_some() && !self.in_a_ring(id) && self.peers.contains_key(&id) {
+            self.mark_left(id, self.config.left_lifetime);
+            return Ok(());
+        }
+
+        let removals = self.removals_with(&BTreeSet::from([id]), without_majority)?;
+        self.local.set(KEY_REMOVE.to_owned(), removals)?;
+        Ok(())
+    }
+
+    /// Returns the value of [`KEY_REMOVE`] with further nodes of the rings, if they may be removed.
+    pub(super) fn removals_with(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        without_majority: bool,
+    ) -> Result<String> {
+        if nodes.contains(&self.local.id) {
+            return Err(Error::OwnNode { id: self.local.id });
         }
         let Some(facts) = &self.facts else {
             return Err(Error::BadFacts {
                 reason: "this node was not admitted to the cluster yet",
             });
         };
-
-        // A member of a ring is removed by a membership change.
-        if facts.in_a_ring(id) {
-            let mut removals = Removals::of(self.local.value(KEY_REMOVE));
-            removals.asked.insert(id);
-            if without_majority {
-                removals.unconditional.clone_from(&removals.asked);
-            } else if !removals.unconditional.contains(&id) {
-                let members = &facts.current;
-                if !members.keeps_majority_without(&removals.asked) && members.contains(id) {
-                    let remain = |id: &NodeId| !removals.asked.contains(id);
-                    return Err(Error::NoMajority {
-                        id,
-                        remaining: members.ids().filter(remain).collect(),
-                        members: members.members.len(),
-                    });
-                }
-
-                // A learner may lack data, so it counts as a lost owner too.
-                let lost = &removals.asked | &self.learners();
-                if self
-                    .guarded_rings(&lost)
-                    .iter()
-                    .any(|ring| loses_owners(ring, id, &lost))
-                {
-                    return Err(Error::OwnersLost { id });
-                }
-            }
-
-            self.local
-                .set(KEY_REMOVE.to_owned(), removals.to_string())?;
-            return Ok(());
-        }
-
-        // Any other node has no data to move, and has left at once.
-        if !self.peers.contains_key(&id) {
+        if let Some(&id) = nodes.iter().find(|id| !facts.in_a_ring(**id)) {
             return Err(Error::UnknownNode { id });
         }
-        self.mark_left(id, self.config.left_lifetime);
-        Ok(())
+
+        let mut removals = Removals::of(self.local.value(KEY_REMOVE));
+        removals.asked.extend(nodes);
+        if without_majority {
+            removals.unconditional.clone_from(&removals.asked);
+        }
+
+        let members = &facts.current;
+        // A learner may lack data, so it counts as a lost owner too.
+        let lost = &removals.asked | &self.learners();
+        let rings = self.guarded_rings(&lost);
+        for id in nodes - &removals.unconditional {
+            if !members.keeps_majority_without(&removals.asked) && members.contains(id) {
+                let remain = |id: &NodeId| !removals.asked.contains(id);
+                return Err(Error::NoMajority {
+                    id,
+                    remaining: members.ids().filter(remain).collect(),
+                    members: members.members.len(),
+                });
+            }
+            if rings.iter().any(|ring| loses_owners(ring, id, &lost)) {
+                return Err(Error::OwnersLost { id });
+            }
+        }
+        Ok(removals.to_string())
     }
 
     /// Returns those of the removals `asked` for that must wait, since data would lose the majority
@@ -231,6 +236,8 @@ impl Gossip {
         if self.facts.is_none() {
             return;
         }
+        self.relay_joint_removal();
+
         let own = Removals::of(self.local.value(KEY_REMOVE));
         let mut removals = own.clone();
         for peer in self.peers.values() {
