@@ -269,12 +269,10 @@ fn add_argument(lines: &mut Lines, command: &str, argument: &Arg) {
     let value = if takes { " VALUE" } else { "" };
     if argument.is_positional() {
         let place = argument.get_index().unwrap_or_default();
-        let needed = if argument.is_required_set() {
-            ""
-        } else {
-            ", may be left out"
-        };
-        lines.insert(format!("{command}: argument {place}{needed}"));
+        lines.insert(format!("{command}: argument {place}"));
+        if !argument.is_required_set() {
+            lines.insert(format!("{command}: argument {place}, may be left out"));
+        }
     }
     let longs = argument.get_long_and_visible_aliases().unwrap_or_default();
     let hidden = argument.get_all_aliases().unwrap_or_default();

@@ -34,8 +34,14 @@ impl Cluster {
             .iter()
             .zip(answers)
             .filter_map(|(member, answer)| {
-                let free_bytes = answer.ok()?.disk_free_bytes?;
-                Shortage::of(&member.name, *needs.get(&member.node)?, free_bytes)
+                let disk = answer.ok()?;
+                let need_bytes = *needs.get(&member.node)?;
+                Shortage::of(
+                    &member.name,
+                    need_bytes,
+                    disk.disk_free_bytes?,
+                    disk.disk_capacity_bytes,
+                )
             });
         shortages.collect()
     }

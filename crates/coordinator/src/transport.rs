@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dynamokv_replication::batch::{Stream, each};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Batch, ObjectKey};
+use tokio::time::Instant;
 
 use crate::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
@@ -89,6 +90,13 @@ pub trait ReplicaTransport: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send {
         let reason = "linearizable keyspaces are not supported";
         std::future::ready(Err(ReplicaError::Failed(reason.to_owned())))
+    }
+
+    /// Returns when bytes last moved in a call to a node whose request or response has been under
+    /// way for a noticeable time. Background work does not give up while they move. With the
+    /// default `None`, each of its messages must arrive within a few seconds.
+    fn last_progress(&self, _with: NodeId) -> Option<Instant> {
+        None
     }
 }
 

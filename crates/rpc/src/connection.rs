@@ -26,7 +26,7 @@ pub fn channel_over(endpoint: &Endpoint, connector: impl Connector) -> Channel {
 }
 
 /// Adapts a [`Connector`] to the service that tonic expects.
-struct ConnectorService<C>(C);
+pub(crate) struct ConnectorService<C>(pub(crate) C);
 
 impl<C: Connector> Service<Uri> for ConnectorService<C> {
     type Response = TokioIo<C::Connection>;

@@ -828,7 +828,7 @@ pub struct ControlCall {
     #[prost(string, tag = "2")]
     pub on_behalf_of: ::prost::alloc::string::String,
     /// What to do.
-    #[prost(oneof = "control_call::Operation", tags = "3, 4, 5")]
+    #[prost(oneof = "control_call::Operation", tags = "3, 4, 5, 6")]
     pub operation: ::core::option::Option<control_call::Operation>,
 }
 /// Nested message and enum types in `ControlCall`.
@@ -848,6 +848,10 @@ pub mod control_call {
         /// Tells what the loss of each zone would cost. It changes nothing, and needs no role.
         #[prost(message, tag = "5")]
         Survival(super::SurvivalRequest),
+        /// Removes the dead nodes of a zone, and sets the number of replicas in the same change. This
+        /// cannot be taken back. It does not check the room on the disks.
+        #[prost(message, tag = "6")]
+        RemoveZone(super::RemoveZoneRequest),
     }
 }
 /// The result of an admin command.
@@ -855,7 +859,7 @@ pub mod control_call {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ControlReply {
     /// The case with the name of the operation.
-    #[prost(oneof = "control_reply::Outcome", tags = "1, 2, 3")]
+    #[prost(oneof = "control_reply::Outcome", tags = "1, 2, 3, 4")]
     pub outcome: ::core::option::Option<control_reply::Outcome>,
 }
 /// Nested message and enum types in `ControlReply`.
@@ -873,6 +877,9 @@ pub mod control_reply {
         /// What the loss of each zone would cost.
         #[prost(message, tag = "3")]
         Survival(super::SurvivalResponse),
+        /// What is removed.
+        #[prost(message, tag = "4")]
+        RemoveZone(super::RemoveZoneResponse),
     }
 }
 /// The membership requests to withdraw, whether open or queued.
@@ -927,6 +934,31 @@ pub struct WithdrawnRequest {
     /// The request as text, such as `the request of n4 to leave`.
     #[prost(string, tag = "2")]
     pub what: ::prost::alloc::string::String,
+}
+/// A zone that is lost for good. All its nodes must be down, and all others up.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveZoneRequest {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+    /// The number of replicas of each key afterwards: at least 2, and at most the remaining members.
+    #[prost(uint32, tag = "2")]
+    pub replicas: u32,
+    /// As for `Admin.Remove`.
+    #[prost(bool, tag = "3")]
+    pub without_majority: bool,
+    /// Only checks the request, apart from the majority, and returns the nodes.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+}
+/// The removal of a zone, which is durable on the answering node.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveZoneResponse {
+    /// The ids of its nodes.
+    #[prost(string, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The changes of settings whose effect on stored data is wanted.
 #[non_exhaustive]
@@ -6059,6 +6091,9 @@ pub struct ReadResourcesResponse {
     /// Free space on the disk of the data directory.
     #[prost(uint64, optional, tag = "4")]
     pub disk_free_bytes: ::core::option::Option<u64>,
+    /// The further data that fits there, beside the reserve and the room for compaction.
+    #[prost(uint64, optional, tag = "5")]
+    pub disk_capacity_bytes: ::core::option::Option<u64>,
 }
 /// Generated client implementations.
 pub mod resources_client {

@@ -7,6 +7,7 @@ mod convert;
 mod deadline;
 mod deprecated;
 mod envelope;
+mod framing;
 mod gossiped_addresses;
 mod hint_delivery;
 mod keys;
@@ -22,6 +23,7 @@ mod replica_service;
 mod server;
 mod service;
 mod shortage;
+mod slow_messages;
 mod status;
 mod visible;
 

@@ -155,6 +155,27 @@ pub async fn cancel(
     }
 }
 
+/// Removes a zone, or checks that. This is a method for [`Link::call`].
+///
+/// # Errors
+/// The status of the node or of the connection.
+pub async fn remove_zone(
+    channel: Channel,
+    removal: Request<pb::RemoveZoneRequest>,
+) -> Result<Response<pb::RemoveZoneResponse>, Status> {
+    let call = removal.map(|removal| pb::ControlCall {
+        operation: Some(pb::control_call::Operation::RemoveZone(removal)),
+        ..pb::ControlCall::default()
+    });
+    let reply = pb::control_client::ControlClient::new(channel)
+        .run(call)
+        .await?;
+    match reply.into_inner().outcome {
+        Some(pb::control_reply::Outcome::RemoveZone(response)) => Ok(Response::new(response)),
+        _ => Err(Status::unknown("the reply has no outcome")),
+    }
+}
+
 /// Asks what the loss of each zone would cost: in the current ring, or after a change. The answer of
 /// an earlier release is empty. This is a method for [`Link::call`].
 ///

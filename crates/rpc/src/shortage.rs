@@ -12,21 +12,33 @@ const SAMPLING_ERROR: f64 = 0.2;
 pub struct Shortage {
     name: String,
     need_bytes: u64,
+    /// The free space, less the reserve.
     room_bytes: u64,
+    /// The part of that which the engine does not keep for compaction.
+    capacity_bytes: u64,
 }
 
 impl Shortage {
-    /// Returns `None` if `need_bytes` fit into `free_bytes`, less the reserve of the engine.
-    pub fn of(name: &str, need_bytes: u64, free_bytes: u64) -> Option<Self> {
+    /// Returns `None` if `need_bytes` fit into `free_bytes`, less the reserve of the engine, and
+    /// into the capacity if the node reports one.
+    pub fn of(
+        name: &str,
+        need_bytes: u64,
+        free_bytes: u64,
+        capacity_bytes: Option<u64>,
+    ) -> Option<Self> {
         let room_bytes = free_bytes.saturating_sub(reserve_bytes());
-        (need_bytes > room_bytes).then(|| Self {
+        let capacity_bytes = capacity_bytes.unwrap_or(room_bytes).min(room_bytes);
+        (need_bytes > capacity_bytes).then(|| Self {
             name: name.to_owned(),
             need_bytes,
             room_bytes,
+            capacity_bytes,
         })
     }
 
-    /// Returns whether the error of the sample cannot explain the shortage.
+    /// Returns whether the error of the sample cannot explain the shortage. The room for compaction
+    /// is left out, since compression may make up for it.
     pub fn is_clear(&self) -> bool {
         self.need_bytes as f64 * (1.0 - SAMPLING_ERROR) > self.room_bytes as f64
     }
@@ -40,7 +52,7 @@ impl fmt::Display for Shortage {
             "{} would receive about {:.1} MiB, but has room for {:.1} MiB",
             self.name,
             mib(self.need_bytes),
-            mib(self.room_bytes),
+            mib(self.capacity_bytes),
         )
     }
 }
@@ -63,8 +75,15 @@ mod tests {
             (130, 164, Some(true)),
             (1, 60, Some(true)),
         ] {
-            let shortage = Shortage::of("n1", need_mib << 20, free_mib << 20);
+            let shortage = Shortage::of("n1", need_mib << 20, free_mib << 20, None);
             assert_eq!(shortage.map(|of| of.is_clear()), is_clear, "{need_mib}");
         }
+    }
+
+    #[test]
+    fn the_room_for_compaction_makes_no_shortage_clear() {
+        let shortage = Shortage::of("n1", 90 << 20, 164 << 20, Some(40 << 20)).unwrap();
+        assert!(!shortage.is_clear());
+        assert!(shortage.to_string().ends_with("room for 40.0 MiB"));
     }
 }

@@ -56,7 +56,30 @@ pub(crate) struct RemoveArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
     /// Name, id or id prefix of the dead node
-    pub(crate) target: String,
+    #[arg(required_unless_present = "lost_zone")]
+    pub(crate) target: Option<String>,
+    /// Remove all nodes of this zone instead, and set the number of replicas in the same change
+    ///
+    /// All nodes of the zone must be down, and all others up. The command refuses if their data
+    /// may not fit on the remaining disks.
+    #[arg(
+        long,
+        value_name = "ZONE",
+        conflicts_with = "target",
+        requires = "replicas"
+    )]
+    pub(crate) lost_zone: Option<String>,
+    /// Number of replicas of each key without that zone
+    #[arg(
+        long,
+        value_name = "N",
+        conflicts_with = "target",
+        value_parser = clap::value_parser!(u32).range(2..=16)
+    )]
+    pub(crate) replicas: Option<u32>,
+    /// Remove the zone even if its data does not seem to fit on the remaining disks
+    #[arg(long, conflicts_with = "target")]
+    pub(crate) ignore_space: bool,
     /// Force this removal and all pending removals, even if no majority of the members remains or
     /// linearizable keys may lose writes
     #[arg(long)]

@@ -14,6 +14,8 @@ use dynamokv_rpc::pb::kv_client::KvClient;
 use dynamokv_rpc::pb::records_client::RecordsClient;
 use dynamokv_rpc::pb::recovery_client::RecoveryClient;
 use dynamokv_rpc::pb::{SettingsRequest, SettingsResponse, StatusResponse};
+use futures_util::future::Either;
+use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -26,6 +28,10 @@ use crate::output::Screen;
 
 /// A node tries each step of a request for 5 s, and a request has several.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
+/// An attempt that has taken that long is followed by one with this many times as much time, up to
+/// the limit. A thin link may need that for a large value.
+const ANSWER_TIME_FACTOR: u32 = 4;
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(480);
 /// Until then, a node that has not answered may itself be waiting for another one.
 const STEP_TIME: Duration = Duration::from_secs(7);
 /// A request is repeated for so long, in which the cluster notices a node that is down.
@@ -46,6 +52,8 @@ pub(crate) struct Nodes {
     preferred: OnceLock<Vec<String>>,
     links: Links,
     waits: Waits,
+    /// Attempts share it. One that follows a timeout has it alone, and so has the whole link.
+    turns: RwLock<()>,
 }
 
 /// The services of one node.
@@ -91,6 +99,7 @@ impl Nodes {
             preferred: OnceLock::new(),
             links,
             waits: Waits::new(screen),
+            turns: RwLock::default(),
         }))
     }
 
@@ -138,7 +147,8 @@ impl Nodes {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let timeout = self.connect.timeout().max(ANSWER_TIME);
+        let first_timeout = self.connect.timeout().max(ANSWER_TIME);
+        let mut timeout = first_timeout;
         let mut retries = Retries::default();
         let mut refusal = None;
 
@@ -151,6 +161,12 @@ impl Nodes {
                 Err(reason) => format!("cannot connect to {address}: {reason}"),
                 Ok(link) => {
                     let send = |channel, request| call(Services(channel), request);
+                    let _turn = match timeout > first_timeout {
+                        true => Either::Left(self.turns.write().await),
+                        false => Either::Right(self.turns.read().await),
+                    };
+
+                    let sent = Instant::now();
                     let answer = link.call(request.clone(), Some(timeout), send);
                     let status = match self.waits.during(answer, STEP_TIME, &silence).await {
                         Ok(answer) => return Ok(answer),
@@ -162,6 +178,9 @@ impl Nodes {
                         return Err(error);
                     } else if failure_in(&status).is_some() {
                         refusal = Some(error.to_string());
+                    } else if sent.elapsed() >= timeout / 2 && timeout < ANSWER_TIME_MAX {
+                        timeout *= ANSWER_TIME_FACTOR;
+                        retries = Retries::default();
                     }
                     error.to_string()
                 }

@@ -4,19 +4,16 @@ use std::fmt::Display;
 
 use dynamokv::StopSignal;
 use dynamokv_rpc::pb::{
-    LeaveRequest, Member, NodeStatus, PlannedNode, PreviewChangeRequest, RemoveRequest,
-    SetPlaceRequest,
+    LeaveRequest, Member, NodeStatus, PlannedNode, PreviewChangeRequest, SetPlaceRequest,
 };
 
 use super::outcome::{self, Leave, Outcome};
 use super::room::RoomCheck;
 use super::{order, printed, transfers};
-use crate::args::{
-    ConfirmArgs, LeaveArgs, RemoveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs,
-};
+use crate::args::{ConfirmArgs, LeaveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs};
 use crate::error::{Error, Result};
-use crate::node::{Admin, Client, Connect, find_dead};
-use crate::output::{Format, Screen, View, ask, note};
+use crate::node::{Admin, Client, Connect};
+use crate::output::{Screen, View, ask, note};
 use crate::view::{ClusterSettings, Ordered, Preview};
 
 pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
@@ -57,87 +54,6 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
     let leave = Leave::new(&plan.subject.node, &admin);
     let look = async |observer: &Admin| leave.outcome(observer).await;
     finish(ordered, &args.connect, observer.as_ref(), screen, look).await
-}
-
-pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin_in_ring().await?;
-    let members = admin.members().await?;
-    let subject = find_dead(&members, &args.target)?.clone();
-    if subject.live {
-        let name = &subject.name;
-        let command = if subject.in_ring { "leave" } else { "cancel" };
-        note(&format!(
-            "warning: {name} still counts as live; if it runs, use `dynamokv {command} {name}`, so \
-             that it transfers its data first"
-        ));
-    }
-
-    if subject.in_ring && screen.format == Format::Table {
-        warn_of_others_down(&admin, &members, &subject).await;
-    }
-
-    let node = subject.node.clone();
-    let request = PreviewChangeRequest {
-        removing: vec![node.clone()],
-        ..PreviewChangeRequest::default()
-    };
-    let plan = Plan {
-        order: "removal",
-        room: RoomCheck::warning(&args.connect),
-        admin: &admin,
-        members: &members,
-        subject,
-    };
-    let Some(mut ordered) = plan.confirm(request, &args.confirm, screen).await? else {
-        return Ok(());
-    };
-
-    // The loss is told before the removal, also with `--yes`.
-    if args.without_majority && !ordered.shown && screen.format == Format::Table {
-        printed(screen.show(&ordered.preview))?;
-        ordered.shown = true;
-    }
-
-    let call = async |mut client: Client, request| client.remove(request).await;
-    let request = RemoveRequest {
-        node,
-        without_majority: args.without_majority,
-    };
-    admin
-        .change_until_confirmed(request, call, CHECK_RING)
-        .await?;
-
-    let look = async |admin: &Admin| outcome::of_removal(admin, &plan.subject.node).await;
-    let observer = args.confirm.wait.then_some(&admin);
-    finish(ordered, &args.connect, observer, screen, look).await
-}
-
-/// Shows what removing all members that are down would cost. The preview of a single removal still
-/// counts on the copies of the others.
-async fn warn_of_others_down(admin: &Admin, members: &[Member], subject: &Member) {
-    let (names, mut removing): (Vec<&str>, Vec<String>) = members
-        .iter()
-        .filter(|member| member.in_ring && !member.live && member.node != subject.node)
-        .map(|member| (member.name.as_str(), member.node.clone()))
-        .unzip();
-    if names.is_empty() {
-        return;
-    }
-    let names = names.join(", ");
-    note(&format!("warning: other members are down: {names}"));
-
-    removing.push(subject.node.clone());
-    let request = PreviewChangeRequest {
-        removing,
-        ..PreviewChangeRequest::default()
-    };
-
-    // This is only advice, so its failure must not prevent the removal.
-    if let Ok(preview) = admin.preview(request).await {
-        for warning in preview.warnings {
-            note(&format!("warning: if they are removed too, {warning}"));
-        }
-    }
 }
 
 pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()> {
@@ -216,7 +132,7 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
 }
 
 /// Follows the change through `observer`, if there is one, and shows the result.
-async fn finish(
+pub(super) async fn finish(
     mut ordered: Ordered,
     connect: &Connect,
     observer: Option<&Admin>,

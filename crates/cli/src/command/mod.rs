@@ -25,6 +25,7 @@ mod look;
 mod order;
 mod outcome;
 mod playground;
+mod remove;
 mod room;
 mod serve;
 mod shell;
@@ -80,7 +81,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Rejoin(args) => folder::rejoin(&args, screen),
         Command::Verify(args) => folder::verify(&args, screen),
         Command::Leave(args) => change::leave(&args, screen).await,
-        Command::Remove(args) => change::remove(&args, screen).await,
+        Command::Remove(args) => remove::remove(&args, screen).await,
         Command::SetPlace(args) => change::set_place(&args, screen).await,
         Command::SetReplicas(args) => change::set_replicas(&args, screen).await,
         Command::Cancel(args) => cancel::cancel(&args, screen).await,

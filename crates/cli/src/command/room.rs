@@ -8,10 +8,19 @@ use crate::args::RoomArgs;
 use crate::error::{Error, Result};
 use crate::node::Connect;
 
+/// The shortages for which a command refuses its change.
+#[derive(Clone, Copy)]
+enum Refuses {
+    None,
+    /// Those that the error of the sample cannot explain. The change can be cancelled.
+    Clear,
+    All,
+}
+
 /// How a command treats a lack of room.
 pub(super) struct RoomCheck<'a> {
     connect: &'a Connect,
-    refuses: bool,
+    refuses: Refuses,
     /// The free space of the node that the command is about to start.
     new_node_free_bytes: Option<u64>,
 }
@@ -20,14 +29,27 @@ impl<'a> RoomCheck<'a> {
     pub(super) fn warning(connect: &'a Connect) -> Self {
         Self {
             connect,
-            refuses: false,
+            refuses: Refuses::None,
             new_node_free_bytes: None,
         }
     }
 
     pub(super) fn refusing(connect: &'a Connect, args: &RoomArgs) -> Self {
+        Self::unless_ignored(connect, Refuses::Clear, args.ignore_space)
+    }
+
+    /// For a change that cannot be cancelled.
+    pub(super) fn for_good(connect: &'a Connect, ignores_space: bool) -> Self {
+        Self::unless_ignored(connect, Refuses::All, ignores_space)
+    }
+
+    fn unless_ignored(connect: &'a Connect, refuses: Refuses, ignores_space: bool) -> Self {
         Self {
-            refuses: !args.ignore_space,
+            refuses: if ignores_space {
+                Refuses::None
+            } else {
+                refuses
+            },
             ..Self::warning(connect)
         }
     }
@@ -50,22 +72,32 @@ impl<'a> RoomCheck<'a> {
         let is_new = |share: &&PlannedShare| members.iter().all(|of| of.node != share.node);
         if let Some((share, free_bytes)) = shares.iter().find(is_new).zip(self.new_node_free_bytes)
         {
-            shortages.extend(Shortage::of("the new node", share.bytes_in, free_bytes));
+            shortages.extend(Shortage::of(
+                "the new node",
+                share.bytes_in,
+                free_bytes,
+                None,
+            ));
         }
         Ok(shortages)
     }
 
     /// Fails if the command must not go on with these shortages.
     pub(super) fn admit(&self, shortages: &[Shortage]) -> Result<()> {
-        if !self.refuses || !shortages.iter().any(Shortage::is_clear) {
-            return Ok(());
-        }
+        let hint = match self.refuses {
+            Refuses::Clear if shortages.iter().any(Shortage::is_clear) => {
+                "add nodes, enlarge the disks or delete data first; or pass --ignore-space, and \
+                 run `dynamokv cancel` if a disk fills"
+            }
+            Refuses::All if !shortages.is_empty() => {
+                "ask for fewer replicas, enlarge the disks, or start new nodes with `dynamokv \
+                 replace`; --ignore-space skips this check, but a removal cannot be cancelled"
+            }
+            _ => return Ok(()),
+        };
 
         let each: Vec<String> = shortages.iter().map(Shortage::to_string).collect();
         let message = format!("the change does not fit: {}", each.join("; "));
-        Err(Error::Refused(message).with_hint(
-            "add nodes, enlarge the disks or delete data first; or pass --ignore-space, and run \
-             `dynamokv cancel` if a disk fills",
-        ))
+        Err(Error::Refused(message).with_hint(hint))
     }
 }

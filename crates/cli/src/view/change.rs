@@ -151,10 +151,16 @@ impl Ordered {
     /// The `order` of `dynamokv set-place` in JSON.
     pub(crate) const SET_PLACE: &str = "new place";
 
+    /// That of `dynamokv remove --lost-zone`. `name` is then the zone, and `node` its ids.
+    pub(crate) const REMOVE_ZONE: &str = "zone removal";
+
     /// Returns what was ordered, as text.
     pub(crate) fn subject(&self) -> String {
         let name = escape::line(&self.name);
         match self.replicas {
+            Some(replicas) if self.order == Self::REMOVE_ZONE => {
+                format!("removal of the zone {name}, which leaves {replicas} replicas of each key")
+            }
             Some(replicas) => counted(replicas.into(), "replica", "replicas") + " of each key",
             None if self.order == Self::SET_PLACE => {
                 format!("new weight or zone of {name} ({})", self.node)

@@ -123,9 +123,14 @@ async fn clean_up_range(
 
     loop {
         let (_guard, view) = repair.cluster.begin();
+        let owners = ring.owners(after.as_ref().map_or(range.first, ObjectKey::token));
+        let sizes = owners
+            .iter()
+            .map(|id| repair.links.page_bytes(*id, PAGE_BYTES));
+        let bytes = sizes.min().unwrap_or(PAGE_BYTES);
         let page = repair
             .store
-            .scan(range, after.as_ref(), PAGE_ITEMS, PAGE_BYTES)?;
+            .scan(range, after.as_ref(), PAGE_ITEMS, bytes)?;
 
         // A damaged record cannot be sent, and anti-entropy repairs only owned ones. Replace it by
         // the owners' copies, once, and read the page again.

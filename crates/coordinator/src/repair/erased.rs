@@ -72,6 +72,8 @@ macro_rules! calls {
         pub(super) trait Calls: Send + Sync {
             $(fn $call<'a>(&'a self, to: NodeId, $($argument: $type,)* timeout: Duration)
                 -> BoxFuture<'a, Result<$answer, ReplicaError>>;)*
+
+            fn last_progress(&self, with: NodeId) -> Option<Instant>;
         }
 
         impl<T: RepairTransport> Calls for Boxing<T> {
@@ -79,6 +81,10 @@ macro_rules! calls {
                 -> BoxFuture<'a, Result<$answer, ReplicaError>> {
                 Box::pin(T::$call(&self.0, to, $($argument,)* timeout))
             })*
+
+            fn last_progress(&self, with: NodeId) -> Option<Instant> {
+                self.0.last_progress(with)
+            }
         }
     };
 }

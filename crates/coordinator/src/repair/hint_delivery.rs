@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use dynamokv_handoff::{Backoff, Delivered, Delivery, DeliveryJob, HintPage, PageLimits};
@@ -148,9 +149,11 @@ async fn deliver(
     job: DeliveryJob,
 ) -> Result<Delivered, Error> {
     let target = job.target;
+    let usual_bytes = repair.config.delivery.batch_bytes;
+    let bytes = repair.links.page_bytes(target, usual_bytes.get());
     let limits = PageLimits {
         items: repair.config.delivery.batch_items,
-        bytes: repair.config.delivery.batch_bytes,
+        bytes: NonZeroUsize::new(bytes).unwrap_or(usual_bytes),
         held_before_ms: None,
     };
 

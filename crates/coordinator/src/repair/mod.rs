@@ -75,6 +75,7 @@
 
 mod anti_entropy;
 mod bisection;
+mod bounded;
 mod cleanup;
 mod config;
 mod erased;
@@ -86,7 +87,9 @@ mod hint_delivery;
 mod hints;
 mod host;
 mod item_scan;
+mod links;
 mod own_partitions;
+mod patience;
 mod question;
 mod recipients;
 mod retries;
@@ -113,12 +116,14 @@ pub use worker::Repair;
 #[doc(hidden)]
 pub mod node {
     pub use super::anti_entropy::{Pair, PairStats, Refill, TransferCounts, run as anti_entropy};
+    pub use super::bounded::decode_request;
     pub use super::cleanup::{Cleanup, PAUSES as CLEANUP_PAUSES};
     pub use super::hint_delivery::run as deliver_hints;
     pub use super::hints::Deliveries;
     pub use super::host::Strays;
     pub use super::item_scan::{ITEMS_MAX as SCAN_ITEMS_MAX, ItemLister, scan_for_repair};
     pub use super::own_partitions::{OwnPartitions, OwnPartitionsCache};
+    pub use super::patience::{UNLIMITED, stalled, unless_stalled};
     pub use super::question::{COMPARE_ITEMS, COMPARE_PARTITIONS, OFFER_STATES};
     pub use super::recipients::damage::replace as replace_damaged;
     pub use super::recipients::{accepted_by_all, by_recipient};

@@ -11,6 +11,7 @@ use prost::{DecodeError, Message, Oneof};
 
 use super::Repair;
 use super::anti_entropy::{ItemSums, Spans};
+use super::bounded::decode_request;
 use super::recipients::offer::Offer;
 use crate::ReplicaError;
 
@@ -63,7 +64,7 @@ impl Question {
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, ReplicaError> {
         let unknown = || ReplicaError::Failed("this release does not know the request".to_owned());
-        let request = Request::decode(bytes).map_err(malformed)?;
+        let request = decode_request::<Request>(bytes)?;
         request.question.ok_or_else(unknown)
     }
 

@@ -11,7 +11,10 @@ use super::{ItemScan, ItemStates};
 use crate::{Fence, ReplicaError, ReplicaTransport};
 
 /// Calls to the [`Repair`](super::Repair) of other nodes. Each is answered by its method of the
-/// same name. `timeout` limits a call, and errors are those of [`ReplicaTransport`].
+/// same name. Errors are those of [`ReplicaTransport`].
+///
+/// `timeout` may be a day: repair drops a call once no bytes have
+/// [moved](ReplicaTransport::last_progress) for some seconds.
 pub trait RepairTransport: ReplicaTransport {
     /// Sends entries that belong on `to`. Returns for each whether that node has it, synced.
     fn send_hints(

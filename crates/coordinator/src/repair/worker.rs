@@ -13,7 +13,9 @@ use tokio::time::Instant;
 
 use super::anti_entropy::{self, ComparisonStats};
 use super::erased::{Boxing, Calls, Cluster};
+use super::links::Links;
 use super::own_partitions::OwnPartitionsCache;
+use super::patience::{UNLIMITED, stalled, unless_stalled};
 use super::status::Status;
 use super::{
     Config, Error, Hints, Host, RepairTransport, Task, Trees, cleanup, hint_delivery, trees,
@@ -32,6 +34,7 @@ pub struct Repair {
     pub(super) trees: Arc<HashTrees>,
     pub(super) cluster: Box<dyn Cluster>,
     pub(super) transport: Box<dyn Calls>,
+    pub(super) links: Links,
     pub(super) host: Arc<dyn Host>,
     pub(super) own_partitions: OwnPartitionsCache,
     pub(super) comparisons: ComparisonStats,
@@ -71,6 +74,7 @@ impl Repair {
             trees: trees.0,
             transport: Box::new(Boxing(transport)),
             cluster: Box::new(coordinator),
+            links: Links::default(),
             host,
             own_partitions: OwnPartitionsCache::default(),
             comparisons: ComparisonStats::default(),
@@ -115,18 +119,34 @@ impl Repair {
         }
     }
 
-    /// Awaits a call that began just now, and tells the failure detector how it has ended.
-    pub(super) async fn reported<R>(
+    /// Makes a call, which gets its timeout as an argument. Gives up when no bytes have moved for
+    /// `patience`.
+    pub(super) async fn call<R, F: Future<Output = Result<R, ReplicaError>>>(
         &self,
         to: NodeId,
-        timeout: Duration,
-        call: impl Future<Output = Result<R, ReplicaError>>,
+        patience: Duration,
+        call: impl FnOnce(Duration) -> F,
     ) -> Result<R, ReplicaError> {
         let asked = Instant::now();
-        let answer = call.await;
+        let last_progress = || self.transport.last_progress(to);
+        let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
+
+        self.links.note_call(to, asked.elapsed(), patience);
+        answer.unwrap_or_else(|| Err(stalled(patience)))
+    }
+
+    /// As [`call`](Self::call), and tells the failure detector how it has ended.
+    pub(super) async fn call_reported<R, F: Future<Output = Result<R, ReplicaError>>>(
+        &self,
+        to: NodeId,
+        patience: Duration,
+        call: impl FnOnce(Duration) -> F,
+    ) -> Result<R, ReplicaError> {
+        let asked = Instant::now();
+        let answer = self.call(to, patience, call).await;
 
         let outcome = answer.as_ref().map(drop).map_err(Clone::clone);
-        self.cluster.report(to, outcome, asked, asked + timeout);
+        self.cluster.report(to, outcome, asked, asked + patience);
         answer
     }
 

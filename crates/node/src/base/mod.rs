@@ -1,6 +1,7 @@
 //! What nearly every higher part uses: the view of the cluster, calls to other nodes, and the state
 //! that is saved across restarts.
 
+pub(crate) mod density; // the size of partitions, from samples
 pub(crate) mod keyspaces; // the settings of keyspaces
 pub(crate) mod lost; // keys of which no replica has a readable copy
 pub(crate) mod merged_page; // one page of a scan, merged from those of several nodes
@@ -15,5 +16,6 @@ pub(crate) mod workers; // paces, restarts and reports the background loops
 
 pub(crate) mod joiner_copies; // whether a former joiner may still send its copies
 pub(crate) mod question; // the node's own call between peers
+mod thin_links; // timeouts that last while bytes move
 
 pub(crate) use shared::{Base, deref_to_base, has_several_zones, stalled};

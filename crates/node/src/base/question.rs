@@ -29,7 +29,7 @@ pub(crate) trait Question: Message + Default {
         let fence = base.cluster.fence();
         let request = self.encode_to_vec().into();
         let answer = base.transport.ask_catalog(to, fence, request, timeout);
-        decode(answer.await?)
+        Self::Answer::decode(answer.await?).map_err(malformed)
     }
 
     /// Encodes the answer to this question.
@@ -58,11 +58,6 @@ pub(crate) use question;
 pub(crate) fn number_of(mut request: &[u8]) -> Result<u32, ReplicaError> {
     let (number, _) = prost::encoding::decode_key(&mut request).map_err(malformed)?;
     Ok(number)
-}
-
-/// Decodes a question or an answer.
-pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, ReplicaError> {
-    M::decode(bytes).map_err(malformed)
 }
 
 fn malformed(error: DecodeError) -> ReplicaError {

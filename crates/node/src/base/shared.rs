@@ -36,6 +36,8 @@ pub(crate) struct Base {
     pub(crate) subscribers: Arc<Subscribers>,
     /// What does not work now.
     pub(crate) problems: Arc<Problems>,
+    /// Held during the second attempt of [`run_patiently`](Self::run_patiently).
+    pub(crate) slow_operation: tokio::sync::Mutex<()>,
 }
 
 /// Lets a part with a field `base` stand wherever a [`Base`] is needed.

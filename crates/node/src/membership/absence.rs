@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{ClusterSettings, Gossip, KEY_SETTINGS};
 use dynamokv_ring::NodeId;
+use dynamokv_storage::planted::{self, Bug};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -61,13 +62,15 @@ impl Absences {
     }
 }
 
-/// Returns whether a node gains no data, but lacks the room to catch up with the registers that it
-/// keeps. Waiting for it would block the join that relieves it. A full receiver is waited for, so
-/// that the operator can still cancel the change.
+/// Returns whether a node lacks the room to catch up with the registers that it keeps. Waiting for
+/// it would block the join that relieves it. A full node whose share grows is waited for, so that
+/// the operator can still cancel the change.
 fn is_too_full(gossip: &Gossip, view: &View, id: NodeId) -> bool {
+    let is_relieved = || gains::is_relieved(view, id) && !planted::is(Bug::FullReceiverAwaited);
     reports(gossip, id, Kind::DiskFull)
         && reports(gossip, id, Kind::Transfers)
-        && !gains::is_receiver(view, id)
+        && !gossip.defers_gains(id)
+        && (!gains::is_receiver(view, id) || is_relieved())
 }
 
 /// Returns whether a change is open, and some node has the switch `absent-members` on.

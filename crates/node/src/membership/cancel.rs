@@ -209,7 +209,8 @@ fn granted(gossip: &Gossip, open: &Open) -> Vec<Request> {
         .filter(|id| open.grants(*id));
     let replicas = open
         .changes_replicas()
-        .then_some(Request::Replicas(target.replicas));
+        .then_some(Request::Replicas(target.replicas))
+        .filter(|_| can_keep_replicas(gossip));
     nodes
         .map(|id| Request::Node(id, wish(id)))
         .chain(replicas)
@@ -218,11 +219,17 @@ fn granted(gossip: &Gossip, open: &Open) -> Vec<Request> {
 
 fn queued(gossip: &Gossip) -> Vec<Request> {
     let ordered = gossip.gossiped_settings().replicas();
-    let replicas = ordered.filter(|_| ordered != coming_replicas(gossip));
+    let replicas =
+        ordered.filter(|_| ordered != coming_replicas(gossip) && can_keep_replicas(gossip));
 
     let pending = gossip.pending().into_iter();
     let nodes = pending.map(|request| Request::Node(request.node, request.wish));
     nodes.chain(replicas.map(Request::Replicas)).collect()
+}
+
+/// The new N of a joint removal is part of that, and cannot be taken back either.
+fn can_keep_replicas(gossip: &Gossip) -> bool {
+    gossip.replicas_of_removal().is_none()
 }
 
 /// Returns N after the open change.

@@ -13,6 +13,8 @@ use dynamokv_storage::planted::{self, Bug};
 use crate::Error;
 use crate::base::Base;
 use crate::cluster::catalog::Catalog;
+use crate::local::problems::Kind;
+use crate::local::problems::gossiped::reports;
 use crate::membership::choice;
 
 /// The nodes that a transfer cannot read.
@@ -20,6 +22,7 @@ use crate::membership::choice;
 pub(super) struct Unreadable {
     /// The nodes that are being removed.
     pub(super) given_up: BTreeSet<NodeId>,
+    /// Those that are absent, or too full to end their refill.
     pub(super) absent: BTreeSet<NodeId>,
 }
 
@@ -27,7 +30,16 @@ impl Unreadable {
     pub(super) fn now(base: &Base) -> Self {
         Self {
             given_up: base.cluster.given_up(),
-            absent: base.cluster.gossip().with(|gossip| gossip.absent()),
+            absent: base.cluster.gossip().with(|gossip| {
+                let is_incomplete = |id: &NodeId| {
+                    reports(gossip, *id, Kind::DiskFull) && reports(gossip, *id, Kind::Refill)
+                };
+                let mut absent = gossip.absent();
+                if gossip.is_chosen() {
+                    absent.extend(gossip.members().map(|state| state.id).filter(is_incomplete));
+                }
+                absent
+            }),
         }
     }
 }
@@ -38,6 +50,21 @@ pub(crate) fn is_receiver(view: &View, id: NodeId) -> bool {
         let is_gained = |partition| next.owns(id, partition) && !view.current.owns(id, partition);
         next.partition_ids().any(is_gained)
     })
+}
+
+/// Returns whether the open change takes at least as many partitions from a member as it gives it,
+/// or only adds members. A full disk then gains nothing by holding the change up. O(partitions).
+pub(crate) fn is_relieved(view: &View, id: NodeId) -> bool {
+    let current = view.current.as_ref();
+    let is_comparable = |next: &&dyn Placement| next.replicas_wanted() == current.replicas_wanted();
+    let Some(next) = view.next.as_deref().filter(is_comparable) else {
+        return false;
+    };
+
+    let owned = |ring: &dyn Placement| ring.partition_ids().filter(|at| ring.owns(id, *at)).count();
+    let mut members = current.members().iter();
+    let only_adds = members.all(|member| next.member(member.id) == Some(member));
+    current.contains(id) && (only_adds || owned(next) <= owned(current))
 }
 
 /// Returns the partitions that this node gains by the open change, with their sources, near ones

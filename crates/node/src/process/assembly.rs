@@ -115,6 +115,7 @@ pub(super) fn assemble(
         coordinator: coordinator.clone(),
         subscribers,
         problems: Arc::new(problems),
+        slow_operation: tokio::sync::Mutex::default(),
     });
     let metadata = Arc::new(Metadata::open(&base, quotas)?);
     let base = || Arc::clone(&base);

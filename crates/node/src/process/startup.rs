@@ -7,7 +7,8 @@ use dynamokv_coordinator::WallClock;
 use dynamokv_coordinator::repair::Trees;
 use dynamokv_coordinator::repair::node::load_trees;
 use dynamokv_gossip::{
-    Gossip, GossipHandle, KEY_CHANGE, KEY_REMOVE, KEY_REPLACES, LocalNode, Profile, Status,
+    Gossip, GossipHandle, KEY_CHANGE, KEY_JOINT_REMOVAL, KEY_REMOVE, KEY_REPLACES, LocalNode,
+    Profile, Status,
 };
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions, SyncMode};
@@ -131,7 +132,8 @@ pub(crate) fn start_gossip(
                 KEY_CHANGE,
                 saved.mark.map(|mark| mark.to_string()).unwrap_or_default(),
             ),
-            (KEY_REMOVE, saved.removals.clone()),
+            (KEY_REMOVE, saved.removals.nodes.clone()),
+            (KEY_JOINT_REMOVAL, saved.removals.joint.clone()),
             (
                 KEY_REPLACES,
                 replaces.map(|dead| dead.to_string()).unwrap_or_default(),

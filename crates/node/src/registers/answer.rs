@@ -9,12 +9,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dynamokv_coordinator::repair::node::decode_request;
 use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
 use dynamokv_register::{Action, Register, Request, Response, Slot};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
-use prost::{DecodeError, Message};
+use prost::Message;
 
 use super::electorate::epoch;
 use super::message::{Digests, Question, Subject};
@@ -28,9 +29,9 @@ pub(crate) async fn encoded(
     fence: Fence,
     encoded: Bytes,
 ) -> Result<Bytes, ReplicaError> {
-    let request = Request::decode(encoded.clone()).map_err(malformed)?;
+    let request = decode_request::<Request>(encoded.clone())?;
     if request.action.is_none() {
-        let question = Question::decode(encoded).map_err(malformed)?;
+        let question = decode_request(encoded)?;
         return Box::pin(answer_question(registers, fence, question)).await;
     }
 
@@ -98,10 +99,6 @@ async fn answer_question(
             Digests { digests }.encode_to_vec().into()
         }
     })
-}
-
-pub(super) fn malformed(error: DecodeError) -> ReplicaError {
-    ReplicaError::Failed(error.to_string())
 }
 
 pub(super) fn unknown() -> ReplicaError {

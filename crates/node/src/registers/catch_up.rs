@@ -13,7 +13,7 @@ use dynamokv_storage::Claim;
 use tokio::time::Instant;
 
 use super::electorate::sorted_owners;
-use super::survey::{Quorum, for_each_group, groups};
+use super::survey::{Quorum, Reserve, for_each_group, groups};
 use super::{Registers, founding, has_registers, lost_votes, promotion, salvage};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::{Kind, Problems};
@@ -27,7 +27,7 @@ const SUBJECT: &str = "linearizable keys";
 /// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
     // The standings of many partitions must not use up the room that deletes need.
-    let mut attempts = Attempts::new(Claim::Tombstone);
+    let mut attempts = Attempts::new(Claim::Tombstone, Reserve::Kept);
 
     loop {
         if let Err(error) = lost_votes::review(registers).await {
@@ -132,8 +132,23 @@ pub(crate) fn unusable(registers: &Registers, view: &View) -> Vec<PartitionId> {
 /// succeeds. A majority of the next ring then has all their registers. Owners that stay do this
 /// too, since a change that only removes owners has no new one to do it.
 pub(crate) async fn with_next_ring(registers: &Registers) {
+    with_changed(registers, Reserve::Kept, |_, _| true).await;
+}
+
+/// As [`with_next_ring`] on a full disk, for the partitions that this node owns already. The few
+/// values that it lacks there may use the reserve.
+pub(crate) async fn with_kept_partitions(registers: &Registers) {
+    let is_kept = |view: &View, id| view.current.owns(view.me, id);
+    with_changed(registers, Reserve::Lent, is_kept).await;
+}
+
+async fn with_changed(
+    registers: &Registers,
+    reserve: Reserve,
+    is_wanted: fn(&View, PartitionId) -> bool,
+) {
     let failure = Failure(&registers.problems);
-    let mut attempts = Attempts::new(Claim::Meta);
+    let mut attempts = Attempts::new(Claim::Meta, reserve);
     while registers.keyspaces.has_linearizable() {
         let view = registers.cluster.view();
         let (current, Some(next)) = (view.current.as_ref(), view.next.as_deref()) else {
@@ -143,7 +158,7 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
             next.owns(registers.me, *id) && sorted_owners(current, *id) != sorted_owners(next, *id)
         });
 
-        let changed: Vec<PartitionId> = changed.collect();
+        let changed: Vec<PartitionId> = changed.filter(|id| is_wanted(&view, *id)).collect();
         let caught_up = async {
             salvage::run(registers, &view, &changed).await?;
             attempts.catch_up(registers, &view, changed).await
@@ -180,13 +195,15 @@ impl Drop for Failure<'_> {
 struct Attempts {
     /// An attempt goes on while the disk has room for this.
     claim: Claim,
+    reserve: Reserve,
     failed_at: Option<Instant>,
 }
 
 impl Attempts {
-    fn new(claim: Claim) -> Self {
+    fn new(claim: Claim, reserve: Reserve) -> Self {
         Self {
             claim,
+            reserve,
             failed_at: None,
         }
     }
@@ -210,11 +227,11 @@ impl Attempts {
         }
 
         let _alone = registers.catching_up.lock().await;
-        let claim = self.claim;
+        let Self { claim, reserve, .. } = *self;
         let promote = |group: Vec<PartitionId>| async move {
             engine.check_room_for(claim)?;
             let losses = registers.acceptor.losses();
-            promotion::run(registers, view, &group, Quorum::OfVoters, losses).await
+            promotion::run(registers, view, &group, Quorum::OfVoters, losses, reserve).await
         };
 
         let result = for_each_group(groups(view, partitions), promote).await;

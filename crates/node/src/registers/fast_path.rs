@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use dynamokv_coordinator::repair::node::decode_request;
 use dynamokv_coordinator::{Answer, AnswerKind, Fence, Membership, ReplicaError, View};
 use dynamokv_register::{Action, Proposal, ReadVote, StoredVote};
 use dynamokv_ring::{NodeId, PartitionId};
@@ -25,7 +26,7 @@ use prost::Message;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Registers;
-use super::answer::{admit_vote, await_sync, malformed, vote};
+use super::answer::{admit_vote, await_sync, vote};
 use super::electorate::{Nodes, epoch, order_live};
 use super::lists::{self, Kind, Place};
 use super::message::Digests;
@@ -244,7 +245,7 @@ pub(super) async fn serve_accepts(
     let mut keys = Vec::with_capacity(entries.len());
     let mut proposals = Vec::with_capacity(entries.len());
     for entry in entries {
-        let proposal = Proposal::decode(entry).map_err(malformed)?;
+        let proposal = decode_request::<Proposal>(entry)?;
         keys.push(ObjectKey::decode(&proposal.key)?);
         proposals.push(proposal);
     }

@@ -20,7 +20,7 @@ use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{NodeId, PartitionId};
 
 use super::electorate::Electorate;
-use super::survey::{Quorum, for_each_group, groups};
+use super::survey::{Quorum, Reserve, for_each_group, groups};
 use super::{Registers, promotion};
 
 /// Makes this node a voter wherever a majority of the owners is `answering`. Returns `false`, and
@@ -59,7 +59,15 @@ pub(crate) async fn run(
     });
 
     let promote = |group: Vec<PartitionId>| async move {
-        promotion::run(registers, view, &group, Quorum::OfOwners, losses).await
+        promotion::run(
+            registers,
+            view,
+            &group,
+            Quorum::OfOwners,
+            losses,
+            Reserve::Kept,
+        )
+        .await
     };
     for_each_group(groups, promote).await?;
     Ok(true)

@@ -19,7 +19,7 @@ use dynamokv_storage::planted::{self, Bug};
 
 use super::Registers;
 use super::electorate::epoch;
-use super::survey::{Quorum, Survey};
+use super::survey::{Quorum, Reserve, Survey};
 
 /// Runs the steps of the module for partitions that have the same owners. The caller holds
 /// `catching_up`, and has read the acceptor's `losses`.
@@ -29,6 +29,7 @@ pub(super) async fn run(
     group: &[PartitionId],
     quorum: Quorum,
     losses: u64,
+    reserve: Reserve,
 ) -> Result<(), ReplicaError> {
     let me = registers.me;
     let acceptor = &registers.acceptor;
@@ -58,7 +59,7 @@ pub(super) async fn run(
         let differing = page.keys.iter().filter(|(_, slots)| !page.agree(slots));
         let differing = differing.map(|(key, _)| key.clone()).collect();
         if !planted::is(Bug::CatchUpSkipped) {
-            survey.rewrite_until_full(differing).await?;
+            survey.rewrite_until_full(differing, reserve).await?;
         }
 
         // No round can rewrite a register from before its keyspace was dropped or cleared. The

@@ -349,17 +349,20 @@ impl<'a> Proposer<'a> {
             // A client whose round this attempt has interrupted needs time for a whole new one. On
             // busy nodes that is longer than any pause, and the two would outbid each other in
             // turn.
-            sleep_until(self.deadline.min(Instant::now() + began.elapsed() * 2)).await;
-            if goal == Goal::CaughtUp && self.has_accepted_durably(unseen).await? {
+            if !self.has_caught_up(goal, unseen).await? {
+                sleep_until(self.deadline.min(Instant::now() + began.elapsed() * 2)).await;
+            }
+            if self.has_caught_up(goal, unseen).await? {
                 return Ok(None);
             }
             self.pause().await?;
         }
     }
 
-    /// Returns whether this node has accepted `ballot` or a higher one, once that is synced.
-    async fn has_accepted_durably(&self, ballot: u64) -> Result<bool, Error> {
-        if self.own_slot().is_none_or(|own| own.accepted < ballot) {
+    /// Returns whether the goal is to catch up, and this node has accepted `ballot` or a higher
+    /// one. Waits until that is synced.
+    async fn has_caught_up(&self, goal: Goal, ballot: u64) -> Result<bool, Error> {
+        if goal != Goal::CaughtUp || self.own_slot().is_none_or(|own| own.accepted < ballot) {
             return Ok(false);
         }
 

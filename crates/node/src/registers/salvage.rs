@@ -107,12 +107,9 @@ async fn fetch(
     };
 
     loop {
-        let asked = electorate.question(
-            from,
-            Subject::Kept(wanted.clone()),
-            Instant::now() + TIMEOUT,
-        );
-        let page: KeptPage = match asked.await {
+        let subject = Subject::Kept(wanted.clone());
+        let ask = |timeout| electorate.question(from, subject, Instant::now() + timeout);
+        let page: KeptPage = match registers.call_patiently(from, TIMEOUT, ask).await {
             Ok(page) => page,
             Err(error) if error == answer::unknown() => return Ok(()),
             Err(error) => {

@@ -3,6 +3,9 @@
 //! Each page is read from all live owners, because its purpose is to find those that differ. They
 //! must be a quorum in each partition, so that every chosen value is listed by at least one of them.
 //! The caller then runs a round for each key on which they disagree.
+//!
+//! While the next ring is filling, an old owner compares only the old owners. Each newcomer runs
+//! the rounds for its own gaps, and further proposers would only outbid it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +14,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_coordinator::{ReplicaError, View};
 use dynamokv_register::{Action, Listed, Response, Slot, Standing, Vote};
-use dynamokv_ring::{NodeId, PartitionId};
+use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use dynamokv_storage::ObjectKey;
 use futures_util::future::join_all;
 use futures_util::stream::{self, Stream, StreamExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Registers;
 use super::electorate::{Electorate, sorted_owners};
@@ -25,6 +28,8 @@ use crate::local::problems::redaction::KeyName;
 
 /// Longest time for one request or round.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest pause after a slow round has failed.
+const BACK_OFF_MAX: Duration = Duration::from_secs(300);
 const PARTITIONS_MAX: usize = 256;
 pub(super) const ROUNDS_AT_ONCE: usize = 16;
 /// Limit of the rounds of all groups together. Each holds the values of all owners in memory.
@@ -76,6 +81,13 @@ pub(super) enum Quorum {
     OfOwners,
 }
 
+/// Whether the rounds of this node may use the reserve of its disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reserve {
+    Kept,
+    Lent,
+}
+
 /// A walk over one of the [`groups`].
 pub(super) struct Survey<'a> {
     pub(super) electorate: Electorate<'a>,
@@ -86,7 +98,7 @@ pub(super) struct Survey<'a> {
 
 /// What a quorum has of some keys.
 pub(super) struct Page {
-    /// Number of owners that have answered.
+    /// Number of owners that are compared.
     pub(super) owners: usize,
     /// For each key, the slots of the owners that have one.
     pub(super) keys: BTreeMap<Bytes, Vec<Listed>>,
@@ -95,7 +107,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Returns whether all that have answered have the same ballots.
+    /// Returns whether all that are compared have the same ballots.
     pub(super) fn agree(&self, slots: &[Listed]) -> bool {
         slots.len() == self.owners && slots.windows(2).all(|pair| pair[0] == pair[1])
     }
@@ -160,6 +172,12 @@ impl<'a> Survey<'a> {
             )));
         }
 
+        let Electorate { view, owners, .. } = &self.electorate;
+        let first = self.standings.first().map(|own| PartitionId(own.partition));
+        let is_old = |node| first.is_some_and(|id| view.current.owns(node, id));
+        if !owners.filling.is_empty() && is_old(me) {
+            responses.retain(|(node, _)| is_old(*node));
+        }
         Ok(self.merge(responses))
     }
 
@@ -191,14 +209,21 @@ impl<'a> Survey<'a> {
 
     /// Runs a round for each key. One that fails does not hold up the others.
     pub(super) async fn rewrite(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
-        let results: Vec<_> = self.rounds(keys, Goal::Chosen).collect().await;
+        let results: Vec<_> = self
+            .rounds(keys, Goal::Chosen, Reserve::Kept)
+            .collect()
+            .await;
         results.into_iter().collect()
     }
 
     /// As [`rewrite`](Self::rewrite), for a catch-up. Gives up when a round fails on a full disk:
     /// the remaining rounds would write on the other owners in vain.
-    pub(super) async fn rewrite_until_full(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
-        let mut rounds = self.rounds(keys, Goal::CaughtUp);
+    pub(super) async fn rewrite_until_full(
+        &self,
+        keys: Vec<Bytes>,
+        reserve: Reserve,
+    ) -> Result<(), ReplicaError> {
+        let mut rounds = self.rounds(keys, Goal::CaughtUp, reserve);
         let mut result = Ok(());
         while let Some(written) = rounds.next().await {
             if written.is_err() {
@@ -213,6 +238,7 @@ impl<'a> Survey<'a> {
         &self,
         keys: Vec<Bytes>,
         goal: Goal,
+        reserve: Reserve,
     ) -> impl Stream<Item = Result<(), ReplicaError>> + Unpin {
         let registers = self.electorate.registers;
         let rounds = stream::iter(keys).map(move |key| async move {
@@ -222,10 +248,26 @@ impl<'a> Survey<'a> {
             }
 
             let _permit = registers.rewrites.acquire().await;
-            let written = Proposer::new(registers, &key, Instant::now() + TIMEOUT)
-                .rewrite(goal)
-                .await;
-            written.map_err(|error| ReplicaError::Failed(format!("{}: {error}", KeyName(&key))))
+            let key = &key;
+            let token = key.token();
+            let range = TokenRange {
+                first: token,
+                last: token,
+            };
+            let _loan = (reserve == Reserve::Lent).then(|| registers.store.lend_reserve(range));
+
+            let rewrite = |timeout| async move {
+                let mut proposer = Proposer::new(registers, key, Instant::now() + timeout);
+                proposer.rewrite(goal).await
+            };
+            let began = Instant::now();
+            let written = registers.run_patiently(TIMEOUT, rewrite).await;
+
+            // On a thin link, the proposer that has outbid this one needs as long for its round.
+            if written.is_err() && began.elapsed() > TIMEOUT * 2 {
+                sleep(began.elapsed().min(BACK_OFF_MAX)).await;
+            }
+            written.map_err(|error| ReplicaError::Failed(format!("{}: {error}", KeyName(key))))
         });
         rounds.buffer_unordered(ROUNDS_AT_ONCE)
     }

@@ -1,5 +1,6 @@
 //! Calls to other nodes.
 
+mod channel;
 mod failure;
 mod handles;
 mod in_flight;
@@ -22,24 +23,30 @@ use dynamokv_coordinator::{
 use dynamokv_gossip::{GossipTransport, Message, Refusal, TransportError};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
+use dynamokv_security::keep_alive::KeepAlive;
 use dynamokv_security::{ClientSecurity, Role};
-use futures_util::future::Either;
+use futures_util::future::{Either, OptionFuture};
 use futures_util::stream::{Iter, Stream};
+use prost::Message as Protobuf;
 use std::iter::{Enumerate, RepeatN};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
+use self::channel::PeerChannel;
 use self::failure::{cause, lost, replica_error, unreachable};
 use self::handles::Handles;
 use self::pool::{ConnectionPool, Traffic};
 use self::stream::{Outcome, PendingList};
-use crate::connection::{Connector, channel_over};
+use crate::connection::{Connector, ConnectorService};
 use crate::convert::{Encoded, forwarded_verdict, replied_verdict, unreadable};
 use crate::pb::{push_gossip_response, replica_result};
 use crate::{
     Envelope, Error, ItemScan, ItemStates, KeyScan, KeyStates, attach_request_id, deadline, pb,
 };
+
+/// Size of a request from which it may take long to arrive.
+const LARGE_BYTES: usize = 32 << 10;
 
 /// Finds the addresses of nodes; membership implements it.
 pub trait AddressBook: Send + Sync + 'static {
@@ -67,7 +74,8 @@ pub struct PeersConfig {
     pub connect_timeout: Duration,
     /// Idle time after which a connection is probed.
     pub keep_alive_interval: Duration,
-    /// Longest wait for the answer to a probe; then the connection is closed.
+    /// Longest wait for the answer to a probe, or for any other bytes; then the connection is
+    /// closed.
     pub keep_alive_timeout: Duration,
     /// Longest duration of a gossip exchange.
     pub gossip_timeout: Duration,
@@ -125,7 +133,7 @@ macro_rules! call {
 impl Peers {
     /// Connects by TCP to the addresses in `book`.
     pub fn new(book: Arc<dyn AddressBook>, config: PeersConfig) -> Self {
-        Self::linked(book, config, Endpoint::connect_lazy)
+        Self::secured(book, config, ClientSecurity::default())
     }
 
     /// Like [`new`](Self::new), with the certificate of this node.
@@ -135,7 +143,9 @@ impl Peers {
         security: ClientSecurity,
     ) -> Self {
         let security = security.requiring(Role::Node);
-        Self::linked(book, config, move |endpoint| security.channel(endpoint))
+        Self::linked(book, config, move |endpoint, keep_alive| {
+            security.watched_channel(endpoint, keep_alive)
+        })
     }
 
     /// Like [`new`](Self::new), over connections that `connector` makes.
@@ -144,15 +154,17 @@ impl Peers {
         config: PeersConfig,
         connector: impl Connector,
     ) -> Self {
-        Self::linked(book, config, move |endpoint| {
-            channel_over(endpoint, connector.clone())
+        Self::linked(book, config, move |endpoint, keep_alive| {
+            let connector = ConnectorService(connector.clone());
+            let (endpoint, connector) = keep_alive.apply(endpoint, connector);
+            endpoint.connect_with_connector_lazy(connector)
         })
     }
 
     fn linked(
         book: Arc<dyn AddressBook>,
         config: PeersConfig,
-        connect: impl Fn(&Endpoint) -> Channel + Send + Sync + 'static,
+        connect: impl Fn(&Endpoint, KeepAlive) -> Channel + Send + Sync + 'static,
     ) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -322,13 +334,13 @@ impl Peers {
             .await
     }
 
-    async fn request<M, T, F: Future<Output = Result<Response<T>, Status>>>(
+    async fn request<M: Protobuf, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         to: NodeId,
         traffic: Traffic,
         message: M,
         timeout: Duration,
-        call: impl FnOnce(Channel, Request<M>) -> F,
+        call: impl FnOnce(PeerChannel, Request<M>) -> F,
     ) -> Result<T, ReplicaError> {
         let address = self.address_of(to)?;
         self.request_from((Some(to), &address), traffic, message, timeout, call)
@@ -372,13 +384,13 @@ impl Peers {
         }
     }
 
-    async fn request_from<M, T, F: Future<Output = Result<Response<T>, Status>>>(
+    async fn request_from<M: Protobuf, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         (to, address): (Option<NodeId>, &str),
         traffic: Traffic,
         message: M,
         timeout: Duration,
-        call: impl FnOnce(Channel, Request<M>) -> F,
+        call: impl FnOnce(PeerChannel, Request<M>) -> F,
     ) -> Result<T, ReplicaError> {
         if timeout.is_zero() {
             return Err(unreachable(
@@ -386,13 +398,30 @@ impl Peers {
             ));
         }
         let channel = self.shared.pool.channel(address, traffic)?;
+        let needs_pulses = traffic == Traffic::Bulk && message.encoded_len() >= LARGE_BYTES;
+        let envelope = self.shared.book.envelope(to);
         let mut request = Request::new(message);
         request.set_timeout(timeout);
         attach_request_id(request.metadata_mut());
-        if let Some(envelope) = self.shared.book.envelope(to) {
+        if let Some(envelope) = envelope {
             envelope.write(request.metadata_mut());
         }
-        match tokio::time::timeout(timeout, call(channel, request)).await {
+
+        // The other connection has its replication stream for the pulses.
+        let pulses = needs_pulses.then(|| {
+            let client = self.shared.pool.client(channel.clone());
+            Box::pin(stream::listen(client, channel.progress.clone(), envelope))
+        });
+        let answered = async {
+            // The stream of the pulses must be opened first, or it would wait behind the message.
+            tokio::select! {
+                biased;
+                Some(never) = OptionFuture::from(pulses) => match never {},
+                answer = call(channel, request) => answer,
+            }
+        };
+
+        match tokio::time::timeout(timeout, answered).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(replica_error(&status)),
             Err(_) => Err(lost(format!("timed out after {timeout:?}"))),
@@ -418,6 +447,11 @@ impl Peers {
 }
 
 impl ReplicaTransport for Peers {
+    fn last_progress(&self, with: NodeId) -> Option<Instant> {
+        let address = self.shared.book.address_of(with)?;
+        self.shared.pool.last_progress(&address)
+    }
+
     fn write(
         &self,
         to: NodeId,

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 
 use dynamokv_coordinator::ReplicaError;
 use dynamokv_ring::NodeId;
+use dynamokv_security::keep_alive::KeepAlive;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
 use super::PeersConfig;
+use super::channel::{PeerChannel, Progress};
 use super::failure::unreachable;
 use super::stream::{SendQueue, Stream};
 use crate::Envelope;
@@ -29,7 +32,7 @@ pub(super) struct ConnectionPool {
 }
 
 /// Returns the channel of an endpoint, without connecting.
-type Connect = dyn Fn(&Endpoint) -> Channel + Send + Sync;
+type Connect = dyn Fn(&Endpoint, KeepAlive) -> Channel + Send + Sync;
 
 #[derive(Default)]
 struct Open {
@@ -39,8 +42,8 @@ struct Open {
 }
 
 struct PeerConnections {
-    requests: Channel,
-    bulk: Channel,
+    requests: PeerChannel,
+    bulk: PeerChannel,
     stream: Option<Stream>,
     last_used: u64,
 }
@@ -48,7 +51,7 @@ struct PeerConnections {
 impl ConnectionPool {
     pub(super) fn new(
         config: PeersConfig,
-        connect: impl Fn(&Endpoint) -> Channel + Send + Sync + 'static,
+        connect: impl Fn(&Endpoint, KeepAlive) -> Channel + Send + Sync + 'static,
     ) -> Self {
         Self {
             config,
@@ -58,7 +61,11 @@ impl ConnectionPool {
     }
 
     /// Returns a channel to the node at `address`. It connects at its first use.
-    pub(super) fn channel(&self, address: &str, traffic: Traffic) -> Result<Channel, ReplicaError> {
+    pub(super) fn channel(
+        &self,
+        address: &str,
+        traffic: Traffic,
+    ) -> Result<PeerChannel, ReplicaError> {
         self.with_connections(address, |connections| connections.channel(traffic).clone())
     }
 
@@ -76,17 +83,24 @@ impl ConnectionPool {
                 .take()
                 .filter(|stream| stream.is_open_to(to));
             let stream = stream.unwrap_or_else(|| {
-                Stream::open(self.client(connections.requests.clone()), to, envelope())
+                let channel = connections.requests.clone();
+                let progress = channel.progress.clone();
+                Stream::open(self.client(channel), progress, to, envelope())
             });
             connections.stream.insert(stream).queue()
         })
     }
 
-    pub(super) fn client(&self, channel: Channel) -> DynamoRpcClient<Channel> {
+    /// Returns when a slow message has last moved on a connection to `address`.
+    pub(super) fn last_progress(&self, address: &str) -> Option<Instant> {
+        self.open.lock().peers.get(address)?.bulk.progress.last()
+    }
+
+    pub(super) fn client(&self, channel: PeerChannel) -> DynamoRpcClient<PeerChannel> {
         DynamoRpcClient::new(channel).max_decoding_message_size(self.config.message_bytes_max)
     }
 
-    pub(super) fn peer_client(&self, channel: Channel) -> PeerClient<Channel> {
+    pub(super) fn peer_client(&self, channel: PeerChannel) -> PeerClient<PeerChannel> {
         PeerClient::new(channel).max_decoding_message_size(self.config.message_bytes_max)
     }
 
@@ -116,17 +130,23 @@ impl ConnectionPool {
             .map_err(|error| unreachable(error.to_string()))?
             .connect_timeout(self.config.connect_timeout)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(self.config.keep_alive_interval)
-            .keep_alive_timeout(self.config.keep_alive_timeout)
-            .keep_alive_while_idle(true)
             // Late responses to cancelled calls count against this limit, and the nodes are
             // trusted.
             .http2_max_local_error_reset_streams(None)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+
+        let config = &self.config;
+        let keep_alive = KeepAlive::new(config.keep_alive_interval, config.keep_alive_timeout);
+        // Both connections share one link, so a slow message on either one delays the other.
+        let progress = Progress::default();
+        let channel = || PeerChannel {
+            channel: (self.connect)(&endpoint, keep_alive),
+            progress: progress.clone(),
+        };
         Ok(PeerConnections {
-            requests: (self.connect)(&endpoint),
-            bulk: (self.connect)(&endpoint),
+            requests: channel(),
+            bulk: channel(),
             stream: None,
             last_used: now,
         })
@@ -146,7 +166,7 @@ impl Open {
 }
 
 impl PeerConnections {
-    fn channel(&self, traffic: Traffic) -> &Channel {
+    fn channel(&self, traffic: Traffic) -> &PeerChannel {
         match traffic {
             Traffic::Requests => &self.requests,
             Traffic::Bulk => &self.bulk,

@@ -1,7 +1,8 @@
 //! Replication stream to one node: requests that are ready at the same time share a message.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::convert::Infallible;
+use std::future::{pending, poll_fn};
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,15 +11,15 @@ use std::time::Duration;
 
 use dynamokv_coordinator::{Fence, ReplicaError, RequestId};
 use dynamokv_ring::NodeId;
-use futures_util::stream;
+use futures_util::stream::{self, StreamExt};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 use tonic::Request;
-use tonic::transport::Channel;
 
+use super::channel::{PeerChannel, Progress};
 use super::failure::{cause, lost, replica_error, unreachable};
 use super::in_flight::InFlight;
 use crate::pb::dynamo_rpc_client::DynamoRpcClient;
@@ -36,14 +37,15 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn open(
-        client: DynamoRpcClient<Channel>,
+        client: DynamoRpcClient<PeerChannel>,
+        progress: Progress,
         to: NodeId,
         envelope: Option<Envelope>,
     ) -> Self {
         let queue = SendQueue::default();
         // A task of its own, so that its timer is not polled for each message.
         tokio::spawn(queue.clone().time_out_requests());
-        let task = tokio::spawn(run(client, envelope, queue.clone())).abort_handle();
+        let task = tokio::spawn(run(client, progress, envelope, queue.clone())).abort_handle();
         Self { to, queue, task }
     }
 
@@ -64,7 +66,12 @@ impl Drop for Stream {
     }
 }
 
-async fn run(mut client: DynamoRpcClient<Channel>, envelope: Option<Envelope>, queue: SendQueue) {
+async fn run(
+    mut client: DynamoRpcClient<PeerChannel>,
+    progress: Progress,
+    envelope: Option<Envelope>,
+    queue: SendQueue,
+) {
     let messages = stream::unfold(queue.clone(), |queue| async move {
         Some((queue.message().await, queue))
     });
@@ -77,6 +84,7 @@ async fn run(mut client: DynamoRpcClient<Channel>, envelope: Option<Envelope>, q
             let mut answers = response.into_inner();
             loop {
                 match answers.message().await {
+                    Ok(Some(pulse)) if pulse.results.is_empty() => progress.note(),
                     Ok(Some(message)) => queue.deliver(message.results),
                     Ok(None) => break lost("the peer ended the stream".to_owned()),
                     // Some of the requests may have been applied, whatever the status says.
@@ -87,6 +95,27 @@ async fn run(mut client: DynamoRpcClient<Channel>, envelope: Option<Envelope>, q
         Err(status) => replica_error(&status),
     };
     queue.end(&end);
+}
+
+/// Notes the pulses of a connection on a stream without requests. Never completes.
+pub(super) async fn listen(
+    mut client: DynamoRpcClient<PeerChannel>,
+    progress: Progress,
+    envelope: Option<Envelope>,
+) -> Infallible {
+    // The server ends the stream with its requests, and those end when this future is dropped.
+    let (_open, closed) = oneshot::channel::<()>();
+    let mut request = Request::new(stream::pending().take_until(closed));
+    if let Some(envelope) = envelope {
+        envelope.write(request.metadata_mut());
+    }
+
+    if let Ok(mut pulses) = client.replicate(request).await {
+        while let Ok(Some(_)) = pulses.get_mut().message().await {
+            progress.note();
+        }
+    }
+    pending().await
 }
 
 /// Requests that are queued or wait for their answers. Cheap to clone.
@@ -453,7 +482,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use dynamokv_coordinator::replication::batch::only;
-    use futures_util::{FutureExt, StreamExt};
+    use futures_util::FutureExt;
     use proptest::prelude::*;
 
     use super::*;

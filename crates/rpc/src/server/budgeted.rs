@@ -21,10 +21,11 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::service::Routes;
 
 use super::KvFrontEnd;
-use super::inbound::{HEADER_BYTES, Inbound, Received, refusal};
+use super::inbound::{Inbound, Received, refusal};
 use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use super::pipeline::{Charged, Input};
 use super::shape;
+use crate::framing::HEADER_BYTES;
 use crate::pb;
 
 const KV_PIPELINE: &str = "/dynamokv.v1.Kv/Pipeline";

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dynamokv_api::Failure;
 use dynamokv_api::cluster_id::CLUSTER_HEADER;
 use dynamokv_security::Protocol;
+use dynamokv_security::keep_alive::KeepAlive;
 use dynamokv_serve::{Codec, Connection, Session};
 use futures_util::future::{Either, FutureExt};
 use hyper::body::Incoming;
@@ -23,7 +24,8 @@ use super::admission::admitted;
 use super::authorize::authorized;
 use super::budgeted::Budgeted;
 use super::call::Answer;
-use super::paths::{STORE_BATCH, STORE_PIPELINE};
+use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
+use super::pulses::Pulses;
 use super::traced::traced;
 use super::{KvFrontEnd, Load, http1, panics};
 use crate::{RequestIds, deadline, status_of};
@@ -55,7 +57,7 @@ impl Grpc {
             // This count never falls, and a connection between nodes may last for months.
             .max_local_error_reset_streams(None)
             .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+            .keep_alive_timeout(KeepAlive::NEVER);
         Self {
             http2,
             routes: routes.prepare(),
@@ -82,7 +84,7 @@ impl Grpc {
         &self,
         session: &Arc<Session>,
         budgeted: &Arc<Budgeted>,
-        mut request: Request<Incoming>,
+        mut request: Request<Body>,
     ) -> impl Future<Output = Answer> + Send + use<> {
         if matches!(request.uri().path(), STORE_BATCH | STORE_PIPELINE) {
             request.extensions_mut().insert(Arc::clone(session));
@@ -104,7 +106,7 @@ impl Grpc {
             let failed = |failure: Failure| Ok(status_of(failure.into()).into_http());
             panics::caught(work).map(move |ended| ended.unwrap_or_else(failed))
         };
-        let work = traced(&self.ids, request.map(Body::new), |request| {
+        let work = traced(&self.ids, request, |request| {
             authorized(session, request, call)
         });
         let Some(timeout) = timeout else {
@@ -143,7 +145,16 @@ impl Codec for Grpc {
         });
 
         let session = Arc::new(session);
-        let calls = service_fn(|request| self.call(&session, &budgeted, request));
+        let pulses = Pulses::default();
+        let calls = service_fn(|request: Request<Incoming>| {
+            let mut request = request.map(Body::new);
+            if serves_peers(request.uri().path()) {
+                request = pulses.attach(request);
+            }
+            self.call(&session, &budgeted, request)
+        });
+
+        let stream = KeepAlive::new(KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT).watch(stream);
         let connection = http2.serve_connection(TokioIo::new(stream), calls);
         let ended = session.drive(connection, http2::Connection::graceful_shutdown);
         ended.await.map_err(io::Error::other)

@@ -60,7 +60,19 @@ impl Order for ControlCall {
     fn changes(&self) -> Vec<(String, String)> {
         let (subject, change) = match &self.operation {
             Some(Operation::Cancel(cancel)) if cancel.dry_run => return Vec::new(),
-            Some(Operation::Cancel(cancel)) => (subject_of(cancel.scope.as_ref()), "cancel"),
+            Some(Operation::Cancel(cancel)) => {
+                (subject_of(cancel.scope.as_ref()), "cancel".to_owned())
+            }
+            Some(Operation::RemoveZone(removal)) if removal.dry_run => return Vec::new(),
+            Some(Operation::RemoveZone(removal)) => {
+                let how = if removal.without_majority {
+                    " without a majority"
+                } else {
+                    ""
+                };
+                let change = format!("remove{how}, and keep {} replicas", removal.replicas);
+                (format!("zone/{}", removal.zone), change)
+            }
             Some(Operation::FindStranded(_) | Operation::Survival(_)) | None => return Vec::new(),
         };
 

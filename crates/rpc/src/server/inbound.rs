@@ -16,10 +16,9 @@ use tonic::body::Body;
 
 use super::shape::Shape;
 use super::walk::{Size, Walk};
+use crate::framing::HEADER_BYTES;
 use crate::status_of;
 
-/// A flag of compression, and the length of the message.
-pub(super) const HEADER_BYTES: usize = 5;
 /// What a decoded element of a nested list takes, such as a field of a map.
 const ELEMENT_BYTES: usize = 64;
 

@@ -22,6 +22,7 @@ mod panics;
 mod paths;
 mod peer;
 mod pipeline;
+mod pulses;
 mod raw;
 mod read_only;
 mod records;

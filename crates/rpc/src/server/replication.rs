@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite};
 use dynamokv_serve::Limit;
 use futures_util::future::{BoxFuture, FutureExt};
-use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
+use futures_util::stream::{BoxStream, FuturesUnordered, Stream, StreamExt};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
@@ -22,6 +22,8 @@ pub(super) struct Replication<S, I> {
     service: Arc<S>,
     /// `None` after its end.
     requests: Option<I>,
+    /// Each is passed on as a response without results.
+    pulses: BoxStream<'static, ()>,
     admission: Limit,
     writes: FuturesUnordered<BoxFuture<'static, Vec<pb::ReplicaResult>>>,
     /// The reads of messages whose records are being loaded.
@@ -44,10 +46,16 @@ struct Read {
 }
 
 impl<S: PeerService, I> Replication<S, I> {
-    pub(super) fn new(service: Arc<S>, requests: I, admission: Limit) -> Self {
+    pub(super) fn new(
+        service: Arc<S>,
+        requests: I,
+        pulses: BoxStream<'static, ()>,
+        admission: Limit,
+    ) -> Self {
         Self {
             service,
             requests: Some(requests),
+            pulses,
             admission,
             writes: FuturesUnordered::new(),
             prefetches: FuturesUnordered::new(),
@@ -200,6 +208,9 @@ where
         let is_idle = self.writes.is_empty() && self.prefetches.is_empty() && self.reads.is_empty();
         if self.requests.is_none() && is_idle {
             return Poll::Ready(None);
+        }
+        if let Poll::Ready(Some(())) = self.pulses.poll_next_unpin(context) {
+            return Poll::Ready(Some(Ok(pb::ReplicateResponse::default())));
         }
         if has_read {
             // There may be another message.

@@ -6,7 +6,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use dynamokv_api::{Failure, Reason};
 use dynamokv_serve::Budget;
 use http_body::Frame;
@@ -14,9 +14,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 
-use super::inbound::HEADER_BYTES;
 use super::shape::{self, Shape};
 use super::walk::{HARMLESS, Walk};
+use crate::framing::{Framing, Piece};
 use crate::status_of;
 
 /// The body of a request.
@@ -24,11 +24,7 @@ struct Screened {
     body: Body,
     shape: &'static Shape,
     bytes_max: usize,
-    /// The header of the current message, and how much of it has arrived.
-    header: [u8; HEADER_BYTES],
-    header_bytes: usize,
-    /// The bytes of that message that have not arrived.
-    missing: usize,
+    framing: Framing,
     /// `None` for a message that needs no check.
     walk: Option<Walk>,
     /// Follows the messages that arrived in one frame with the refused one.
@@ -50,9 +46,7 @@ pub(super) fn screened(request: Request<Body>, budget: &Budget) -> Request<Body>
             body,
             shape,
             bytes_max,
-            header: [0; HEADER_BYTES],
-            header_bytes: 0,
-            missing: 0,
+            framing: Framing::default(),
             walk: None,
             refusal: None,
         })
@@ -77,28 +71,22 @@ impl Screened {
 
     /// Checks what belongs to the current header or message, and returns its length.
     fn take(&mut self, data: &[u8]) -> Result<usize, Status> {
-        if self.missing > 0 {
-            let taken = self.missing.min(data.len());
-            self.missing -= taken;
-            if let Some(walk) = &mut self.walk {
-                walk.read(&data[..taken])?;
-            }
-            return Ok(taken);
-        }
-
-        let taken = (HEADER_BYTES - self.header_bytes).min(data.len());
-        self.header[self.header_bytes..][..taken].copy_from_slice(&data[..taken]);
-        self.header_bytes = (self.header_bytes + taken) % HEADER_BYTES;
-        if self.header_bytes == 0 {
-            self.begin_message()?;
+        let (piece, taken) = self.framing.take(data);
+        match (piece, &mut self.walk) {
+            (
+                Piece::EndOfHeader {
+                    is_compressed,
+                    length,
+                },
+                _,
+            ) => self.begin_message(is_compressed, length)?,
+            (Piece::Content, Some(walk)) => _ = walk.read(&data[..taken])?,
+            _ => {}
         }
         Ok(taken)
     }
 
-    fn begin_message(&mut self) -> Result<(), Status> {
-        let mut header = &self.header[..];
-        let is_compressed = header.get_u8() != 0;
-        let length = header.get_u32() as usize;
+    fn begin_message(&mut self, is_compressed: bool, length: usize) -> Result<(), Status> {
         if length > self.bytes_max {
             let max = self.bytes_max;
             let message = format!(
@@ -112,7 +100,6 @@ impl Screened {
         // tonic refuses a compressed message.
         let needs_check = length > HARMLESS && !self.shape.is_empty() && !is_compressed;
         self.walk = needs_check.then(|| Walk::new(self.shape, length));
-        self.missing = length;
         Ok(())
     }
 }
@@ -142,6 +129,7 @@ mod tests {
     use http_body_util::{BodyExt, StreamBody};
 
     use super::*;
+    use crate::framing::HEADER_BYTES;
     use crate::server::paths::STORE_PIPELINE;
     use crate::server::walk::tests::gets;
 

@@ -19,4 +19,5 @@ mod read_only;
 mod replication;
 mod running;
 mod serving;
+mod thin_links;
 mod watches;

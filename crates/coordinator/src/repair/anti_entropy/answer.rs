@@ -139,7 +139,7 @@ fn difference(repair: &Repair, listing: &Listing) -> Result<Difference<Entry>, R
 }
 
 /// Removes entries that are too large for a response. They are delivered to the asking node as
-/// hints.
+/// hints. Also removes those that should wait for such a delivery.
 fn send_apart(
     repair: &Repair,
     difference: &mut Difference<Entry>,
@@ -149,5 +149,11 @@ fn send_apart(
         repair.hints.hold(&large.key, asker)?;
         difference.apart.push(large.key.token());
     }
+
+    let waits = |entry: &mut Entry| repair.links.should_wait(asker, entry);
+    let waiting = difference.entries.extract_if(.., waits);
+    difference
+        .apart
+        .extend(waiting.map(|entry| entry.key.token()));
     Ok(())
 }

@@ -48,10 +48,8 @@ impl ExchangePeer<'_> {
 
         self.check_fence()?;
         let fence = self.view.fence;
-        let call = repair
-            .transport
-            .fetch_items(self.id, fence, &scan, ANSWER_TIMEOUT);
-        let theirs = repair.reported(self.id, ANSWER_TIMEOUT, call).await?;
+        let call = |timeout| repair.transport.fetch_items(self.id, fence, &scan, timeout);
+        let theirs = repair.call_reported(self.id, ANSWER_TIMEOUT, call).await?;
 
         // The peer's page may end before this node's. Only what both pages cover is compared.
         let rest = match theirs.items.last() {
@@ -139,12 +137,8 @@ impl ExchangePeer<'_> {
             as_fallback: true,
             known: None,
         };
-        match self
-            .repair
-            .transport
-            .read(self.id, request, ANSWER_TIMEOUT)
-            .await?
-        {
+        let read = |timeout| self.repair.transport.read(self.id, request, timeout);
+        match self.repair.call(self.id, ANSWER_TIMEOUT, read).await? {
             ReplicaAnswer::Copy(copy) => Ok(copy.state),
             ReplicaAnswer::Same { .. } => Err(unexpected_response()),
         }

@@ -61,7 +61,7 @@ pub(super) async fn repair_partitions(
     let mut items_read: BTreeMap<PartitionId, usize> = BTreeMap::new();
     while !left.is_empty() {
         wait_for_rate_limit(exchanges).await;
-        let (listing, end, mut items) = list(&repair.store, &left)?;
+        let (listing, end, mut items) = list(&repair.store, &left, page_bytes(peer))?;
         let question = ExchangeRequest::List(listing.asked_by(Some(repair.me)));
         let ExchangeResponse::Difference(difference) = peer.ask(&question).await? else {
             return Err(unexpected_response());
@@ -86,7 +86,7 @@ pub(super) async fn repair_partitions(
             mended |= !moved.is_nothing();
             repair.comparisons.moved(peer.id, moved);
         };
-        let (moved, joined) = apply_difference(peer, difference).await?;
+        let (moved, joined) = apply_difference(peer, difference, &mut apart).await?;
         note(moved, joined);
 
         // Compare the items of each partition key, once even if both sides have named it.
@@ -150,6 +150,10 @@ pub(super) async fn repair_partitions(
     Ok(())
 }
 
+fn page_bytes(peer: &ExchangePeer<'_>) -> usize {
+    peer.repair.links.page_bytes(peer.id, PAGE_BYTES)
+}
+
 /// Waits until the rate limit allows another page.
 async fn wait_for_rate_limit(exchanges: &SharedState) {
     loop {
@@ -172,7 +176,11 @@ async fn wait_for_rate_limit(exchanges: &SharedState) {
 /// Lists the hashes of all keys in the first ranges, up to the limits of a list. Returns the list
 /// and the token at which it ends. The first item of a partition key stands for all of them; these
 /// are returned too.
-fn list(store: &ObjectStore, left: &Ranges) -> Result<(Listing, Token, Vec<ObjectKey>), Error> {
+fn list(
+    store: &ObjectStore,
+    left: &Ranges,
+    page_bytes: usize,
+) -> Result<(Listing, Token, Vec<ObjectKey>), Error> {
     let moment = store.snapshot();
     let (mut items, mut first_items): (Vec<Item>, Vec<ObjectKey>) = Default::default();
     let mut bytes = 0;
@@ -204,14 +212,16 @@ fn list(store: &ObjectStore, left: &Ranges) -> Result<(Listing, Token, Vec<Objec
 
     // Keys with the same token are stored in the order of their names.
     items.sort();
-    let listing = Listing::new(left.up_to(end), items, PAGE_BYTES)?;
+    let listing = Listing::new(left.up_to(end), items, page_bytes)?;
     Ok((listing, end, first_items))
 }
 
-/// Merges what the peer has sent, and sends what it lacks. Returns the last local write.
+/// Merges what the peer has sent, and sends what it lacks. Returns the last local write. Adds the
+/// tokens of what it leaves for a later round to `apart`.
 async fn apply_difference(
     peer: &ExchangePeer<'_>,
     difference: Difference<Entry>,
+    apart: &mut BTreeSet<Token>,
 ) -> Result<(TransferCounts, Option<WriteSeq>), Error> {
     let Difference {
         entries, wanted, ..
@@ -230,7 +240,10 @@ async fn apply_difference(
 
     let mut wanted = wanted.into_iter();
     loop {
-        let (page, more) = missing_at_peer(repair, peer, &mut wanted, &known)?;
+        let (mut page, more) = missing_at_peer(repair, peer, &mut wanted, &known)?;
+        let waiting = page.extract_if(.., |entry| repair.links.should_wait(peer.id, entry));
+        apart.extend(waiting.map(|entry| entry.key.token()));
+
         for entry in &page {
             moved.pushed(entry.bytes());
         }
@@ -285,7 +298,7 @@ fn missing_at_peer(
             }
             ControlFlow::Continue(())
         })?;
-        if bytes >= PAGE_BYTES {
+        if bytes >= page_bytes(peer) {
             return Ok((page, true));
         }
     }

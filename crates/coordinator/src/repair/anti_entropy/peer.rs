@@ -7,11 +7,13 @@ use dynamokv_antientropy::{
 };
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, PartitionId};
+use tokio::time::Instant;
 
 use crate::repair::question::Question;
 use crate::repair::{Error, Repair};
 use crate::{ReplicaError, View};
 
+/// Longest wait for bytes of an answer.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A peer, under one view of the cluster.
@@ -30,10 +32,22 @@ impl ExchangePeer<'_> {
     ) -> Result<ExchangeResponse<Entry>, Error> {
         self.check_fence()?;
         let Self { repair, id, view } = *self;
-        let call = repair
-            .transport
-            .exchange_trees(id, view.fence, question, ANSWER_TIMEOUT);
-        Ok(repair.reported(id, ANSWER_TIMEOUT, call).await?)
+        let asked = Instant::now();
+        let call = |timeout| {
+            repair
+                .transport
+                .exchange_trees(id, view.fence, question, timeout)
+        };
+        let answer = repair.call_reported(id, ANSWER_TIMEOUT, call).await?;
+
+        let has_data = match &answer {
+            ExchangeResponse::Difference(difference) => !difference.entries.is_empty(),
+            answer => matches!(answer, ExchangeResponse::Taken),
+        };
+        if has_data {
+            repair.links.note_page(id, asked.elapsed(), ANSWER_TIMEOUT);
+        }
+        Ok(answer)
     }
 
     /// Sends a question with so many hashes. Returns for each whether the peer has the same.
@@ -44,8 +58,8 @@ impl ExchangePeer<'_> {
         timeout: Duration,
     ) -> Result<Vec<bool>, Error> {
         self.check_fence()?;
-        let call = question.ask(self.repair, self.id, timeout);
-        let is_same = self.repair.reported(self.id, timeout, call).await?;
+        let call = |timeout| question.ask(self.repair, self.id, timeout);
+        let is_same = self.repair.call_reported(self.id, timeout, call).await?;
         if is_same.len() != hashes {
             return Err(unexpected_response());
         }

@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use crate::repair::{Error, Repair};
 use crate::{ReplicaAnswer, ReplicaError, ReplicaRead, View};
 
-/// Longest time for an owner to send its copy of a key.
+/// Longest wait for bytes of the copy that an owner has of a key.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replaces the records of `keys` by what the owners have, so that they can be sent as usual.
@@ -71,11 +71,8 @@ async fn read(
     let is_future = !view.current.owners(token).contains(&owner)
         && !view.read_ring().owners(token).contains(&owner);
 
-    match repair
-        .transport
-        .read(owner, request.clone(), READ_TIMEOUT)
-        .await
-    {
+    let read = |timeout| repair.transport.read(owner, request.clone(), timeout);
+    match repair.call(owner, READ_TIMEOUT, read).await {
         Err(ReplicaError::Failed(_)) if is_future => {
             tracing::debug!(%owner, "future replica skipped in repair");
             Ok(None)

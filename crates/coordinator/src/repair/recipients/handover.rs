@@ -160,8 +160,11 @@ impl<'a> Handover<'a> {
                 delta: state.into(),
                 hint_for: Some(target),
             };
-            let call = self.repair.transport.write(stand_in, write, BATCH_TIMEOUT);
-            let written = self.repair.reported(stand_in, BATCH_TIMEOUT, call).await;
+            let call = |timeout| self.repair.transport.write(stand_in, write, timeout);
+            let written = self
+                .repair
+                .call_reported(stand_in, BATCH_TIMEOUT, call)
+                .await;
             if written.is_err() {
                 return false;
             }

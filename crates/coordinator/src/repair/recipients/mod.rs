@@ -12,13 +12,15 @@ use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::Repair;
 use super::bisection::{Bisection, Blame};
+use super::links::is_bulky;
 use super::retries::{KeyName, Retries};
 use crate::{ReplicaError, View};
 
-/// Longest time for an owner to store and sync one batch.
+/// Longest time for an owner to store and sync one batch, once that has stopped moving.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends each entry to all of its recipients except this node. Returns for each entry whether every
@@ -75,7 +77,7 @@ struct Recipient<'a> {
     repair: &'a Repair,
     view: &'a View,
     id: NodeId,
-    /// Whether small entries are [offered](offer) too. Large ones always are.
+    /// Whether small entries are [offered](offer) too. Bulky ones always are.
     offers_first: bool,
 }
 
@@ -141,10 +143,12 @@ impl Recipient<'_> {
 
     /// Sends the entries that the recipient may lack. Returns a flag for each of `entries`.
     async fn send(&self, entries: &[Entry]) -> Result<Vec<bool>, ReplicaError> {
-        if !self.offers_first && !entries.iter().any(Entry::is_large) {
+        let has_bulky = entries.iter().any(is_bulky);
+        if !self.offers_first && !has_bulky {
             return self.send_states(entries).await;
         }
 
+        let _delivering = has_bulky.then(|| self.repair.links.begin_delivery(self.id));
         let mut accepted = offer::held_by(self.repair, self.id, entries).await;
         let stored = self
             .send_states(&offer::lacking(entries, &accepted))
@@ -175,10 +179,16 @@ impl Recipient<'_> {
         let Self {
             repair, view, id, ..
         } = self;
-        let call = repair
-            .transport
-            .send_hints(*id, view.fence, entries, BATCH_TIMEOUT);
-        repair.reported(*id, BATCH_TIMEOUT, call).await
+        let sent = Instant::now();
+        let call = |timeout| {
+            repair
+                .transport
+                .send_hints(*id, view.fence, entries, timeout)
+        };
+        let accepted = repair.call_reported(*id, BATCH_TIMEOUT, call).await?;
+
+        repair.links.note_page(*id, sent.elapsed(), BATCH_TIMEOUT);
+        Ok(accepted)
     }
 }
 

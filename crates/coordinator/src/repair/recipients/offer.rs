@@ -50,10 +50,8 @@ pub(in crate::repair) async fn held_by(
         hashes: entries.iter().flat_map(hash).collect(),
     };
 
-    match Question::OfferStates(offer)
-        .ask(repair, recipient, TIMEOUT)
-        .await
-    {
+    let ask = |timeout| Question::OfferStates(offer).ask(repair, recipient, timeout);
+    match repair.call(recipient, TIMEOUT, ask).await {
         Ok(flags) if flags.len() == entries.len() => flags,
         answer => {
             tracing::debug!(%recipient, error = ?answer.err(), "offer not answered");

@@ -23,6 +23,7 @@ use super::retries::{PartitionName, Retries};
 use super::worker::sleep_until;
 use super::{Error, Repair, Task, error};
 
+/// Longest wait for bytes of a page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between progress messages in the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -175,12 +176,19 @@ async fn fetch_page(
     bytes_max: usize,
 ) -> Result<StoredPage, Error> {
     let fence = repair.cluster.view().fence;
-    let request = pull.request(repair.me, bytes_max);
+    let source = pull.source;
+    let request = pull.request(repair.me, repair.links.page_bytes(source, bytes_max));
 
-    let mut page = repair
-        .transport
-        .fetch_range(pull.source, fence, &request, PAGE_TIMEOUT)
-        .await?;
+    let asked = Instant::now();
+    let fetch = |timeout| {
+        repair
+            .transport
+            .fetch_range(source, fence, &request, timeout)
+    };
+    let mut page = repair.call(source, PAGE_TIMEOUT, fetch).await?;
+    repair
+        .links
+        .note_page(source, asked.elapsed(), PAGE_TIMEOUT);
     if planted::is(Bug::MoveSkipsKey) {
         page.entries.pop();
     }

@@ -11,6 +11,7 @@ use super::*;
 const GOLDEN: &[(&str, &[u8])] = &[
     ("cluster/change", b"7/0000000000000001/3"),
     ("cluster/remove", b"0000000000000006"),
+    ("cluster/joint-removal", b"2 0000000000000006"),
     ("cluster/member", b"yes"),
     ("cluster/leaving", b"yes"),
     ("cluster/shrunk", b"yes"),
@@ -52,7 +53,10 @@ async fn the_entries_are_stable() {
             change,
             stage: Stage::Streamed,
         }),
-        removals: NodeId(6).to_string(),
+        removals: SavedRemovals {
+            nodes: NodeId(6).to_string(),
+            joint: format!("2 {}", NodeId(6)),
+        },
         nodes: [(node.id, node)].into(),
         member: true,
         leaving: true,

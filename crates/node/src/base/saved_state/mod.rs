@@ -9,7 +9,7 @@ mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_gossip::{ClusterFacts, KnownNode, StageMark};
+use dynamokv_gossip::{ClusterFacts, Gossip, KEY_JOINT_REMOVAL, KEY_REMOVE, KnownNode, StageMark};
 use dynamokv_register::Acceptor;
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_rpc::{decode_facts, encode_facts};
@@ -31,6 +31,8 @@ pub(crate) const CATALOG_VOTER: &str = "catalog/voter";
 const MARK: &str = "cluster/change";
 /// The removals that this node confirmed, as gossiped.
 const REMOVALS: &str = "cluster/remove";
+/// The number of replicas that comes with some of them, as gossiped.
+const JOINT_REMOVAL: &str = "cluster/joint-removal";
 /// Not empty once this node was a member.
 const MEMBER: &str = "cluster/member";
 /// Not empty once this node was asked to leave.
@@ -64,7 +66,7 @@ pub(crate) struct SavedMembership {
     /// The stage that this node gossiped last.
     pub(crate) mark: Option<StageMark>,
     /// The removals that this node has confirmed to an operator.
-    pub(crate) removals: String,
+    pub(crate) removals: SavedRemovals,
     /// The other nodes. They are contacted without seeds, and their addresses are known before
     /// gossip has met them.
     pub(crate) nodes: BTreeMap<NodeId, KnownNode>,
@@ -75,6 +77,28 @@ pub(crate) struct SavedMembership {
     pub(crate) leaving: bool,
     /// Whether a change has ever taken members away, and left too few for this node's R or W.
     pub(crate) shrunk: bool,
+}
+
+/// The values that a node gossips of removals.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct SavedRemovals {
+    pub(crate) nodes: String,
+    pub(crate) joint: String,
+}
+
+impl SavedRemovals {
+    pub(crate) fn of(gossip: &Gossip) -> Self {
+        let own = |key| gossip.kv(gossip.id(), key).unwrap_or_default().to_owned();
+        Self {
+            nodes: own(KEY_REMOVE),
+            joint: own(KEY_JOINT_REMOVAL),
+        }
+    }
+
+    fn stage(&self, batch: &mut Batch) {
+        ObjectStore::stage_meta(batch, REMOVALS, &self.nodes);
+        ObjectStore::stage_meta(batch, JOINT_REMOVAL, &self.joint);
+    }
 }
 
 impl SavedMembership {
@@ -213,7 +237,10 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
             .map(|mark| mark.parse())
             .transpose()
             .map_err(|_| Error::BadMemory { entry: MARK })?,
-        removals: text(REMOVALS)?,
+        removals: SavedRemovals {
+            nodes: text(REMOVALS)?,
+            joint: text(JOINT_REMOVAL)?,
+        },
         nodes: nodes_from_text(
             &text(nodes::ADDRESSES)?,
             &text(nodes::NODES)?,
@@ -360,6 +387,7 @@ pub(crate) fn save_restored_cluster(
     ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
     stage_nodes(&mut batch, &BTreeMap::new());
     ObjectStore::stage_meta(&mut batch, REFILL, "");
+    ObjectStore::stage_meta_removal(&mut batch, JOINT_REMOVAL);
     // The members took their snapshots at different moments, so each may lack votes.
     stage_lost_votes(&mut batch);
     store.write(batch)?;
@@ -393,6 +421,7 @@ pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Resul
     for entry in [
         MARK,
         REMOVALS,
+        JOINT_REMOVAL,
         MEMBER,
         LEAVING,
         request::JOIN_START,
@@ -410,10 +439,10 @@ pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Resul
 /// Saves which nodes this one was asked to remove.
 pub(crate) async fn save_removals(
     store: &ObjectStore,
-    removals: &str,
+    removals: &SavedRemovals,
 ) -> Result<(), dynamokv_storage::Error> {
     let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, REMOVALS, removals);
+    removals.stage(&mut batch);
     store.wait_fsync(store.write(batch)?).await
 }
 
@@ -435,7 +464,7 @@ pub(crate) async fn save(
         ObjectStore::stage_meta(&mut batch, MARK, mark.to_string());
     }
     if new.removals != old.removals {
-        ObjectStore::stage_meta(&mut batch, REMOVALS, &new.removals);
+        new.removals.stage(&mut batch);
     }
     if has_changed(&old.nodes, &new.nodes) {
         stage_nodes(&mut batch, &new.nodes);

@@ -19,6 +19,7 @@ use dynamokv_rpc::{ItemScan, ItemStates, KeyScan, KeyStates};
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use tokio::time::Instant;
 
 use super::Transport;
 
@@ -52,6 +53,7 @@ macro_rules! calls {
             $(fn $call<'a>(&'a self, $($argument: $type),*) -> $answer;)*
 
             fn carries_catalog(&self) -> bool;
+            fn last_progress(&self, with: NodeId) -> Option<Instant>;
         }
 
         impl<T: Transport> Calls for Boxing<T> {
@@ -61,6 +63,10 @@ macro_rules! calls {
 
             fn carries_catalog(&self) -> bool {
                 self.0.carries_catalog()
+            }
+
+            fn last_progress(&self, with: NodeId) -> Option<Instant> {
+                self.0.last_progress(with)
             }
         }
     };
@@ -112,6 +118,10 @@ calls! {
 // The coordinator, repair and the driver of gossip take a transport by its own trait.
 
 impl ReplicaTransport for DynTransport {
+    fn last_progress(&self, with: NodeId) -> Option<Instant> {
+        self.0.last_progress(with)
+    }
+
     fn write(
         &self,
         to: NodeId,

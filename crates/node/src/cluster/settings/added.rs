@@ -14,6 +14,10 @@ pub(crate) const CRDTS: &str = "crdts";
 /// membership change. It needs `write-order`, which that format implies, and [`ABSENT_MEMBERS`].
 pub(crate) const FORMAT_9: &str = "format-9";
 
+/// The feature of removing a zone together with a new number of replicas. It needs no switch, since
+/// the command checks that all remaining members have it.
+pub(crate) const JOINT_REMOVAL: &str = "joint-removal";
+
 /// Whether callers that may be clients of preview 3 get an error in place of a degraded result.
 pub(crate) const WITHHOLD_DEGRADED: &str = "withhold-degraded";
 

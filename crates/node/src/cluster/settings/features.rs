@@ -14,7 +14,7 @@ use dynamokv_rpc::AdminError;
 use dynamokv_rpc::operator::KEY_ROLLBACK_ENDS;
 use tokio::time::Instant;
 
-use super::added::{ADDED, missing_before};
+use super::added::{ADDED, JOINT_REMOVAL, missing_before};
 use super::names::ON;
 use super::{COMMAND_WAIT, Metadata};
 use crate::Error;
@@ -32,6 +32,7 @@ pub(super) fn announce(base: &Base) -> Result<(), Error> {
         .collect();
     if carries_catalog {
         supported.extend(ADDED.iter().map(|setting| setting.name));
+        supported.push(JOINT_REMOVAL);
     }
 
     base.cluster.gossip().with(|gossip| {

@@ -125,8 +125,9 @@ kinds! {
     DiskFull "disk-full" Degraded after 0:
         "the disk is full: this node refuses writes other than deletes until there is room. If \
          several nodes are full, reads and deletes can miss the writes that wait on stand-ins"
-        => "clear a keyspace, delete large values or snapshots, or enlarge the disk; no restart \
-         is needed. Deleting small values frees no space until their tombstones are removed"
+        => "add nodes, clear a keyspace, delete large values or snapshots, or enlarge the disk; no \
+         restart is needed. Deleting small values frees no space until their tombstones are \
+         removed"
     MemoryFull "memory-full" Degraded after 0:
         "the memory limit is reached: this node refuses new keys"
         => "raise the memory limit, lower `cache-mib`, add nodes, or clear a keyspace. Deleting a \

@@ -18,6 +18,7 @@
 //! earlier rules have ended, and the stage is durable. So the nodes that are present are at most one
 //! stage apart, also after a crash, and each writes to the ring from which any other reads.
 
+pub(crate) mod full_disk;
 mod late;
 mod proposal;
 mod streaming;
@@ -29,13 +30,12 @@ use std::time::Duration;
 use dynamokv_coordinator::Membership;
 use dynamokv_coordinator::repair::node::positions;
 use dynamokv_gossip::{
-    Change, ChangeProgress, ClusterFacts, Gossip, KEY_REMOVE, KEY_REPLACES, Stage, StageMark,
-    Status,
+    Change, ChangeProgress, ClusterFacts, Gossip, KEY_REPLACES, Stage, StageMark, Status,
 };
 use dynamokv_ring::PartitionId;
 
 use crate::Error;
-use crate::base::saved_state::{self, SavedMembership};
+use crate::base::saved_state::{self, SavedMembership, SavedRemovals};
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, joiner_copies};
 use crate::cluster::probes::reach;
@@ -261,7 +261,7 @@ impl ChangeExecutor {
         let now = self.with_gossip(|gossip| SavedMembership {
             facts: gossip.facts().cloned(),
             mark: self.progress.mark(),
-            removals: gossip.kv(me, KEY_REMOVE).unwrap_or_default().to_owned(),
+            removals: SavedRemovals::of(gossip),
             nodes: gossip.memory(),
             leaving: gossip.local().profile.status == Status::Leaving,
             member: self.saved.member

@@ -9,6 +9,9 @@ use dynamokv_gossip::{Change, ClusterFacts, Gossip};
 use super::ChangeExecutor;
 use crate::Error;
 use crate::base::saved_state::SavedMembership;
+use crate::cluster::catalog::{Entry, Next, Proposer};
+use crate::cluster::settings::COMMAND_WAIT;
+use crate::cluster::settings::names::REPLICAS;
 use crate::membership::audit;
 use crate::membership::choice::{self, Terms};
 use crate::membership::verdict::ledger::Ledger;
@@ -20,6 +23,12 @@ impl ChangeExecutor {
         self.judge.hold_requests(&ledger);
         if self.request_replacements() {
             // The next call of `advance` saves the removal requests before a change relies on them.
+            return Ok(true);
+        }
+
+        let due = self.with_gossip(|gossip| gossip.replicas_to_set().filter(|_| gossip.leads()));
+        if let Some(replicas) = due {
+            self.set_replicas(replicas).await;
             return Ok(true);
         }
 
@@ -50,6 +59,27 @@ impl ChangeExecutor {
             self.base.cluster.gossip().gossip_now();
         }
         Ok(true)
+    }
+
+    /// Gives the setting `replicas` the value of a joint removal.
+    async fn set_replicas(&self, replicas: usize) {
+        let next = |entry: &Entry| {
+            Ok(Some(Next {
+                rank: entry.rank,
+                value: Some(replicas.to_string()),
+            }))
+        };
+        let mut proposer = Proposer::new(&self.base, &self.metadata.catalog, COMMAND_WAIT);
+        let set = async {
+            proposer.decide(REPLICAS, next).await?;
+            proposer.confirm(REPLICAS, |_, _| true).await
+        };
+
+        if let Err(error) = set.await {
+            self.worker
+                .note(format_args!("number of replicas not set: {error}"));
+            self.worker.back_off().await;
+        }
     }
 
     fn terms(&self, change: &Change, ledger: &Ledger) -> Terms {

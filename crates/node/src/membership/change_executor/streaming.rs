@@ -19,27 +19,42 @@ impl ChangeExecutor {
         // Replacements are requested here too: if this node is the proposer, the transfer could
         // otherwise wait for ever for a dead source.
         let given_up = self.base.cluster.given_up();
+        let is_full = self.is_disk_full();
         let is_superseded = || {
             self.review();
             let has_moved_on = self.with_gossip(|gossip| {
                 gossip.facts().and_then(ClusterFacts::open_id) != Some(change)
                     || self.lost_stage(gossip).is_some()
             });
-            has_moved_on || self.base.cluster.given_up() != given_up || self.request_replacements()
+            has_moved_on
+                || !is_full && self.is_disk_full()
+                || self.base.cluster.given_up() != given_up
+                || self.request_replacements()
         };
 
         let streamed = async {
-            self.copy_partitions(facts, change).await?;
-            self.catch_up_with_catalog().await;
-            registers::catch_up::with_next_ring(&self.registers).await;
-            Ok(true)
+            match is_full {
+                true => Box::pin(self.stream_to_full_disk(facts, change)).await,
+                false => self.copy_all(facts, change).await,
+            }
         };
 
         tokio::select! {
             biased;
-            streamed = streamed => streamed,
+            streamed = streamed => streamed.map(|()| true),
             () = self.until(is_superseded) => Ok(false),
         }
+    }
+
+    pub(super) async fn copy_all(
+        &self,
+        facts: &ClusterFacts,
+        change: ChangeId,
+    ) -> Result<(), Error> {
+        self.copy_partitions(facts, change).await?;
+        self.catch_up_with_catalog().await;
+        registers::catch_up::with_next_ring(&self.registers).await;
+        Ok(())
     }
 
     /// Chooses the sources anew whenever a node goes or returns. What was copied is kept.
@@ -58,7 +73,7 @@ impl ChangeExecutor {
 
     /// Every node catches up. Otherwise a majority of the next ring could lack an entry that a
     /// majority of the current one has confirmed.
-    async fn catch_up_with_catalog(&self) {
+    pub(super) async fn catch_up_with_catalog(&self) {
         loop {
             // The fence changes if the catalog brings the switch `absent-members`. The members have
             // then not checked that they are valid sources.

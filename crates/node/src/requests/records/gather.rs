@@ -142,7 +142,8 @@ async fn ask(
     scan: Scan,
 ) -> Result<Scanned, ReplicaError> {
     if node != view.me {
-        return ScanRecords(scan).ask(core, node, TIMEOUT).await;
+        let ask = |timeout| ScanRecords(scan).ask(core, node, timeout);
+        return core.call_patiently(node, TIMEOUT, ask).await;
     }
 
     // The scan blocks this task, so the requests to the others are sent first.

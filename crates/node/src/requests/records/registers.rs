@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use dynamokv_coordinator::{AnswerKind, Error, ErrorKind, GetRequest, Options, View};
+use dynamokv_coordinator::{AnswerKind, Config, Error, ErrorKind, GetRequest, Options, View};
 use dynamokv_objects::Versioned;
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId};
@@ -50,14 +51,18 @@ impl RegisterReader<'_> {
         let registers = &self.core.registers;
 
         if !self.gaps.contains_key(&self.partition_of(key)) && !self.has_failed.load(Relaxed) {
-            let request = GetRequest {
-                key: key.clone(),
-                options: Options {
-                    timeout: Some(TIMEOUT),
-                    ..Options::default()
-                },
+            let get = |timeout: Duration| {
+                let timeout_max = Config::default().timeout_max;
+                let request = GetRequest {
+                    key: key.clone(),
+                    options: Options {
+                        timeout: Some(timeout.min(timeout_max)),
+                        ..Options::default()
+                    },
+                };
+                requests::get(registers, request)
             };
-            match requests::get(registers, request).await {
+            match registers.run_patiently(TIMEOUT, get).await {
                 Ok(reply) => return Ok(Found::Decided(reply.content)),
                 Err(error) if error.kind() == ErrorKind::Damaged => return Ok(Found::Damaged),
                 Err(error) if self.goes_on_after(&error) => self.has_failed.store(true, Relaxed),

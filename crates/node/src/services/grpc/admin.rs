@@ -3,28 +3,26 @@
 use std::collections::BTreeMap;
 
 use dynamokv_coordinator::{Membership, ReplicaState};
-use dynamokv_gossip::{KEY_REMOVE, Status};
+use dynamokv_gossip::Status;
 use dynamokv_handoff::Held;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{AdminError, AdminService, local_copy, pb};
 use dynamokv_security::{Access, Role};
 use dynamokv_storage::ObjectKey;
-use dynamokv_storage::planted::{self, Bug};
 
-use super::admin_fields::{node_id, object_key, weight, zone};
+use super::admin_fields::{object_key, weight, zone};
 use super::admin_format::{
     count, listed, locate, members, open_change, pending_requests, problem, ring_shares, transfers,
     unmet,
 };
 use super::{
     Services, admin_settings, admin_tokens, control, exchanges, keyspace_count, keyspace_size,
-    preview, snapshot,
+    preview, removal, snapshot,
 };
 use crate::base::saved_state::{self, WeightAndZone};
 use crate::local::config::DurabilityMode;
 use crate::local::problems::{Kind, Problem};
 use crate::membership::verdict::withdrawal;
-use crate::membership::{advice, cancel};
 use crate::registers;
 use crate::services::health;
 use crate::services::health::{certificate, losses};
@@ -333,61 +331,7 @@ impl AdminService for Services {
     }
 
     async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {
-        let node = node_id("node", &request.node)?;
-        let gossip = self.core.cluster.gossip();
-
-        // Test the disk by saving the earlier requests again. A gossiped removal cannot be
-        // withdrawn, so a disk that takes no writes must fail the command before that.
-        let earlier = gossip.with(|gossip| {
-            let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
-            removals.to_owned()
-        });
-        let saved = saved_state::save_removals(&self.core.store, &earlier).await;
-        saved.map_err(|error| AdminError::Failed(error.to_string()))?;
-
-        // An operator that overrides the majority needs no vote.
-        let was_joining = match cancel::before_removal(&self.core, &self.core.metadata, node).await
-        {
-            Err(error) if !request.without_majority => {
-                return Err(AdminError::Unknown(format!(
-                    "{error}; wait for these members or start them, and remove only those that \
-                     are lost for good"
-                )));
-            }
-            voted => voted.unwrap_or(false),
-        };
-
-        // Gossip has nothing to remove of a former joiner that it has not met.
-        if was_joining && gossip.with(|gossip| gossip.member(node).is_none()) {
-            return Ok(pb::RemoveResponse {});
-        }
-
-        let asked = gossip.with(|gossip| {
-            match request.without_majority || planted::is(Bug::LossAcceptedUnasked) {
-                true => gossip.request_removal_without_majority(node),
-                false => gossip.request_removal(node),
-            }?;
-            if planted::is(Bug::RemovalsCheckedApart) {
-                gossip.request_removal_without_majority(node)?;
-            }
-            let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
-            Ok(removals.to_owned())
-        });
-        let asked = asked.map_err(|error| {
-            AdminError::Precondition(self.core.cluster.with_names(&advice::on_refusal(&error)))
-        })?;
-
-        // The report needs the present ring, which the removal may replace during any wait.
-        if request.without_majority {
-            let reported = registers::lost_votes::report_removals(&self.core.registers).await;
-            reported.map_err(|error| AdminError::Failed(error.to_string()))?;
-        }
-
-        // The request is saved before the answer, so that a restart continues with it.
-        let saved = saved_state::save_removals(&self.core.store, &asked).await;
-        saved.map_err(|error| AdminError::Failed(error.to_string()))?;
-        self.core.cluster.refresh();
-        gossip.gossip_now();
+        removal::remove_node(&self.core, &request).await?;
         Ok(pb::RemoveResponse {})
     }
 }

@@ -9,7 +9,7 @@ use dynamokv_rpc::{AdminError, pb};
 
 use super::admin_fields::node_id;
 use super::admin_settings::wait;
-use super::{preview, stranded, survival};
+use super::{preview, removal, stranded, survival};
 use crate::local::words::counted;
 use crate::membership::cancel::{self, Request, Scope};
 use crate::requests::data_path::DataPath;
@@ -25,6 +25,9 @@ pub(super) async fn run(
             Outcome::FindStranded(stranded::find(core, request, within).await?)
         }
         Some(Operation::Survival(request)) => Outcome::Survival(survival(core, &request)?),
+        Some(Operation::RemoveZone(request)) => {
+            Outcome::RemoveZone(removal::remove_zone(core, request).await?)
+        }
         _ => return Err(unset("operation")),
     };
 

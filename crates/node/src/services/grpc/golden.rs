@@ -1,10 +1,11 @@
 //! Golden bytes of the questions between nodes, and of their answers.
 
+use dynamokv_coordinator::repair::node::decode_request;
 use dynamokv_testkit::golden::{check_fields, from_hex};
 
 use super::keyspace_count::{Count, CountKeys, Cursor, Part, Types};
 use super::records::RaiseFloor;
-use crate::base::question::{Question, decode, number_of};
+use crate::base::question::{Question, number_of};
 use crate::base::subscribers::{Subscribe, WakeUp};
 use crate::cluster::catalog::{FetchCatalog, MergeCatalog};
 use crate::cluster::probes::ProbeHealth;
@@ -35,7 +36,7 @@ fn each_question_and_its_answer_are_stable() {
     check::<WakeSubscriber>("52 0a 0a080100000000000000", "");
     check::<ReportStage>("5a 00", "0a0161");
 
-    let RaiseFloor(floor) = decode(from_hex("38 8080808010").into()).unwrap();
+    let RaiseFloor(floor) = decode_request(from_hex("38 8080808010").into()).unwrap();
     assert_eq!(floor, 1 << 32);
 }
 
@@ -43,10 +44,10 @@ fn each_question_and_its_answer_are_stable() {
 #[track_caller]
 fn check<Q: Question>(question: &str, answer: &str) {
     assert_eq!(number_of(&from_hex(question)), Ok(Q::NUMBER));
-    let decoded: Q = decode(from_hex(question).into()).unwrap();
+    let decoded: Q = decode_request(from_hex(question).into()).unwrap();
     assert_eq!(decoded.encode_to_vec(), from_hex(question));
 
-    let decoded = decode(from_hex(answer).into()).unwrap();
+    let decoded = decode_request(from_hex(answer).into()).unwrap();
     assert_eq!(Q::answer(&decoded), from_hex(answer));
 }
 

@@ -22,6 +22,7 @@ mod peer;
 mod preview;
 mod questions;
 mod records;
+mod removal;
 mod snapshot;
 mod stranded;
 mod survival;

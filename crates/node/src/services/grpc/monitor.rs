@@ -96,6 +96,8 @@ impl MonitorService for Services {
         if let Ok(Some(engine)) = self.core.store.engine().statistics() {
             resources.disk_bytes = Some(engine.table_bytes);
             resources.disk_free_bytes = self.core.config.disk_free_bytes();
+            let space = self.core.store.engine().disk_space();
+            resources.disk_capacity_bytes = space.map(|space| space.capacity());
         }
         resources
     }

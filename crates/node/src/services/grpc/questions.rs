@@ -1,13 +1,15 @@
 //! Answers each [`Question`] of other nodes.
 
 use bytes::Bytes;
-use dynamokv_coordinator::repair::node::{COMPARE_ITEMS, COMPARE_PARTITIONS, OFFER_STATES};
+use dynamokv_coordinator::repair::node::{
+    COMPARE_ITEMS, COMPARE_PARTITIONS, OFFER_STATES, decode_request,
+};
 use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
 
 use super::Services;
 use super::keyspace_count::{CountKeys, count_own};
 use super::records::RaiseFloor;
-use crate::base::question::{Question, decode, number_of};
+use crate::base::question::{Question, number_of};
 use crate::cluster::catalog::{FetchCatalog, MergeCatalog};
 use crate::cluster::probes::{Health, ProbeHealth};
 use crate::cluster::quotas::reports::ReportUsage;
@@ -47,11 +49,11 @@ impl Services {
             // An empty answer tells that this node has not switched the catalog on yet.
             MergeCatalog::NUMBER | FetchCatalog::NUMBER if !catalog.is_on() => Bytes::new(),
             MergeCatalog::NUMBER => {
-                let MergeCatalog(record) = decode(request)?;
+                let MergeCatalog(record) = decode_request(request)?;
                 MergeCatalog::answer(&catalog.answer_merge(core, fence, record).await?)
             }
             FetchCatalog::NUMBER => {
-                let FetchCatalog(fetch) = decode(request)?;
+                let FetchCatalog(fetch) = decode_request(request)?;
                 FetchCatalog::answer(&catalog.answer_fetch(core, fence, &fetch))
             }
 
@@ -64,16 +66,16 @@ impl Services {
             }
 
             CountKeys::NUMBER => {
-                let CountKeys(cursor) = decode(request)?;
+                let CountKeys(cursor) = decode_request(request)?;
                 CountKeys::answer(&count_own(core, cursor).await?)
             }
             ScanRecords::NUMBER => {
-                let ScanRecords(scan) = decode(request)?;
+                let ScanRecords(scan) = decode_request(request)?;
                 let view = self.admit(&fence)?;
                 ScanRecords::answer(&scan::own(core, &view, &scan)?)
             }
             RaiseFloor::NUMBER => {
-                let RaiseFloor(floor) = decode(request)?;
+                let RaiseFloor(floor) = decode_request(request)?;
                 raise_floor(&core.registers, floor).await?;
                 RaiseFloor::answer(&())
             }
@@ -84,11 +86,11 @@ impl Services {
             }
 
             RenewSubscriptions::NUMBER => {
-                let RenewSubscriptions(message) = decode(request)?;
+                let RenewSubscriptions(message) = decode_request(request)?;
                 RenewSubscriptions::answer(&subscriptions.grant(message))
             }
             WakeSubscriber::NUMBER => {
-                let WakeSubscriber(message) = decode(request)?;
+                let WakeSubscriber(message) = decode_request(request)?;
                 subscriptions.wake(&message);
                 WakeSubscriber::answer(&())
             }

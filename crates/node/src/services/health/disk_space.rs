@@ -25,7 +25,7 @@ pub(crate) async fn watch(health: &HealthChecks) {
 }
 
 fn shortage(engine: &dyn Engine) -> Option<String> {
-    let room_bytes = engine.disk_space()?.room_bytes;
+    let room_bytes = engine.disk_space()?.capacity();
     let statistics = engine.statistics().ok().flatten();
     let data_bytes = statistics.map_or(0, |statistics| statistics.table_bytes);
     is_low(room_bytes, data_bytes).then(|| format!("writes stop after {} MiB", room_bytes >> 20))

@@ -498,7 +498,10 @@ fn silent_site(view: &View, down: &[NodeId], node: NodeId) -> String {
     let members = view.current.members().iter();
     let site = Vec::from_iter(members.filter(|member| member.zone == *zone));
     match site.len() > 1 && site.iter().all(|member| down.contains(&member.id)) {
-        true => format!("all of zone {zone} is silent: first check the link to it"),
+        true => format!(
+            "all of zone {zone} is silent: first check the link to it; if the whole zone is lost, \
+             use `dynamokv remove --lost-zone {zone}`"
+        ),
         false => String::new(),
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     )?;
     page.gauges(
         &metric::DISK_ROOM,
-        space.map(|it| ([], it.room_bytes as f64)),
+        space.map(|it| ([], it.capacity() as f64)),
     )?;
     page.gauge(&metric::WRITES_REFUSED, u32::from(store.poison().is_some()))?;
 

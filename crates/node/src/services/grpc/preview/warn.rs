@@ -7,7 +7,7 @@ use dynamokv_gossip::RingMembers;
 use dynamokv_ring::{NodeId, Placement, Zone};
 use dynamokv_rpc::pb;
 
-use super::Density;
+use crate::base::density::Density;
 use crate::base::keyspaces::Table;
 use crate::local::config::Quorums;
 use crate::local::words::counted;
@@ -166,7 +166,7 @@ pub(super) fn single_copy(before: &RingMembers, target: &RingMembers) -> Option<
 }
 
 /// Warns of the keyspaces whose R or W exceeds a new number of copies.
-pub(super) fn larger_quorums(keyspaces: &Table, copies: usize) -> Option<String> {
+pub(crate) fn larger_quorums(keyspaces: &Table, copies: usize) -> Option<String> {
     let exceeds = |quorum: NonZeroU32| quorum.get() as usize > copies;
     let mut names: Vec<&str> = keyspaces
         .created()

@@ -1,0 +1,65 @@
+//! Timeouts that begin again whenever bytes move. How long a message takes depends on its size and
+//! on the link, so no fixed time suits all.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use dynamokv_storage::planted::{self, Bug};
+use tokio::time::{Instant, timeout_at};
+
+use crate::ReplicaError;
+
+/// The timeout to send with a call that only a stall should end.
+pub const UNLIMITED: Duration = Duration::from_secs(86_400);
+
+/// Awaits `work`. Returns `None` once `patience` has passed since its beginning, and since the
+/// [last progress](crate::ReplicaTransport::last_progress).
+pub async fn unless_stalled<R>(
+    patience: Duration,
+    last_progress: impl Fn() -> Option<Instant>,
+    work: impl Future<Output = R>,
+) -> Option<R> {
+    let mut work = pin!(work);
+    let mut deadline = Instant::now() + patience;
+    loop {
+        if let Ok(done) = timeout_at(deadline, &mut work).await {
+            return Some(done);
+        }
+
+        deadline = last_progress()? + patience;
+        if deadline <= Instant::now() || planted::is(Bug::ProgressIgnored) {
+            return None;
+        }
+    }
+}
+
+/// Returns the error of a call that has stalled.
+pub fn stalled(patience: Duration) -> ReplicaError {
+    ReplicaError::Lost(format!("no bytes have moved for {patience:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn work_ends_only_when_nothing_has_moved_for_the_whole_time() {
+        let seconds = Duration::from_secs;
+        for (moves_s, takes_s, is_done, ends_s) in [
+            (None, 9, true, 9),
+            (None, 11, false, 10),
+            (Some(50), 59, true, 59),
+            (Some(50), 61, false, 60),
+        ] {
+            let began = Instant::now();
+            let last_progress = || Some(Instant::now().min(began + seconds(moves_s?)));
+            let done = unless_stalled(seconds(10), last_progress, sleep(seconds(takes_s))).await;
+            assert_eq!(
+                (done.is_some(), began.elapsed()),
+                (is_done, seconds(ends_s))
+            );
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Lets background work outlast its timeout while large messages cross a thin link.
+
+use std::time::Duration;
+
+use dynamokv_coordinator::repair::node::{UNLIMITED, stalled, unless_stalled};
+use dynamokv_coordinator::{Membership, ReplicaError, ReplicaTransport};
+use dynamokv_ring::NodeId;
+use tokio::time::Instant;
+
+use crate::base::Base;
+
+impl Base {
+    /// Makes a call, which gets its timeout as an argument. Gives up when no bytes have moved for
+    /// `patience`.
+    pub(crate) async fn call_patiently<R, F: Future<Output = Result<R, ReplicaError>>>(
+        &self,
+        to: NodeId,
+        patience: Duration,
+        call: impl FnOnce(Duration) -> F,
+    ) -> Result<R, ReplicaError> {
+        let last_progress = || self.transport.last_progress(to);
+        let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
+        answer.unwrap_or_else(|| Err(stalled(patience)))
+    }
+
+    /// Runs an operation with several calls, which gets its timeout as an argument. If it fails
+    /// while bytes still move, it runs once more: after all others of its kind, and for as long as
+    /// bytes move.
+    pub(crate) async fn run_patiently<R, E, F: Future<Output = Result<R, E>>>(
+        &self,
+        timeout: Duration,
+        operation: impl Fn(Duration) -> F,
+    ) -> Result<R, E> {
+        let first = operation(timeout).await;
+        let has_moved = |at: Instant| at.elapsed() < timeout;
+        if first.is_ok() || !self.last_progress().is_some_and(has_moved) {
+            return first;
+        }
+
+        let _alone = self.slow_operation.lock().await;
+        let second = Box::pin(operation(UNLIMITED));
+        let second = unless_stalled(timeout, || self.last_progress(), second).await;
+        second.unwrap_or(first)
+    }
+
+    /// Returns when a slow message to or from any node has last moved. O(nodes).
+    fn last_progress(&self) -> Option<Instant> {
+        let view = self.cluster.view();
+        let with = |node: &NodeId| self.transport.last_progress(*node);
+        view.live.iter().filter_map(with).max()
+    }
+}

@@ -1,0 +1,229 @@
+//! Carries out the commands that remove dead nodes: one, or all of a zone.
+
+use std::collections::BTreeSet;
+
+use dynamokv_gossip::Gossip;
+use dynamokv_ring::{Member, NodeId, Zone};
+use dynamokv_rpc::{AdminError, pb};
+use dynamokv_storage::planted::{self, Bug};
+
+use super::admin_fields::{node_id, zone};
+use super::admin_format::names;
+use super::preview::{REPLICAS_MAX, warn};
+use crate::base::saved_state::{self, SavedRemovals};
+use crate::cluster::settings::added::{FORMAT_9, JOINT_REMOVAL};
+use crate::local::words::counted;
+use crate::membership::{advice, cancel};
+use crate::registers;
+use crate::requests::data_path::DataPath;
+
+/// With a single copy, the next lost disk would lose data.
+const REPLICAS_MIN: usize = 2;
+
+pub(super) async fn remove_node(
+    core: &DataPath,
+    request: &pb::RemoveRequest,
+) -> Result<(), AdminError> {
+    let node = node_id("node", &request.node)?;
+    test_disk(core).await?;
+
+    // Gossip has nothing to remove of a former joiner that it has not met.
+    let was_joining = end_join(core, node, request.without_majority).await?;
+    if was_joining
+        && core
+            .cluster
+            .gossip()
+            .with(|gossip| gossip.member(node).is_none())
+    {
+        return Ok(());
+    }
+
+    let ask = |gossip: &mut Gossip| {
+        match request.without_majority || planted::is(Bug::LossAcceptedUnasked) {
+            true => gossip.request_removal_without_majority(node),
+            false => gossip.request_removal(node),
+        }?;
+        if planted::is(Bug::RemovalsCheckedApart) {
+            gossip.request_removal_without_majority(node)?;
+        }
+        Ok(())
+    };
+    record(core, request.without_majority, ask).await
+}
+
+pub(super) async fn remove_zone(
+    core: &DataPath,
+    request: pb::RemoveZoneRequest,
+) -> Result<pb::RemoveZoneResponse, AdminError> {
+    let zone = zone(request.zone)?;
+    let replicas = request.replicas as usize;
+    let without_majority = request.without_majority;
+    let lost = check_zone(core, &zone, replicas)?;
+
+    let mut response = pb::RemoveZoneResponse::default();
+    response.nodes = names(lost.iter().copied());
+    if request.dry_run {
+        return Ok(response);
+    }
+
+    test_disk(core).await?;
+    for node in &lost {
+        end_join(core, *node, without_majority).await?;
+    }
+
+    let ask = |gossip: &mut Gossip| {
+        // The abort of a join has taken its nodes out of the rings.
+        let mut lost = lost;
+        lost.retain(|id| gossip.facts().is_some_and(|facts| facts.in_a_ring(*id)));
+
+        let kept = gossip.facts().filter(|_| planted::is(Bug::ReplicasKept));
+        let replicas = kept.map_or(replicas, |facts| facts.current.replicas);
+        gossip.request_joint_removal(&lost, replicas, without_majority)
+    };
+    record(core, without_majority, ask).await?;
+    Ok(response)
+}
+
+/// Returns the nodes of a zone, if they can be removed and leave so many replicas.
+fn check_zone(
+    core: &DataPath,
+    zone: &Zone,
+    replicas: usize,
+) -> Result<BTreeSet<NodeId>, AdminError> {
+    let refused = |reason: String| AdminError::Precondition(core.cluster.with_names(&reason));
+    if !(REPLICAS_MIN..=REPLICAS_MAX).contains(&replicas) {
+        return Err(AdminError::InvalidArgument(format!(
+            "replicas: {replicas}, but must be {REPLICAS_MIN} to {REPLICAS_MAX}"
+        )));
+    }
+    if !core.metadata.has_format_9() {
+        return Err(refused(format!(
+            "removing a zone needs the switch `{FORMAT_9}`; remove its nodes one by one"
+        )));
+    }
+    if let Some(reason) = warn::larger_quorums(&core.keyspaces.table(), replicas) {
+        return Err(refused(reason));
+    }
+
+    let gossip = core.cluster.gossip();
+    let lost = gossip.with(|gossip| lost_nodes(gossip, zone, replicas));
+    lost.map_err(refused)
+}
+
+fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<NodeId>, String> {
+    let facts = gossip
+        .facts()
+        .ok_or("this node is waiting to join a cluster")?;
+    let coming = facts.open.iter().flat_map(|open| &open.target.members);
+    let members: Vec<&Member> = facts.current.members.iter().chain(coming).collect();
+    let listed = |nodes: &BTreeSet<NodeId>| names(nodes.iter().copied()).join(", ");
+
+    let of_zone = members.iter().filter(|member| member.zone == *zone);
+    let lost: BTreeSet<NodeId> = of_zone.map(|member| member.id).collect();
+    if lost.is_empty() {
+        let zones = BTreeSet::from_iter(members.iter().map(|member| member.zone.as_str()));
+        return Err(format!(
+            "no member is in the zone {:?}; the zones are {zones:?}. A zone that was removed has \
+             no members",
+            zone.as_str()
+        ));
+    }
+
+    let live: BTreeSet<NodeId> = facts
+        .needed()
+        .into_iter()
+        .filter(|id| gossip.is_live(*id))
+        .collect();
+    if !lost.is_disjoint(&live) {
+        return Err(format!(
+            "the zone has live nodes: {}; `dynamokv leave` takes out a node that runs, and one \
+             that has just died counts as live for a few seconds",
+            listed(&(&lost & &live))
+        ));
+    }
+
+    // A change of N waits for every node that stays.
+    let others = &(&facts.needed() - &lost) - &gossip.removals();
+    if !others.is_subset(&live) {
+        return Err(format!(
+            "all nodes of the other zones must be up; start {}",
+            listed(&(&others - &live))
+        ));
+    }
+    let older = &others & &BTreeSet::from_iter(gossip.unaware_of_setting(JOINT_REMOVAL));
+    if !older.is_empty() {
+        return Err(format!(
+            "an earlier release cannot remove a zone; upgrade {}",
+            listed(&older)
+        ));
+    }
+
+    let goal = facts
+        .open
+        .as_ref()
+        .map_or(&facts.current, |open| &open.target);
+    let remaining = goal.ids().filter(|id| others.contains(id)).count();
+    if remaining < replicas {
+        return Err(format!(
+            "{} would remain, too few for {replicas} replicas; ask for fewer, or start new nodes \
+             with `dynamokv replace`",
+            counted(remaining, "member", "members")
+        ));
+    }
+    Ok(lost)
+}
+
+/// Saves the earlier requests again. A gossiped removal cannot be withdrawn, so a disk that takes
+/// no writes must fail the command before that.
+async fn test_disk(core: &DataPath) -> Result<(), AdminError> {
+    let earlier = core
+        .cluster
+        .gossip()
+        .with(|gossip| SavedRemovals::of(gossip));
+    save(core, &earlier).await
+}
+
+/// See [`cancel::before_removal`]. An operator that overrides the majority needs no vote.
+async fn end_join(
+    core: &DataPath,
+    node: NodeId,
+    without_majority: bool,
+) -> Result<bool, AdminError> {
+    match cancel::before_removal(core, &core.metadata, node).await {
+        Err(error) if !without_majority => Err(AdminError::Unknown(format!(
+            "{error}; wait for these members or start them, and remove only those that are lost \
+             for good"
+        ))),
+        voted => Ok(voted.unwrap_or(false)),
+    }
+}
+
+/// Makes a request to gossip, and completes when that is durable.
+async fn record(
+    core: &DataPath,
+    without_majority: bool,
+    ask: impl FnOnce(&mut Gossip) -> Result<(), dynamokv_gossip::Error>,
+) -> Result<(), AdminError> {
+    let gossip = core.cluster.gossip();
+    let asked = gossip.with(|gossip| ask(gossip).map(|()| SavedRemovals::of(gossip)));
+    let asked = asked.map_err(|error| {
+        AdminError::Precondition(core.cluster.with_names(&advice::on_refusal(&error)))
+    })?;
+
+    // The report needs the present ring, which the removal may replace during any wait.
+    if without_majority {
+        let reported = registers::lost_votes::report_removals(&core.registers).await;
+        reported.map_err(|error| AdminError::Failed(error.to_string()))?;
+    }
+
+    // The request is saved before the answer, so that a restart continues with it.
+    save(core, &asked).await?;
+    core.cluster.refresh();
+    gossip.gossip_now();
+    Ok(())
+}
+
+async fn save(core: &DataPath, removals: &SavedRemovals) -> Result<(), AdminError> {
+    let saved = saved_state::save_removals(&core.store, removals).await;
+    saved.map_err(|error| AdminError::Failed(error.to_string()))
+}
