@@ -1,11 +1,12 @@
 //! Carrying one request through the network, and its answer back.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv::Parts;
 use dynamokv::rpc::Freshness;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::network::{Network, Place};
 use crate::size::{Reply, TooLarge};
@@ -19,6 +20,10 @@ pub(crate) struct Request {
     pub(crate) what: String,
     /// The bytes of its message.
     pub(crate) bytes: usize,
+    /// The bytes of all its messages.
+    pub(crate) load: usize,
+    /// Whether it has a stream of its own, whose bytes stop when the caller gives up.
+    pub(crate) has_stream: bool,
     /// Whether the request may arrive twice. If not, it shares one connection with its
     /// cancellation, and is not begun if both arrive together.
     pub(crate) repeatable: bool,
@@ -36,13 +41,27 @@ impl Request {
         Self {
             what,
             bytes,
+            load: bytes,
+            has_stream: true,
             repeatable: true,
             outlives_caller: false,
             has_proxy: false,
             names_cluster: false,
         }
     }
+
+    /// The same on the replication stream, where a message that has begun is sent whole.
+    pub(crate) fn on_shared_stream(self, load: usize) -> Self {
+        Self {
+            load,
+            has_stream: false,
+            ..self
+        }
+    }
 }
+
+/// As in `dynamokv-rpc`: the time after which a message that still moves counts as progress.
+const SLOW_AFTER: Duration = Duration::from_millis(250);
 
 /// Why no answer came. A message that was lost gives no failure, but silence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -76,6 +95,8 @@ pub(crate) async fn carry<R, F>(
     Request {
         what,
         bytes,
+        load,
+        has_stream,
         repeatable,
         outlives_caller,
         has_proxy,
@@ -104,6 +125,11 @@ where
     let (answer, answered) = oneshot::channel();
     let world = Arc::clone(world);
     tokio::spawn(async move {
+        let call = (from, Place::Node(place));
+        let is_reset = || has_stream && answer.is_closed();
+        if !cross(&world, call, call, load, is_reset).await {
+            return;
+        }
         sleep(arrives).await;
         if !repeatable && !has_proxy && answer.is_closed() {
             if !(fate.is_held && outlives_caller) {
@@ -119,7 +145,9 @@ where
         match served {
             Ok(reply) => {
                 world.note(Place::Node(place), format_args!("answers {from} {what}"));
-                return_to(&world, place, from, Ok(reply), answer).await;
+                if cross(&world, call, (call.1, from), reply.load(), is_reset).await {
+                    return_to(&world, place, from, Ok(reply), answer).await;
+                }
             }
             Err(failure) => {
                 world.note(
@@ -144,6 +172,35 @@ where
         Ok(reply) => reply,
         // The answer was lost.
         Err(_) => std::future::pending().await,
+    }
+}
+
+/// Sends a message of a call through the queue of its link, if that has one. Returns `false` if its
+/// stream was reset meanwhile.
+async fn cross(
+    world: &World,
+    call: (Place, Place),
+    (from, to): (Place, Place),
+    mut bytes: usize,
+    is_reset: impl Fn() -> bool,
+) -> bool {
+    let began = Instant::now();
+    loop {
+        let now = world.now();
+        let Some((segment, through_at)) =
+            world.network(|network| network.enqueue(now, from, to, bytes))
+        else {
+            return true;
+        };
+        sleep(through_at - now).await;
+
+        bytes -= segment;
+        if bytes == 0 || is_reset() {
+            return bytes == 0;
+        }
+        if began.elapsed() >= SLOW_AFTER {
+            world.progress.lock().insert(call, Instant::now());
+        }
     }
 }
 

@@ -274,6 +274,19 @@ impl Disk {
         }
     }
 
+    /// Returns the size of the files.
+    pub fn used_bytes(&self) -> u64 {
+        self.files.as_ref().map_or(0, SimDisk::used)
+    }
+
+    /// Adds to a size that [`leave_room`](Self::leave_room) has limited.
+    pub fn enlarge(&mut self, bytes: u64) {
+        if let Some((files, size_bytes)) = self.files.as_ref().zip(self.size_bytes.as_mut()) {
+            *size_bytes += bytes;
+            files.set_room(*size_bytes);
+        }
+    }
+
     /// Leaves the files half their reserve, until [`leave_room`](Self::leave_room) ends that. The
     /// memory engine has no reserve, and is [full](Self::set_full).
     pub fn fill_into_reserve(&mut self) {

@@ -44,7 +44,7 @@ impl Filling {
     /// down meanwhile.
     pub(crate) async fn fill_twice(mut self) {
         // Between far sites, the values of one client would expire before they fill a disk.
-        self.world.network(|network| network.join_sites());
+        self.world.network(|network| network.set_sites(None));
 
         self.leave_room(Some(ROOM_BYTES));
         let taken = self.fill().await;

@@ -604,7 +604,7 @@ pub(crate) fn home_of(address: &str) -> Option<usize> {
 pub(crate) const LARGE_VALUE_BYTES_MAX: usize = 3 << 20;
 /// The reserve of a disk that must empty itself: more than is written between two checks of its
 /// space.
-const RESERVE_BYTES: u64 = 256 << 10;
+pub(crate) const RESERVE_BYTES: u64 = 256 << 10;
 const FIRST_PORT: u64 = 7_000;
 const GOSSIP_INTERVAL_MS: u64 = 200;
 const EXCHANGE_INTERVAL_MS: u64 = 500;

@@ -24,6 +24,7 @@ mod conditions;
 mod courier;
 mod crdts;
 mod creations;
+pub mod dead_ends;
 mod deadline;
 pub mod dice;
 pub mod disk;

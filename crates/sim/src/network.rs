@@ -63,6 +63,12 @@ pub struct Network {
     sites: Option<Sites>,
     /// The pairs of sites whose link is cut, in both orders.
     cut_links: BTreeSet<(&'static str, &'static str)>,
+    /// The bytes a second that each direction of a link between sites carries, if that is limited.
+    bandwidth: Option<u64>,
+    /// For each direction, when its queue will be empty.
+    queues: BTreeMap<(&'static str, &'static str), Duration>,
+    /// The bytes that have entered those queues.
+    crossed_bytes: u64,
     cut: BTreeSet<(Place, Place)>,
     /// The nodes that reach only each other, and clients.
     isolated: Vec<usize>,
@@ -89,6 +95,9 @@ impl Network {
             weather: Weather::default(),
             sites,
             cut_links: BTreeSet::new(),
+            bandwidth: None,
+            queues: BTreeMap::new(),
+            crossed_bytes: 0,
             cut: BTreeSet::new(),
             isolated: Vec::new(),
             lossy: BTreeMap::new(),
@@ -175,9 +184,39 @@ impl Network {
         !self.cut_links.is_empty()
     }
 
-    /// Ends the distance between the sites.
-    pub(crate) fn join_sites(&mut self) {
-        self.sites = None;
+    /// Ends the distance between the sites, or restores it.
+    pub(crate) fn set_sites(&mut self, sites: Option<Sites>) {
+        self.sites = sites;
+    }
+
+    /// Limits each direction of the links between sites to so many bytes a second.
+    pub fn set_bandwidth(&mut self, bytes_per_second: Option<u64>) {
+        self.bandwidth = bytes_per_second;
+    }
+
+    /// Returns the bytes that links of a limited bandwidth have carried.
+    pub fn crossed_bytes(&self) -> u64 {
+        self.crossed_bytes
+    }
+
+    /// Queues the next segment of a message of which `bytes` are left. Returns its size and when it
+    /// is through, or `None` if the way has no limit. Messages take turns by their segments.
+    pub(crate) fn enqueue(
+        &mut self,
+        now: Duration,
+        from: Place,
+        to: Place,
+        bytes: usize,
+    ) -> Option<(usize, Duration)> {
+        let bandwidth = self.bandwidth?;
+        let link = self.link(from, to)?;
+        let segment = bytes.min(bandwidth.div_ceil(SEGMENTS_PER_SECOND) as usize);
+        self.crossed_bytes += segment as u64;
+
+        let empty_at = self.queues.entry(link).or_default();
+        let takes = Duration::from_nanos(segment as u64 * 1_000_000_000 / bandwidth);
+        *empty_at = now.max(*empty_at) + takes;
+        Some((segment, *empty_at))
     }
 
     /// Mends all links between sites.
@@ -326,6 +365,7 @@ impl Network {
     }
 }
 
+const SEGMENTS_PER_SECOND: u64 = 50;
 const SHORTEST: Duration = Duration::from_micros(50);
 const SHORT: Duration = Duration::from_millis(1);
 const STALL_MAX: Duration = Duration::from_secs(2);

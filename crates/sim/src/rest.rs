@@ -11,6 +11,7 @@ use dynamokv::{Parts, Transport};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
+use crate::dead_ends;
 use crate::end::{End, NodeEnd};
 use crate::history::Key;
 use crate::last_writer;
@@ -202,7 +203,8 @@ fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<S
             // Other keys expire or are dropped, at different moments on each owner.
             let is_compared = Key::of(&key).is_some()
                 || key.sort().is_some()
-                || key.keyspace().as_str() == last_writer::KEYSPACE;
+                || key.keyspace().as_str() == last_writer::KEYSPACE
+                || key.keyspace().as_str() == dead_ends::KEYSPACE;
             if !is_compared {
                 continue;
             }

@@ -13,6 +13,7 @@ use crate::applications::{APPLICATIONS, Applications};
 use crate::crdts::carts::{self, Carts};
 use crate::crdts::{self, Crdts};
 use crate::creations::Creations;
+use crate::dead_ends;
 use crate::dropping::Dropping;
 use crate::end::{End, HighWater};
 use crate::expiry::Expiring;
@@ -301,10 +302,19 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     end.failed_probes = failed_probes;
     end.tasks_left = tasks_left;
     end.high_water = high_water(world);
+
+    // These scenarios check themselves. They may lose sites, which the history does not expect.
+    if end.settled_after.is_some() {
+        tokio::select! {
+            biased;
+            () = dead_ends::play_one(world) => {}
+            never = nemesis.keep_tending() => match never {},
+        }
+    }
     end
 }
 
-async fn await_rest(world: &Arc<World>, patience: Duration) -> Result<(), Vec<String>> {
+pub(crate) async fn await_rest(world: &Arc<World>, patience: Duration) -> Result<(), Vec<String>> {
     let deadline = world.now() + patience;
     loop {
         match world.at_rest() {
@@ -372,7 +382,7 @@ pub(crate) async fn probe(
 /// counts.
 async fn tasks_left(world: &World) -> usize {
     // Between far sites, some exchange is always under way.
-    world.network(|network| network.join_sites());
+    world.network(|network| network.set_sites(None));
 
     let deadline = world.now() + ENDING_MAX;
     let mut least = usize::MAX;

@@ -13,12 +13,21 @@ use tonic::{Code, Response, Status};
 pub(crate) trait Reply {
     /// The bytes of its message.
     fn bytes(&self) -> usize;
+
+    /// The bytes of all its messages.
+    fn load(&self) -> usize {
+        self.bytes()
+    }
 }
 
 /// Errors are short.
 impl<T: Reply, E> Reply for Result<T, E> {
     fn bytes(&self) -> usize {
         self.as_ref().map_or(0, Reply::bytes)
+    }
+
+    fn load(&self) -> usize {
+        self.as_ref().map_or(0, Reply::load)
     }
 }
 
@@ -63,6 +72,17 @@ impl Reply for Option<Gossip> {
 impl Reply for ReplicaAnswer {
     fn bytes(&self) -> usize {
         0
+    }
+
+    fn load(&self) -> usize {
+        let Self::Copy(copy) = self else {
+            return 0;
+        };
+        let bodies = copy
+            .state
+            .values()
+            .filter_map(|(_, value)| value.body.as_ref());
+        bodies.map(Bytes::len).sum()
     }
 }
 

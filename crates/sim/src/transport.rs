@@ -18,6 +18,7 @@ use dynamokv::rpc::{
 use dynamokv::storage::crdt::is_element;
 use dynamokv::{Addresses, ExchangeTransport, HandoverTransport, ListingTransport, Service};
 use prost::Message as _;
+use tokio::time::Instant;
 
 use crate::applications;
 use crate::courier::{self, Failure, Request};
@@ -148,6 +149,12 @@ macro_rules! serve {
 }
 
 impl ReplicaTransport for Wires {
+    fn last_progress(&self, with: NodeId) -> Option<Instant> {
+        let place = self.world.machine_at(&self.book.address_of(with)?)?;
+        let call = (Place::Node(self.place), Place::Node(place));
+        self.world.progress.lock().get(&call).copied()
+    }
+
     async fn write(
         &self,
         to: NodeId,
@@ -159,7 +166,7 @@ impl ReplicaTransport for Wires {
             Some(target) => format!("write {} for {target}", request.key),
             None => format!("write {}", request.key),
         };
-        let asked = Request::new(what, IN_PARTS);
+        let asked = Request::new(what, IN_PARTS).on_shared_stream(request.delta.bytes().len());
         let serve = serve!(request => internal_put(request));
         self.ask(to, asked, timeout, serve).await?
     }
@@ -170,7 +177,7 @@ impl ReplicaTransport for Wires {
         request: ReplicaRead,
         timeout: Duration,
     ) -> Result<ReplicaAnswer, ReplicaError> {
-        let asked = Request::new(format!("read {}", request.key), IN_PARTS);
+        let asked = Request::new(format!("read {}", request.key), IN_PARTS).on_shared_stream(0);
         let key = request.key.clone();
         let serve = serve!(request => internal_get(request));
         let answer = self.ask(to, asked, timeout, serve).await??;
@@ -192,7 +199,7 @@ impl ReplicaTransport for Wires {
             // A duplicate of a forwarded write would be an attempt that its sender does not know
             // of.
             repeatable: of_round.is_ok_and(|request| request.action.is_some()),
-            ..Request::new("register".to_owned(), request.len())
+            ..Request::new("register".to_owned(), request.len()).on_shared_stream(request.len())
         };
         let serve = serve!(request => ask_acceptor(fence, request));
         self.ask(to, asked, timeout, serve).await?
@@ -396,7 +403,8 @@ impl HandoverTransport for Wires {
         request: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, ReplicaError> {
-        let asked = Request::new("catalog".to_owned(), request.len());
+        let asked =
+            Request::new("catalog".to_owned(), request.len()).on_shared_stream(request.len());
         let serve = serve!(request => ask_catalog(fence, request));
         self.ask(to, asked, timeout, serve).await?
     }

@@ -40,6 +40,8 @@ pub struct World {
     hosts: Vec<Mutex<Host>>,
     conditions: Mutex<Conditions>,
     pub(crate) local_writes: Mutex<Vec<LocalWrite>>,
+    /// When a slow message has last moved in a call from one place to another.
+    pub(crate) progress: Mutex<BTreeMap<(Place, Place), Instant>>,
     seeds: Mutex<Dice>,
     disks: Mutex<Dice>,
     peer_message_bytes_max: usize,
@@ -65,6 +67,7 @@ impl World {
                 .collect(),
             conditions: Mutex::default(),
             local_writes: Mutex::default(),
+            progress: Mutex::default(),
             seeds: Mutex::new(Dice::new(seed, "nodes")),
             disks: Mutex::new(Dice::new(seed, "disks")),
             peer_message_bytes_max: host::config(&plan, 0).peer_message_bytes_max(),

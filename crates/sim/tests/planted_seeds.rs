@@ -92,7 +92,11 @@ const CAUGHT_ELSEWHERE: [Bug; 7] = [
 ];
 
 /// `left_behind.rs`, `aborts.rs`, `carts.rs` and `sites.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 24] = [
+const CAUGHT_BY_SCRIPTS: [Bug; 28] = [
+    Bug::ProgressIgnored,
+    Bug::FullReceiverAwaited,
+    Bug::ReserveNotLent,
+    Bug::ReplicasKept,
     Bug::MissedGainsCounted,
     Bug::LagNotTold,
     Bug::ChangeNotVotedOn,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::storage::engine::{Entries, KeyRange};
 use dynamokv::storage::{
-    Batch, Claim, Engine, Error, Family, FaultEngine, LogEngine, Loss, ObjectStore, Result,
-    ScrubPage, Snapshot,
+    Batch, Claim, DiskSpace, Engine, Error, Family, FaultEngine, LogEngine, Loss, ObjectStore,
+    Result, ScrubPage, Snapshot,
 };
 use dynamokv_storage::testing::SimDisk;
 use parking_lot::Mutex;
@@ -78,6 +78,13 @@ impl Plug {
                 store.run_pending_syncs();
                 has_work = self.run_upkeep();
             }
+        }
+    }
+
+    /// A refusal for lack of room wakes the background work, as it wakes the engine's own thread.
+    fn compact_if_full(&self, error: &Error) {
+        if self.log.is_some() && matches!(error, Error::DiskFull { .. }) {
+            self.written.notify_one();
         }
     }
 
@@ -185,7 +192,8 @@ impl Engine for Plug {
         }
         drop(outage);
         let done = batch.clone();
-        self.with_power(|engine| engine.write(batch))?;
+        let written = self.with_power(|engine| engine.write(batch));
+        written.inspect_err(|error| self.compact_if_full(error))?;
         self.account(|content| content.write(done))?;
         self.written.notify_one();
         Ok(())
@@ -218,7 +226,14 @@ impl Engine for Plug {
     }
 
     fn check_room_for(&self, claim: Claim) -> Result<()> {
-        self.engine.check_room_for(claim)
+        let room = self.engine.check_room_for(claim);
+        room.inspect_err(|error| self.compact_if_full(error))
+    }
+
+    /// A disk without a limit reports nothing, which spares its node the checks.
+    fn disk_space(&self) -> Option<DiskSpace> {
+        let is_limited = |space: &DiskSpace| space.free_bytes < u64::MAX / 2;
+        self.engine.disk_space().filter(is_limited)
     }
 
     fn losses(&self) -> Vec<Loss> {

@@ -15,6 +15,7 @@ macro_rules! check {
 
 mod aborts;
 mod carts;
+mod dead_ends;
 mod fifty_nodes;
 mod left_behind;
 mod one_member_away;

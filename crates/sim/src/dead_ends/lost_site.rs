@@ -1,0 +1,131 @@
+//! A site is destroyed, and the operator removes it by the guide. The other disks have room only
+//! for the new layout.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv::ring::{NodeId, PartitionRing, Placement, Zone};
+use dynamokv::rpc::AdminService;
+use dynamokv::rpc::pb::control_call::Operation;
+use dynamokv::rpc::pb::{ControlCall, RemoveZoneRequest};
+use tokio::time::sleep;
+
+use super::{Ballast, Kind};
+use crate::invariants::outcomes_hold::Wish;
+use crate::run::{GAUGING, SETTLING_MAX};
+
+/// The time in which the others notice the loss.
+const NOTICING: Duration = Duration::from_secs(10);
+/// Room on each disk for probes, beside the values that it gains and all data of other clients.
+const SPARE_BYTES: u64 = 128 << 10;
+
+/// Loses a site without which each key has a replica, if there is one. A survivor crashes right
+/// after the command if `with_crash`; otherwise no put may fail.
+///
+/// # Errors
+/// The story of a dead end.
+pub async fn remove_lost_site(mut ballast: Ballast, with_crash: bool) -> Result<(), String> {
+    let world = ballast.world.clone();
+    let ring = ballast.admin()?.parts.view().current.clone();
+    let zones = BTreeSet::from_iter(ring.members().iter().map(|member| &member.zone));
+    let Some((zone, next)) = zones
+        .into_iter()
+        .find_map(|zone| Some((zone, without(ring.as_ref(), zone)?)))
+    else {
+        return Ok(());
+    };
+
+    let used = |place: usize| world.host(place, |host| host.disk().used_bytes());
+    let other_bytes = SPARE_BYTES + world.occupied().into_iter().map(used).sum::<u64>();
+    ballast.create_keyspace().await?;
+    ballast.load(&world.occupied()).await;
+    ballast.rest("before the loss").await?;
+
+    for place in world.occupied() {
+        let id = world.host(place, |host| host.id).unwrap_or(NodeId(0));
+        if !next.contains(id) {
+            world.end_for_good(place);
+            world.host(place, |host| host.vacate());
+            continue;
+        }
+
+        let owners = ballast.owners(ring.as_ref()).zip(ballast.owners(&next));
+        let gained = owners.filter(|(old, new)| !old.contains(&id) && new.contains(&id));
+        let room = (gained.count() * ballast.value_bytes * 5 / 4) as u64 + other_bytes;
+        world.host(place, |host| host.disk().leave_room(Some(room)));
+    }
+    sleep(NOTICING).await;
+
+    let mut request = RemoveZoneRequest::default();
+    request.zone = zone.as_str().to_owned();
+    request.replicas = next.replicas_wanted() as u32;
+    request.without_majority = true;
+    let mut call = ControlCall::default();
+    call.operation = Some(Operation::RemoveZone(request));
+
+    world.allow(Wish::Replicas);
+    let admin = ballast.admin()?;
+    let removed = admin.parts.service().control(call).await;
+    removed.map_err(|error| format!("the zone {zone} is not removed: {error}"))?;
+    world.count("lost sites", 1);
+    if with_crash {
+        world.crash(admin.place, 0);
+        world.start(admin.place)?;
+    }
+
+    follow_removal(&mut ballast, &next, with_crash).await?;
+    ballast.check().await
+}
+
+/// Returns the ring that the guide recommends without a zone, if that has no only replicas.
+fn without(ring: &dyn Placement, zone: &Zone) -> Option<PartitionRing> {
+    let mut members = ring.members().to_vec();
+    members.retain(|member| member.zone != *zone);
+    let survivors = |id| {
+        let owners = ring.owners_of(id).iter();
+        owners
+            .filter(|owner| members.iter().any(|member| member.id == **owner))
+            .count()
+    };
+
+    let replicas = ring.partition_ids().map(survivors).min()?;
+    let is_possible = replicas > 0 && members.len() > 1;
+    is_possible.then(|| PartitionRing::new(ring.partitions(), replicas.max(2), members).ok())?
+}
+
+/// Writes until the removal has finished. No other ring may come between.
+async fn follow_removal(
+    ballast: &mut Ballast,
+    next: &PartitionRing,
+    with_crash: bool,
+) -> Result<(), String> {
+    let world = ballast.world.clone();
+    let deadline = world.now() + SETTLING_MAX;
+
+    loop {
+        let admin = ballast.admin()?;
+        let view = admin.parts.view();
+        if view
+            .next
+            .as_ref()
+            .is_some_and(|ring| ring.fingerprint() != next.fingerprint())
+        {
+            return Err(format!(
+                "the removal leads to another ring: {:?}",
+                view.fence
+            ));
+        }
+        if view.current.fingerprint() == next.fingerprint() {
+            return Ok(());
+        }
+        if world.now() >= deadline {
+            return Err("the removal of a zone does not end".to_owned());
+        }
+
+        let must_work = ballast.kind == Kind::Siblings && !with_crash;
+        if !ballast.probe(admin.place).await && must_work {
+            return Err("a put has failed during the removal of a zone".to_owned());
+        }
+        sleep(GAUGING).await;
+    }
+}
