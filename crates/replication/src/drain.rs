@@ -52,11 +52,17 @@ impl Drain {
             let ended = self.ended.notified();
             tokio::pin!(ended);
             ended.as_mut().enable();
-            if self.under_way.lock().range(..phase).next().is_none() {
+            if !self.has_any_before(phase) {
                 return;
             }
             ended.await;
         }
+    }
+
+    /// Returns whether an operation is in progress that began under a phase below `phase`.
+    #[doc(hidden)]
+    pub fn has_any_before(&self, phase: u64) -> bool {
+        self.under_way.lock().range(..phase).next().is_some()
     }
 
     /// Number of operations in progress.

@@ -22,6 +22,8 @@ use crate::{
 pub(super) trait Cluster: Send + Sync {
     fn view(&self) -> Arc<View>;
     fn begin(&self) -> (DrainGuard, Arc<View>);
+    /// Returns whether a membership change waits for operations of this node.
+    fn is_draining(&self) -> bool;
     fn is_recovering(&self, node: NodeId) -> bool;
     fn is_avoided(&self, node: NodeId) -> bool;
     fn check_complete(&self, view: &View, partition: PartitionId) -> Result<(), ReplicaError>;
@@ -38,6 +40,10 @@ impl<M: Membership, T: RepairTransport> Cluster for Coordinator<M, T, Hints> {
 
     fn begin(&self) -> (DrainGuard, Arc<View>) {
         self.shared.general.begin()
+    }
+
+    fn is_draining(&self) -> bool {
+        self.drain().has_any_before(Cluster::view(self).phase)
     }
 
     fn is_recovering(&self, node: NodeId) -> bool {

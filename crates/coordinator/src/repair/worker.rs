@@ -120,7 +120,7 @@ impl Repair {
     }
 
     /// Makes a call, which gets its timeout as an argument. Gives up when no bytes have moved for
-    /// `patience`.
+    /// `patience`. Progress does not count while a membership change waits for this node's calls.
     pub(super) async fn call<R, F: Future<Output = Result<R, ReplicaError>>>(
         &self,
         to: NodeId,
@@ -128,7 +128,10 @@ impl Repair {
         call: impl FnOnce(Duration) -> F,
     ) -> Result<R, ReplicaError> {
         let asked = Instant::now();
-        let last_progress = || self.transport.last_progress(to);
+        let last_progress = || {
+            let moved = self.transport.last_progress(to);
+            moved.filter(|_| !self.cluster.is_draining())
+        };
         let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
 
         self.links.note_call(to, asked.elapsed(), patience);

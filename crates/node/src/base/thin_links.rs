@@ -1,4 +1,5 @@
-//! Lets background work outlast its timeout while large messages cross a thin link.
+//! Lets background work outlast its timeout while large messages cross a thin link, unless a
+//! membership change waits for the operations of this node.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ impl Base {
         patience: Duration,
         call: impl FnOnce(Duration) -> F,
     ) -> Result<R, ReplicaError> {
-        let last_progress = || self.transport.last_progress(to);
+        let last_progress = || self.last_progress_with(to);
         let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
         answer.unwrap_or_else(|| Err(stalled(patience)))
     }
@@ -46,7 +47,13 @@ impl Base {
     /// Returns when a slow message to or from any node has last moved. O(nodes).
     fn last_progress(&self) -> Option<Instant> {
         let view = self.cluster.view();
-        let with = |node: &NodeId| self.transport.last_progress(*node);
+        let with = |node: &NodeId| self.last_progress_with(*node);
         view.live.iter().filter_map(with).max()
+    }
+
+    fn last_progress_with(&self, node: NodeId) -> Option<Instant> {
+        let moved = self.transport.last_progress(node)?;
+        let drain = self.coordinator.drain();
+        (!drain.has_any_before(self.cluster.view().phase)).then_some(moved)
     }
 }

@@ -323,6 +323,8 @@ impl<'a> Proposer<'a> {
     /// Runs rounds that change nothing, until the goal is reached. Returns a promise if it won one.
     async fn rewrite_in_rounds(&mut self, goal: Goal) -> Result<Option<Promise>, Error> {
         let unseen = self.electorate.registers.ballots.next();
+        // On a thin link the deadline is far off, for the sake of one slow attempt.
+        let retries_end = Instant::now() + super::survey::TIMEOUT;
         loop {
             let began = Instant::now();
             let prepared = if planted::is(Bug::RegisterCopied) {
@@ -350,6 +352,9 @@ impl<'a> Proposer<'a> {
             // busy nodes that is longer than any pause, and the two would outbid each other in
             // turn.
             if !self.has_caught_up(goal, unseen).await? {
+                if Instant::now() >= retries_end {
+                    return Err(self.no_majority());
+                }
                 sleep_until(self.deadline.min(Instant::now() + began.elapsed() * 2)).await;
             }
             if self.has_caught_up(goal, unseen).await? {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_coordinator::{ReplicaError, View};
+use dynamokv_coordinator::{Error, ReplicaError, View};
 use dynamokv_register::{Action, Listed, Response, Slot, Standing, Vote};
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use dynamokv_storage::ObjectKey;
@@ -71,6 +71,29 @@ pub(super) fn has_ended(registers: &Registers, key: &ObjectKey) -> bool {
             .store
             .dropped_keyspaces()
             .contains_key(key.keyspace())
+}
+
+/// Runs the round of one key. An error comes with the time that the last attempt has taken.
+async fn rewrite(
+    registers: &Registers,
+    key: &ObjectKey,
+    goal: Goal,
+    reserve: Reserve,
+) -> Result<(), (Error, Duration)> {
+    let _permit = registers.rewrites.acquire().await;
+    let range = TokenRange {
+        first: key.token(),
+        last: key.token(),
+    };
+    let _loan = (reserve == Reserve::Lent).then(|| registers.store.lend_reserve(range));
+
+    let attempt = |timeout| async move {
+        let began = Instant::now();
+        let mut proposer = Proposer::new(registers, key, began + timeout);
+        let written = proposer.rewrite(goal).await;
+        written.map_err(|error| (error, began.elapsed()))
+    };
+    registers.run_patiently(TIMEOUT, attempt).await
 }
 
 /// Whose answers count towards the majority of a page.
@@ -247,27 +270,16 @@ impl<'a> Survey<'a> {
                 return Ok(());
             }
 
-            let _permit = registers.rewrites.acquire().await;
-            let key = &key;
-            let token = key.token();
-            let range = TokenRange {
-                first: token,
-                last: token,
+            let written = rewrite(registers, &key, goal, reserve).await;
+            let Err((error, took)) = written else {
+                return Ok(());
             };
-            let _loan = (reserve == Reserve::Lent).then(|| registers.store.lend_reserve(range));
-
-            let rewrite = |timeout| async move {
-                let mut proposer = Proposer::new(registers, key, Instant::now() + timeout);
-                proposer.rewrite(goal).await
-            };
-            let began = Instant::now();
-            let written = registers.run_patiently(TIMEOUT, rewrite).await;
 
             // On a thin link, the proposer that has outbid this one needs as long for its round.
-            if written.is_err() && began.elapsed() > TIMEOUT * 2 {
-                sleep(began.elapsed().min(BACK_OFF_MAX)).await;
+            if took > TIMEOUT * 2 {
+                sleep(took.min(BACK_OFF_MAX)).await;
             }
-            written.map_err(|error| ReplicaError::Failed(format!("{}: {error}", KeyName(key))))
+            Err(ReplicaError::Failed(format!("{}: {error}", KeyName(&key))))
         });
         rounds.buffer_unordered(ROUNDS_AT_ONCE)
     }
