@@ -13,6 +13,8 @@ use crate::ReplicaError;
 /// 65,536 partitions.
 const READS_MAX: usize = 9 << 16;
 
+const VARINT_BYTES_MAX: usize = 10;
+
 struct Bounded {
     rest: Bytes,
     reads: usize,
@@ -50,7 +52,8 @@ impl Buf for Bounded {
     fn advance(&mut self, count: usize) {
         self.rest.advance(count);
         self.reads += 1;
-        if self.reads > READS_MAX {
+        // prost reads the last bytes one by one, and would panic if they were gone in between.
+        if self.reads > READS_MAX && self.rest.len() > VARINT_BYTES_MAX {
             self.rest.clear();
         }
     }
@@ -102,6 +105,15 @@ mod tests {
         for message in of_each_kind(READS_MAX) {
             let error = round_trip(&message).unwrap_err().to_string();
             assert!(error.contains("more than 589824"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_limit_may_fall_into_a_last_number_that_is_cut_off() {
+        for missing in 1..4 {
+            let mut request = b"\x10\x01".repeat(READS_MAX / 2 - missing);
+            request.extend(b"\x10\x80\x80\x80\x80\x80\x80\x80");
+            decode_request::<Lists>(request.into()).unwrap_err();
         }
     }
 
