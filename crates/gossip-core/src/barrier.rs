@@ -51,6 +51,8 @@ pub(crate) struct Attendance {
     pub(crate) sealed: Nodes,
     /// The nodes that have sealed `Double`, and defer the partitions that they gain.
     pub(crate) deferring: Nodes,
+    /// The nodes that lack data of their partitions, such as those that they have deferred before.
+    pub(crate) refilling: Nodes,
 }
 
 impl Barrier {
@@ -148,10 +150,14 @@ impl Barrier {
             |owners: &Nodes| owners.intersection(&present).count() * 2 > owners.len();
         for Move { old, new } in &self.moves {
             if stage >= Stage::ReadNew {
-                let has_data = |id: &&NodeId| old.contains(id) || !deferring.contains(id);
-                for owners in [old, new] {
-                    let counted = owners.intersection(&present).filter(has_data);
-                    let counted: Nodes = counted.copied().collect();
+                // The gaps of several changes must not add up.
+                let mut lacking = &(new - old) & &deferring;
+                if !lacking.is_empty() {
+                    lacking.extend(&attendance.refilling);
+                }
+
+                let complete = &present - &lacking;
+                for (owners, counted) in [(old, old & &present), (new, new & &complete)] {
                     if counted.len() * 2 <= owners.len() {
                         in_minority.extend(owners - &counted);
                     }

@@ -42,6 +42,8 @@ pub use message::{
     Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, FactsPart, FactsState, Header, Heartbeat,
     HeartbeatBlock, HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, Syn, SynAck,
 };
+#[doc(hidden)]
+pub use node::KEY_RECOVERING;
 pub use node::{
     KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE, KEY_REPLACES, LocalNode,
     NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,

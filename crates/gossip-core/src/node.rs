@@ -19,6 +19,9 @@ pub const KEY_REPLACES: &str = "replaces";
 /// Key that a node sets, to any value, while it may lack data that a majority of the owners must
 /// keep. Removals count it as lost.
 pub const KEY_LEARNER: &str = "learner";
+/// Key of a node that is being refilled: it may lack writes that it has acknowledged.
+#[doc(hidden)]
+pub const KEY_RECOVERING: &str = "recovering";
 
 /// Greatest size of a name, an address, a zone or a key, in bytes.
 pub const TEXT_BYTES_MAX: usize = 256;

@@ -24,7 +24,7 @@ pub use dynamokv_gossip_core::{
     Config, Error, Event, Gossip, LocalNode, Message, NodeId, NodeState, Profile, Refusal, Result,
 };
 #[doc(hidden)]
-pub use dynamokv_gossip_core::{HeldRequests, KEY_JOINT_REMOVAL};
+pub use dynamokv_gossip_core::{HeldRequests, KEY_JOINT_REMOVAL, KEY_RECOVERING};
 
 // A glob that is not inlined takes one line of the front page, and keeps its names at the root.
 #[doc(no_inline)]

@@ -151,6 +151,7 @@ impl Model {
             absent: self.facts.needed(),
             sealed: ids(set_of((0..OWNERS_MAX).filter(refuses_reads))),
             deferring: ids(progress.deferring),
+            refilling: Nodes::new(),
         };
 
         let stage = Stage::after(progress.stages[node])?;
@@ -345,6 +346,7 @@ fn a_transfer_is_waited_for_if_another_new_owner_has_failed_after_its_own() {
         absent: late.clone(),
         sealed: Nodes::new(),
         deferring: Nodes::new(),
+        refilling: Nodes::new(),
     };
     assert_eq!(barrier.excused(Stage::ReadNew, &attendance), late);
 
@@ -354,12 +356,15 @@ fn a_transfer_is_waited_for_if_another_new_owner_has_failed_after_its_own() {
 
 #[test]
 fn deferring_nodes_are_waited_for_only_where_they_leave_no_majority() {
-    for (new, deferring, absent, excused) in [
-        (0b01011, 0b01111, 0, 0b01111),
-        (0b11001, 0b01111, 0, 0b01111),
-        (0b11001, 0b11111, 0, 0b00111),
-        (0b01011, 0b01000, 0b00100, 0b01100),
-        (0b01011, 0b01000, 0b00001, 0),
+    for (new, deferring, absent, refilling, excused) in [
+        (0b01011, 0b01111, 0, 0, 0b01111),
+        (0b11001, 0b01111, 0, 0, 0b01111),
+        (0b11001, 0b11111, 0, 0, 0b00111),
+        (0b01011, 0b01000, 0b00100, 0, 0b01100),
+        (0b01011, 0b01000, 0b00001, 0, 0),
+        (0b01011, 0b01000, 0, 0b00100, 0b01000),
+        (0b01011, 0b01000, 0, 0b00001, 0),
+        (0b01011, 0b00011, 0, 0b00001, 0b00011),
     ] {
         let barrier = Model::new(new, None, None).barrier;
         let streamed = StageMark {
@@ -375,6 +380,7 @@ fn deferring_nodes_are_waited_for_only_where_they_leave_no_majority() {
             absent: ids(absent),
             sealed: Nodes::new(),
             deferring: ids(deferring),
+            refilling: ids(refilling),
         };
         let found = barrier.excused(Stage::ReadNew, &attendance);
         assert_eq!(found, ids(excused), "{new:b} {deferring:b} {absent:b}");

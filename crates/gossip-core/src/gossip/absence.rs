@@ -9,7 +9,7 @@ use dynamokv_ring::NodeId;
 
 use super::Gossip;
 use crate::barrier::{Attendance, Barrier};
-use crate::{ChangeProgress, ChangeView, ClusterFacts, Event, Result, Stage};
+use crate::{ChangeProgress, ChangeView, ClusterFacts, Event, KEY_RECOVERING, Result, Stage};
 
 /// Key of the id of the last change in which a node has sealed `ReadNew`.
 const KEY_SEALED: &str = "change-sealed";
@@ -152,6 +152,10 @@ impl Gossip {
             states.map(|state| state.id).collect()
         };
 
+        let refilling = self
+            .members()
+            .filter(|state| state.value(KEY_RECOVERING).is_some());
+
         // A node that leaves is waited for. Outside the rings it would be forgotten, with the writes
         // that only it has.
         let removals = self.removals();
@@ -163,6 +167,7 @@ impl Gossip {
             absent: self.absent.iter().copied().filter(may_be_absent).collect(),
             sealed: nodes_with(KEY_SEALED),
             deferring: nodes_with(KEY_DEFERRED),
+            refilling: refilling.map(|state| state.id).collect(),
         }
     }
 }

@@ -20,8 +20,7 @@ use crate::{KEY_REMOVE, Result, format_ids, parse_ids};
 /// with [`KEY_REMOVE`]. It sorts before that, and so comes first after a restart too.
 pub const KEY_JOINT_REMOVAL: &str = "joint-removal";
 
-/// Of two requests the one with more copies wins.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JointRemoval {
     pub(super) replicas: usize,
     pub(super) nodes: BTreeSet<NodeId>,
@@ -34,6 +33,12 @@ impl JointRemoval {
             replicas: replicas.parse().ok()?,
             nodes: parse_ids(nodes).ok()?,
         })
+    }
+
+    /// A later request includes the nodes of the earlier one, and wins. Of two concurrent ones of
+    /// the same size, that with more copies does.
+    fn rank(&self) -> (usize, usize, &BTreeSet<NodeId>) {
+        (self.nodes.len(), self.replicas, &self.nodes)
     }
 }
 
@@ -57,7 +62,8 @@ impl Gossip {
         without_majority: bool,
     ) -> Result<()> {
         let removals = self.removals_with(nodes, without_majority)?;
-        let nodes = nodes.clone();
+        let unfinished = self.joint_removal().map(|joint| joint.nodes);
+        let nodes = nodes | &unfinished.unwrap_or_default();
         let joint = JointRemoval { replicas, nodes };
 
         crate::node::check_item(KEY_REMOVE, &removals)?;
@@ -98,7 +104,8 @@ impl Gossip {
     pub(super) fn relay_joint_removal(&mut self) {
         let known = self.members().map(|state| state.value(KEY_JOINT_REMOVAL));
         let known = known.filter_map(JointRemoval::of);
-        let joint = known.filter(|joint| self.is_unfinished(joint)).max();
+        let unfinished = known.filter(|joint| self.is_unfinished(joint));
+        let joint = unfinished.max_by(|one, other| one.rank().cmp(&other.rank()));
 
         let value = joint.map(|joint| joint.to_string()).unwrap_or_default();
         // A list that is too long is refused where it was requested.

@@ -246,6 +246,12 @@ impl Gossip {
             removals.unconditional.append(&mut theirs.unconditional);
         }
 
+        // The sender of a joint removal may have failed before its second key was through.
+        removals.asked.extend(
+            self.joint_removal()
+                .into_iter()
+                .flat_map(|joint| joint.nodes),
+        );
         removals.asked.extend(self.left.keys());
         let open = |id: &NodeId| *id != self.local.id && self.in_a_ring(*id);
         removals.asked.retain(open);

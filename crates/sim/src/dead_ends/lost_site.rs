@@ -2,6 +2,7 @@
 //! for the new layout.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::ring::{NodeId, PartitionRing, Placement, Zone};
@@ -11,8 +12,10 @@ use dynamokv::rpc::pb::{ControlCall, RemoveZoneRequest};
 use tokio::time::sleep;
 
 use super::{Ballast, Kind};
+use crate::admin::Admin;
 use crate::invariants::outcomes_hold::Wish;
 use crate::run::{GAUGING, SETTLING_MAX};
+use crate::world::World;
 
 /// The time in which the others notice the loss.
 const NOTICING: Duration = Duration::from_secs(10);
@@ -44,6 +47,8 @@ pub async fn remove_lost_site(mut ballast: Ballast, with_crash: bool) -> Result<
     for place in world.occupied() {
         let id = world.host(place, |host| host.id).unwrap_or(NodeId(0));
         if !next.contains(id) {
+            // The rings do not tell a removal from a leave that was cancelled earlier.
+            world.allow(Wish::Leave(id));
             world.end_for_good(place);
             world.host(place, |host| host.vacate());
             continue;
@@ -56,17 +61,8 @@ pub async fn remove_lost_site(mut ballast: Ballast, with_crash: bool) -> Result<
     }
     sleep(NOTICING).await;
 
-    let mut request = RemoveZoneRequest::default();
-    request.zone = zone.as_str().to_owned();
-    request.replicas = next.replicas_wanted() as u32;
-    request.without_majority = true;
-    let mut call = ControlCall::default();
-    call.operation = Some(Operation::RemoveZone(request));
-
-    world.allow(Wish::Replicas);
     let admin = ballast.admin()?;
-    let removed = admin.parts.service().control(call).await;
-    removed.map_err(|error| format!("the zone {zone} is not removed: {error}"))?;
+    remove_zone(&world, zone.as_str(), next.replicas_wanted()).await?;
     world.count("lost sites", 1);
     if with_crash {
         world.crash(admin.place, 0);
@@ -75,6 +71,26 @@ pub async fn remove_lost_site(mut ballast: Ballast, with_crash: bool) -> Result<
 
     follow_removal(&mut ballast, &next, with_crash).await?;
     ballast.check().await
+}
+
+/// Removes a zone through the first node that runs, also without a majority.
+///
+/// # Errors
+/// The refusal.
+pub async fn remove_zone(world: &Arc<World>, zone: &str, replicas: usize) -> Result<(), String> {
+    let mut request = RemoveZoneRequest::default();
+    request.zone = zone.to_owned();
+    request.replicas = replicas as u32;
+    request.without_majority = true;
+    let mut call = ControlCall::default();
+    call.operation = Some(Operation::RemoveZone(request));
+
+    world.allow(Wish::Replicas);
+    let admin = Admin::all(world).into_iter().next().ok_or("no node runs")?;
+    let removed = admin.parts.service().control(call).await;
+    removed
+        .map(drop)
+        .map_err(|error| format!("the zone {zone} is not removed: {error}"))
 }
 
 /// Returns the ring that the guide recommends without a zone, if that has no only replicas.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(crate) use self::ballast::KEYSPACE;
 pub use self::ballast::{Ballast, Kind};
 pub use self::full_cluster::{Relief, join_full_cluster};
-pub use self::lost_site::remove_lost_site;
+pub use self::lost_site::{remove_lost_site, remove_zone};
 pub use self::thin_link::{Crossing, cross_thin_link};
 use crate::dice::Dice;
 use crate::disk::EngineKind;

@@ -17,7 +17,7 @@ use dynamokv_api::NodeNames;
 use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_coordinator::repair::node::OwnPartitionsCache;
 use dynamokv_coordinator::{Fence, Membership, View};
-use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, Stage, StageMark};
+use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, KEY_RECOVERING, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_rpc::ClusterRings;
 use parking_lot::{Mutex, MutexGuard};
@@ -28,9 +28,6 @@ use crate::base::view::breakers::SharedBreakers;
 use crate::base::view::notifier::{ViewNotifier, ViewSubscriber};
 use crate::base::view::report_throttle::ReportThrottle;
 use crate::local::config::Quorums;
-
-/// Gossip key of a node that is being refilled: it may lack writes that it has acknowledged.
-pub(crate) const KEY_RECOVERING: &str = "recovering";
 
 /// Interval between gossip exchanges while a request waits for a newer view.
 const CATCH_UP_EVERY: Duration = Duration::from_millis(50);

@@ -162,6 +162,17 @@ fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<
         .open
         .as_ref()
         .map_or(&facts.current, |open| &open.target);
+    let coming_replicas = gossip.replicas_of_removal();
+    let is_under_way = !lost.iter().any(|id| goal.contains(*id))
+        || coming_replicas.is_some() && lost.is_subset(&gossip.removals());
+    if is_under_way && coming_replicas != Some(replicas) {
+        return Err(format!(
+            "the zone is being removed already, and leaves {} replicas; when that has finished, \
+             use `dynamokv set-replicas`",
+            coming_replicas.unwrap_or(goal.replicas)
+        ));
+    }
+
     let remaining = goal.ids().filter(|id| others.contains(id)).count();
     if remaining < replicas {
         return Err(format!(

@@ -9,12 +9,12 @@ use dynamokv::rpc::pb::ReadRecordsRequest;
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
 use dynamokv_sim::dead_ends::{
-    Ballast, Kind, Relief, cross_thin_link, join_full_cluster, remove_lost_site,
+    Ballast, Kind, Relief, cross_thin_link, join_full_cluster, remove_lost_site, remove_zone,
 };
 use dynamokv_sim::{EngineKind, Fault, Plan, Sites};
 use tokio::time::{Instant, sleep};
 
-use super::{A_WHILE, Cluster, run};
+use super::{A_WHILE, Cluster, run, until};
 
 /// A plan with disks that can fill, and a free place.
 fn small_disks(nodes: usize) -> Plan {
@@ -112,6 +112,27 @@ fn a_lost_site_is_removed_without_filling_the_other() {
     }
     check!(scenario, ReplicasKept);
     assert!(run(remove(Kind::Linearizable, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_that_is_lost_during_the_removal_of_another_brings_its_own_replicas() {
+    let cluster = Cluster::start(in_sites(Cluster::plan(0), &[2, 2, 2], 6)).await;
+    let world = &cluster.world;
+    let [second, third] = [2, 4].map(|place| world.plan().sites.unwrap().name_of(place));
+
+    (4..6).for_each(|place| world.end_for_good(place));
+    sleep(A_WHILE).await;
+    remove_zone(world, third, 4).await.unwrap();
+    (2..4).for_each(|place| world.end_for_good(place));
+    sleep(A_WHILE).await;
+    remove_zone(world, second, 2).await.unwrap();
+
+    let refusal = remove_zone(world, third, 3).await.unwrap_err();
+    assert!(refusal.contains("leaves 2 replicas"), "{refusal}");
+
+    let ring = || cluster.node(0).view().current.clone();
+    until("both sites are gone", || ring().members().len() == 2).await;
+    assert_eq!(ring().replicas_wanted(), 2);
 }
 
 #[test]
