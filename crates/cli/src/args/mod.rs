@@ -217,7 +217,7 @@ pub(crate) enum Command {
     Verify(VerifyArgs),
     /// Removes a running node after moving its data to other nodes
     Leave(LeaveArgs),
-    /// Removes a dead node or zone, and rebuilds its data from other replicas
+    /// Removes a dead node or zone, and rebuilds its data elsewhere
     Remove(RemoveArgs),
     /// Changes the weight or the zone of a node
     SetPlace(SetPlaceArgs),

@@ -79,7 +79,7 @@ async fn await_down(shell: &Dynamokv, count: u64) {
 async fn a_lost_zone_goes_in_one_change_that_also_sets_the_replicas() {
     let (mut nodes, shell) = two_sites().await;
     shell.text(&["set-replicas", "4", "--yes"]).await;
-    shell.text(&["put", "key", "kept", "-w", "4"]).await;
+    shell.text(&["put", "key", "kept", "--quorum", "4"]).await;
     let refusal = async |words: &str| stderr(&shell, &format!("remove --yes {words}"), 6).await;
 
     let live = refusal("--lost-zone west --replicas 2").await;

@@ -9,10 +9,9 @@ use crate::support::process::{Process, refused};
 use crate::support::{Client, eventually};
 use crate::tmpfs::Tmpfs;
 
-/// RocksDB allocates up to 70 MiB for its log in advance, and 64 MiB are kept free. With the filler
-/// there is too little room.
+/// The engine keeps 64 MiB free, which the filler does not leave.
 const SIZE: u32 = 192;
-const FILLER: usize = 110;
+const FILLER: usize = 130;
 const VALUE_BYTES: usize = 64 << 10;
 
 pub const STANDALONE: &[&str] = &["--standalone"];
