@@ -6,7 +6,7 @@ use std::time::Duration;
 use dynamokv::coordinator::View;
 use dynamokv::ring::{NodeId, Placement};
 use dynamokv::rpc::AdminService;
-use dynamokv::rpc::pb::StatusRequest;
+use dynamokv::rpc::pb::{Problem, StatusRequest};
 use tokio::time::sleep;
 
 use super::{Ballast, Kind};
@@ -130,13 +130,13 @@ async fn follow_join(ballast: &Ballast, before: &View) -> Result<usize, String> 
     let world = &ballast.world;
     let deadline = world.now() + SETTLING_MAX;
     let mut look_at = world.now() + LOOK_EVERY;
-    let mut enlarged = 0;
+    let mut enlarged = Vec::new();
 
     loop {
         sleep(GAUGING).await;
         let node = ballast.admin()?.parts;
         if node.view().current.members().len() > before.current.members().len() {
-            return Ok(enlarged);
+            return Ok(enlarged.len());
         }
         if world.now() < look_at {
             continue;
@@ -150,27 +150,27 @@ async fn follow_join(ballast: &Ballast, before: &View) -> Result<usize, String> 
                 "the join of a full cluster does not end: {problems:?}"
             ));
         }
-        if problems.iter().all(|problem| problem.kind != "change-room") {
-            continue;
-        }
 
-        // The status rounds these amounts up to whole MiB, which exceeds a simulated disk.
         for place in world.occupied() {
-            let id = world.host(place, |host| host.id);
-            let shortfall = node.gossip().with(|gossip| {
-                let id = id.filter(|id| gossip.change_waits_for().contains(id))?;
-                let told = gossip
-                    .kv(id, "change-shortfall")
-                    .and_then(|of| of.parse().ok());
-
-                // The advice for a disk without room for compaction names no amount.
-                let is_choked = gossip.kv(id, "problems")?.contains("compaction");
-                told.or(is_choked.then_some(RESERVE_BYTES))
-            });
-            if let Some(bytes) = shortfall {
-                world.host(place, |host| host.disk().enlarge(bytes));
-                enlarged += 1;
+            let Some(id) = world.host(place, |host| host.id) else {
+                continue;
+            };
+            let is_named = |of: &Problem| of.kind == "change-room" && of.subject == id.to_string();
+            if !problems.iter().any(is_named) {
+                continue;
             }
+
+            // The status shows whole MiB, which exceed a simulated disk and so would hide a wrong
+            // estimate. Only a disk that is named again gets that much.
+            let gossip = node.gossip();
+            let told = gossip.with(|gossip| gossip.kv(id, "change-shortfall")?.parse().ok());
+            let told: u64 = told.unwrap_or(RESERVE_BYTES);
+            let bytes = match enlarged.contains(&place) {
+                true => told.next_multiple_of(1 << 20),
+                false => told,
+            };
+            world.host(place, |host| host.disk().enlarge(bytes));
+            enlarged.push(place);
         }
     }
 }
