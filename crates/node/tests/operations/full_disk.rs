@@ -31,7 +31,7 @@ struct World {
 }
 
 /// Compacts on the clock of the nodes. The engine's own thread keeps real time, so on a busy
-/// machine dead data would fill the reserve.
+/// machine dead data would fill the reserve, or a full disk would get room at any moment.
 async fn run_upkeep(engine: Weak<LogEngine>) {
     while let Some(engine) = engine.upgrade() {
         let has_more = engine.run_upkeep().unwrap_or(false);
@@ -55,22 +55,14 @@ impl World {
                 config.tombstone_grace_s = 2;
                 config.tombstone_interval_ms = 50;
             }
-            // Only a small reserve needs compaction to keep pace with the nodes' clock.
-            let is_paced = reserve_bytes <= RESERVE_BYTES;
             let options = LogOptions {
                 segment_bytes_max: 16 << 10,
                 room_bytes_min: reserve_bytes,
-                upkeep: if is_paced {
-                    Upkeep::Manual
-                } else {
-                    Upkeep::Thread
-                },
+                upkeep: Upkeep::Manual,
             };
             let disk = Arc::new(disks[number - 1].clone());
             let engine = Arc::new(LogEngine::open_on(disk, Family::CLUSTER, &options).unwrap());
-            if is_paced {
-                tokio::spawn(run_upkeep(Arc::downgrade(&engine)));
-            }
+            tokio::spawn(run_upkeep(Arc::downgrade(&engine)));
             engine
         })
         .await;
