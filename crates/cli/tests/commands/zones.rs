@@ -67,10 +67,14 @@ async fn two_sites() -> (Vec<TestNode>, Dynamokv) {
     (nodes, shell)
 }
 
-async fn await_down(shell: &Dynamokv, count: u64) {
+async fn await_down(shell: &Dynamokv, count: usize) {
     eventually("the nodes are down", async || {
         let members = shell.text(&["members"]).await;
-        members.matches(" down ").count() as u64 == count
+        members
+            .lines()
+            .filter(|line| line.contains(" down "))
+            .count()
+            == count
     })
     .await;
 }
@@ -85,6 +89,7 @@ async fn a_lost_zone_goes_in_one_change_that_also_sets_the_replicas() {
     let live = refusal("--lost-zone west --replicas 2").await;
     assert!(live.contains("the zone has live nodes"), "{live}");
 
+    let lost = nodes[3].id();
     for node in &mut nodes[1..] {
         node.kill().await;
     }
@@ -102,7 +107,7 @@ async fn a_lost_zone_goes_in_one_change_that_also_sets_the_replicas() {
         let said = refusal(words).await;
         assert!(said.contains(expected), "{said}");
     }
-    let single = stderr(&shell, &format!("remove {} --dry-run", nodes[3].id()), 0).await;
+    let single = stderr(&shell, &format!("remove {lost} --dry-run"), 0).await;
     assert!(single.contains("--lost-zone west"), "{single}");
 
     let before = shell.json(&["ring"]).await["change"].as_u64().unwrap();

@@ -279,11 +279,18 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
         })
         .await;
 
-        // The leaver keeps hints of these writes, also for replicas of the next ring.
+        // The leaver keeps hints of these writes, also for replicas of the next ring. Compaction
+        // may free a little room, until the transfers have taken that too.
         let leaver = world.nodes[3].client();
-        for key in &world.keys[..20] {
-            leaver.put(key, "refused", b"").await.unwrap_err();
-        }
+        eventually("twenty writes in a row are refused", async || {
+            for key in &world.keys[..20] {
+                if leaver.put(key, "refused", b"").await.is_ok() {
+                    return false;
+                }
+            }
+            true
+        })
+        .await;
         eventually("the hints are refused", async || {
             leaver.has_problem("hints").await
         })
