@@ -370,6 +370,7 @@ impl World {
                 mark: gossip.local().stage_mark(),
                 excused: gossip.change_view().excused,
                 is_chosen: gossip.is_chosen(),
+                defers: gossip.defers_gains(gossip.id()),
             };
             Some((gossip.id(), step))
         })

@@ -3,7 +3,8 @@
 //! While a node is at a stage of the open change, all needed nodes have reached at least the stage
 //! before. Otherwise one node could read from a ring that another does not write to. A node that
 //! all have given up is not needed. A change that the catalog has chosen may leave nodes behind, but
-//! not most members of a ring, nor from `ReadNew` on half of a moving partition's owners.
+//! not most members of a ring, nor from `ReadNew` on half of a moving partition's owners. A node
+//! that defers its gains is left behind at `ReadNew` only in the partitions that it gains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,8 @@ pub struct Step {
     pub excused: BTreeSet<NodeId>,
     /// Whether it knows that the catalog has chosen the open change.
     pub is_chosen: bool,
+    /// Whether it defers the partitions that it gains.
+    pub defers: bool,
 }
 
 /// The nodes that a node did not wait for, by change. They stay excused even if a crash loses the
@@ -34,6 +37,8 @@ pub struct GivenUp {
     nodes: BTreeMap<ChangeId, BTreeSet<NodeId>>,
     /// The changes that a node has known as chosen.
     chosen: BTreeSet<ChangeId>,
+    /// The nodes that have deferred their gains. That holds over a restart.
+    deferred: BTreeSet<(ChangeId, NodeId)>,
 }
 
 impl GivenUp {
@@ -42,10 +47,11 @@ impl GivenUp {
     /// # Errors
     /// One that is ahead.
     pub fn see(&mut self, steps: &BTreeMap<NodeId, Step>) -> Result<(), Violation> {
-        for step in steps.values() {
+        for (node, step) in steps {
             if let Some(change) = step.facts.open_id() {
                 self.nodes.entry(change).or_default().extend(&step.excused);
                 self.chosen.extend(step.is_chosen.then_some(change));
+                self.deferred.extend(step.defers.then_some((change, *node)));
             }
         }
         check(steps, self)
@@ -70,8 +76,12 @@ fn check(steps: &BTreeMap<NodeId, Step>, given_up: &GivenUp) -> Result<(), Viola
         let mut behind = &step.facts.needed() - excused;
         behind.retain(|needed| steps.get(needed).is_some_and(is_behind));
 
+        let mut away = behind.clone();
+        away.retain(|id| stage != Stage::ReadNew || !given_up.deferred.contains(&(change, *id)));
+
         let is_allowed = behind.is_empty()
-            || given_up.chosen.contains(&change) && are_minority(&behind, &step.facts, stage);
+            || given_up.chosen.contains(&change)
+                && are_minority(&behind, &away, &step.facts, stage);
         if !is_allowed {
             let story = format!("{node} is at {stage} of change {change}, without {behind:?}");
             return Err(Violation::of_cluster(NAME, story));
@@ -80,23 +90,29 @@ fn check(steps: &BTreeMap<NodeId, Step>, given_up: &GivenUp) -> Result<(), Viola
     Ok(())
 }
 
-fn are_minority(nodes: &BTreeSet<NodeId>, facts: &ClusterFacts, stage: Stage) -> bool {
+/// Those of the nodes `behind` that are not `away` lack only the partitions that they gain.
+fn are_minority(
+    behind: &BTreeSet<NodeId>,
+    away: &BTreeSet<NodeId>,
+    facts: &ClusterFacts,
+    stage: Stage,
+) -> bool {
     let (Some(open), Ok(current), Ok(Some(next))) =
         (&facts.open, facts.current_ring(), facts.next_ring())
     else {
         return false;
     };
     let can_move = |id| {
-        let owners =
+        let [old, new] =
             [&current, &next].map(|ring| BTreeSet::from_iter(ring.owners_of(id).iter().copied()));
-        owners[0] == owners[1]
-            || owners
-                .iter()
-                .all(|set| set.intersection(nodes).count() * 2 < set.len())
+        let lacking = away | &(behind - &old);
+        let has_majority =
+            |set: &BTreeSet<NodeId>| set.intersection(&lacking).count() * 2 < set.len();
+        old == new || has_majority(&old) && has_majority(&new)
     };
 
-    facts.current.keeps_majority_without(nodes)
-        && open.target.keeps_majority_without(nodes)
+    facts.current.keeps_majority_without(away)
+        && open.target.keeps_majority_without(away)
         && (stage < Stage::ReadNew || current.partition_ids().all(can_move))
 }
 
@@ -134,6 +150,7 @@ mod tests {
             mark: stage.map(|stage| StageMark { change, stage }),
             excused: BTreeSet::new(),
             is_chosen: false,
+            defers: false,
         };
         [(NodeId(1), step(Some(one))), (NodeId(2), step(other))].into()
     }
