@@ -1,22 +1,17 @@
 //! Ordinary writes fill all disks, and the operator adds a node with a large one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use dynamokv::coordinator::View;
 use dynamokv::gossip::KEY_RECOVERING;
 use dynamokv::ring::{NodeId, Placement};
-use dynamokv::rpc::AdminService;
-use dynamokv::rpc::pb::{Problem, StatusRequest};
 use tokio::time::sleep;
 
+use super::operator::Operator;
 use super::{Ballast, Kind};
-use crate::host::RESERVE_BYTES;
 use crate::plan::Fault;
-use crate::run::{GAUGING, SETTLING_MAX};
+use crate::run::GAUGING;
 
-/// The operator looks at the status this often.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// The disks are full after so many failed puts in a row.
 const FAILURES: usize = 6;
 /// A share fits if the disk has room for so many further values.
@@ -135,50 +130,13 @@ fn keeps_majorities(before: &View, after: &View) -> bool {
 
 /// Waits for the end of the join, and enlarges the disks as the status says. Returns how often.
 async fn follow_join(ballast: &Ballast, before: &View) -> Result<usize, String> {
-    let world = &ballast.world;
-    let deadline = world.now() + SETTLING_MAX;
-    let mut look_at = world.now() + LOOK_EVERY;
-    let mut enlarged = Vec::new();
-
+    let mut operator = Operator::new(&ballast.world);
     loop {
         sleep(GAUGING).await;
-        let node = ballast.admin()?.parts;
-        if node.view().current.members().len() > before.current.members().len() {
-            return Ok(enlarged.len());
+        let view = ballast.admin()?.parts.view();
+        if view.current.members().len() > before.current.members().len() {
+            return Ok(operator.enlarged.len());
         }
-        if world.now() < look_at {
-            continue;
-        }
-        look_at += LOOK_EVERY;
-
-        let status = node.service().status(StatusRequest::default()).await;
-        let problems = status.map_err(|error| error.to_string())?.problems;
-        if world.now() >= deadline {
-            return Err(format!(
-                "the join of a full cluster does not end: {problems:?}"
-            ));
-        }
-
-        for place in world.occupied() {
-            let Some(id) = world.host(place, |host| host.id) else {
-                continue;
-            };
-            let is_named = |of: &Problem| of.kind == "change-room" && of.subject == id.to_string();
-            if !problems.iter().any(is_named) {
-                continue;
-            }
-
-            // The status shows whole MiB, which exceed a simulated disk and so would hide a wrong
-            // estimate. Only a disk that is named again gets that much.
-            let gossip = node.gossip();
-            let told = gossip.with(|gossip| gossip.kv(id, "change-shortfall")?.parse().ok());
-            let told: u64 = told.unwrap_or(RESERVE_BYTES);
-            let bytes = match enlarged.contains(&place) {
-                true => told.next_multiple_of(1 << 20),
-                false => told,
-            };
-            world.host(place, |host| host.disk().enlarge(bytes));
-            enlarged.push(place);
-        }
+        operator.attend(ballast).await?;
     }
 }

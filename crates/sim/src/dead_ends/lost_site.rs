@@ -11,10 +11,11 @@ use dynamokv::rpc::pb::control_call::Operation;
 use dynamokv::rpc::pb::{ControlCall, RemoveZoneRequest};
 use tokio::time::sleep;
 
+use super::operator::Operator;
 use super::{Ballast, Kind};
 use crate::admin::Admin;
 use crate::invariants::outcomes_hold::Wish;
-use crate::run::{GAUGING, SETTLING_MAX};
+use crate::run::GAUGING;
 use crate::world::World;
 
 /// The time in which the others notice the loss.
@@ -116,7 +117,7 @@ async fn follow_removal(
     with_crash: bool,
 ) -> Result<(), String> {
     let world = ballast.world.clone();
-    let deadline = world.now() + SETTLING_MAX;
+    let mut operator = Operator::new(&world);
 
     loop {
         let admin = ballast.admin()?;
@@ -134,9 +135,7 @@ async fn follow_removal(
         if view.current.fingerprint() == next.fingerprint() {
             return Ok(());
         }
-        if world.now() >= deadline {
-            return Err("the removal of a zone does not end".to_owned());
-        }
+        operator.attend(ballast).await?;
 
         let must_work = ballast.kind == Kind::Siblings && !with_crash;
         if !ballast.probe(admin.place).await && must_work {

@@ -7,6 +7,7 @@
 mod ballast;
 mod full_cluster;
 mod lost_site;
+mod operator;
 mod thin_link;
 
 use std::sync::Arc;
