@@ -159,7 +159,7 @@ impl<T: Transport> Shared<T> {
                 }
                 Ok(received) => {
                     if let Some(received) = received.filter(|it| it.replaces(&known)) {
-                        self.install(received);
+                        self.install(received.with_addresses_of(&known));
                     }
                     return Refreshed::Answered;
                 }

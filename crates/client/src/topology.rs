@@ -142,6 +142,17 @@ impl Topology {
         self.node(id).is_some_and(|node| !node.address.is_empty())
     }
 
+    /// Takes from `known` the addresses that the sender lacked. A node that has just started and is
+    /// cut off may know no other one, and the client could then reach only that node.
+    pub(crate) fn with_addresses_of(mut self, known: &Self) -> Self {
+        for node in self.nodes.iter_mut().filter(|node| node.address.is_empty()) {
+            if let Some(before) = known.node(node.id) {
+                node.address.clone_from(&before.address);
+            }
+        }
+        self
+    }
+
     /// Returns whether this topology should replace `known`: it is of the same cluster, and not of
     /// an earlier change. During a change, nodes return different topologies for a moment.
     pub(crate) fn replaces(&self, known: &Self) -> bool {
@@ -180,6 +191,18 @@ mod tests {
         let mut message = topology_message(5);
         message.partitions = 3;
         assert!(Topology::new(1, message).ring().is_none());
+    }
+
+    #[test]
+    fn known_addresses_stay_unless_the_sender_has_others() {
+        let mut message = topology_message(4);
+        for (node, address) in message.nodes.iter_mut().zip(["moved:1", "", "3:1", ""]) {
+            node.address = address.to_owned();
+        }
+
+        let merged = Topology::new(2, message).with_addresses_of(&topology(3, true));
+        let addresses = Vec::from_iter(merged.nodes().iter().map(|node| &*node.address));
+        assert_eq!(addresses, ["moved:1", "2:1", "3:1", ""]);
     }
 
     #[test]

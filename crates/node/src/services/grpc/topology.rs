@@ -61,13 +61,17 @@ fn describe(view: &View, gossip: &GossipHandle) -> CachedTopology {
 }
 
 fn node(member: &Member, gossip: &Gossip) -> pb::TopologyNode {
-    let known = gossip.member(member.id);
+    let met = gossip.member(member.id);
+    let met = met.map(|state| (&state.profile.name, &state.profile.address));
+    let remembered = || gossip.remembered().find(|node| node.id == member.id);
+    let known = met.or_else(|| remembered().map(|node| (&node.name, &node.address)));
+
     // A member of the ring that gossip has not met yet was `Up` when it was last seen.
     let status = gossip.status_of(member.id).unwrap_or(Status::Up);
     pb::TopologyNode {
         id: member.id.0,
-        name: known.map_or_else(String::new, |state| state.profile.name.clone()),
-        address: known.map_or_else(String::new, |state| state.profile.address.clone()),
+        name: known.map_or_else(String::new, |(name, _)| name.clone()),
+        address: known.map_or_else(String::new, |(_, address)| address.clone()),
         zone: member.zone.as_str().to_owned(),
         weight: member.weight.get(),
         status: pb::NodeStatus::from(status).into(),
