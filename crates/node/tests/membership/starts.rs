@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv::gossip::KEY_RECOVERING;
 use dynamokv::rpc::PeerService;
 use dynamokv::rpc::pb::{HintsRequest, PutRequest, QuorumMode};
 use dynamokv::storage::{Batch, Engine, Family, FaultEngine, ObjectStore};
@@ -12,7 +13,7 @@ use tonic::{Code, Status};
 
 use dynamokv_testkit::{
     Client, PATIENCE, TestNode, bodies, cluster, cluster_with, config, eventually, grow,
-    is_recovering, memory, on_all_replicas,
+    is_recovering, memory, network, on_all_replicas,
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -152,6 +153,40 @@ async fn a_stale_disk_is_refilled_before_the_node_counts_in_reads() {
         .await;
     }
     eventually("it counts again", async || !is_recovering(&nodes[2]).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refill_ends_in_gossip_although_the_node_owns_only_some_partitions() {
+    let mut nodes = cluster(4).await;
+    let disk = FaultEngine::new(Family::CLUSTER);
+    nodes[3].config.id = Some(nodes[3].id());
+    nodes[3].kill().await;
+    nodes[3].replace_disk(Arc::new(disk));
+    nodes[3].restart().await.unwrap();
+
+    let parts = nodes[3].running().parts();
+    eventually("it no longer gossips a refill", async || {
+        let gossip = parts.gossip();
+        let is_told = gossip.with(|gossip| gossip.kv(parts.id(), KEY_RECOVERING).is_some());
+        !parts.view().forgotten.is_empty() && !is_told
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_alone_tells_clients_the_addresses_that_it_remembers() {
+    let (mut nodes, _) = three().await;
+    for node in &mut nodes {
+        node.stop().await;
+    }
+    nodes[0].restart().await.unwrap();
+
+    let client = network::connect(vec![nodes[0].address()]).await.unwrap();
+    let topology = client.topology();
+    for node in &nodes {
+        let mut told = topology.nodes().iter();
+        assert!(told.any(|told| told.address == node.address()));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv::coordinator::View;
-use dynamokv::gossip::KEY_RECOVERING;
 use dynamokv::ring::{NodeId, Placement};
 use tokio::time::sleep;
 
@@ -66,18 +65,11 @@ pub async fn join_full_cluster(mut ballast: Ballast) -> Result<Relief, String> {
     world.start(place)?;
     world.count("joins of a full cluster", 1);
 
-    // A member that gossips a refill does not count towards a majority.
-    let node = ballast.admin()?.parts;
-    let has_refills = node.gossip().with(|gossip| {
-        let mut states = gossip.members();
-        states.any(|state| state.value(KEY_RECOVERING).is_some())
-    });
-
     let enlarged = follow_join(&ballast, &before).await?;
     let after = ballast.admin()?.parts.view();
     let has_registers = ballast.kind == Kind::Linearizable || world.plan().has(Fault::Registers);
     let keeps_majorities = keeps_majorities(&before, &after);
-    if enlarged > 0 && keeps_majorities && !has_registers && !has_refills {
+    if enlarged > 0 && keeps_majorities && !has_registers {
         return Err(format!(
             "the join has waited for {enlarged} disks that no majority needs"
         ));

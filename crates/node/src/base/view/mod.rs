@@ -218,7 +218,8 @@ impl ViewPublisher {
         });
 
         let phase = view.phase;
-        let recovering = if view.forgotten.is_empty() { "" } else { "1" };
+        let has_refill = awaiting_refill(&view).next().is_some();
+        let recovering = if has_refill { "1" } else { "" };
         // The value is short and the key exists from the start, so this cannot fail.
         let _ = self
             .gossip
@@ -292,6 +293,16 @@ impl ViewPublisher {
     pub(crate) fn last_cleanup(&self) -> watch::Receiver<Option<u64>> {
         self.cleaned_up.subscribe()
     }
+}
+
+/// Returns the partitions that this node must refill, and owns in either ring. The loss of a disk
+/// marks the others too, and no refill ends that mark.
+pub(crate) fn awaiting_refill(view: &View) -> impl Iterator<Item = PartitionId> {
+    let is_owned = |id: &PartitionId| {
+        let mut rings = std::iter::once(&view.current).chain(&view.next);
+        rings.any(|ring| ring.owns(view.me, *id))
+    };
+    view.forgotten.iter().copied().filter(is_owned)
 }
 
 /// Gossip keeps no name of a node that has left, so that comes from `before`.

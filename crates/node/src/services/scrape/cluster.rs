@@ -12,6 +12,7 @@ use dynamokv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::base::Base;
+use crate::base::view::awaiting_refill;
 use crate::cluster::settings::backups;
 use crate::local::metrics::catalogue as metric;
 use crate::services::grpc::Services;
@@ -99,7 +100,10 @@ fn ring(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let owned = ring.partition_ids().filter(|id| ring.owns(base.me, *id));
     page.gauge(&metric::PARTITIONS_OWNED, owned.count())?;
     page.gauge(&metric::PARTITIONS, ring.partitions())?;
-    page.gauge(&metric::PARTITIONS_FORGOTTEN, view.forgotten.len())?;
+    page.gauge(
+        &metric::PARTITIONS_FORGOTTEN,
+        awaiting_refill(&view).count(),
+    )?;
     page.gauge(&metric::CHANGE, view.fence.number)?;
     page.gauge(&metric::CHANGE_OPEN, u32::from(view.next.is_some()))
 }
