@@ -22,8 +22,7 @@ use crate::{
 pub(super) trait Cluster: Send + Sync {
     fn view(&self) -> Arc<View>;
     fn begin(&self) -> (DrainGuard, Arc<View>);
-    /// Returns whether a membership change waits for operations of this node.
-    fn is_draining(&self) -> bool;
+    fn last_progress(&self, with: NodeId) -> Option<Instant>;
     fn is_recovering(&self, node: NodeId) -> bool;
     fn is_avoided(&self, node: NodeId) -> bool;
     fn check_complete(&self, view: &View, partition: PartitionId) -> Result<(), ReplicaError>;
@@ -42,8 +41,8 @@ impl<M: Membership, T: RepairTransport> Cluster for Coordinator<M, T, Hints> {
         self.shared.general.begin()
     }
 
-    fn is_draining(&self) -> bool {
-        self.drain().has_any_before(Cluster::view(self).phase)
+    fn last_progress(&self, with: NodeId) -> Option<Instant> {
+        Self::last_progress(self, with)
     }
 
     fn is_recovering(&self, node: NodeId) -> bool {
@@ -78,8 +77,6 @@ macro_rules! calls {
         pub(super) trait Calls: Send + Sync {
             $(fn $call<'a>(&'a self, to: NodeId, $($argument: $type,)* timeout: Duration)
                 -> BoxFuture<'a, Result<$answer, ReplicaError>>;)*
-
-            fn last_progress(&self, with: NodeId) -> Option<Instant>;
         }
 
         impl<T: RepairTransport> Calls for Boxing<T> {
@@ -87,10 +84,6 @@ macro_rules! calls {
                 -> BoxFuture<'a, Result<$answer, ReplicaError>> {
                 Box::pin(T::$call(&self.0, to, $($argument,)* timeout))
             })*
-
-            fn last_progress(&self, with: NodeId) -> Option<Instant> {
-                self.0.last_progress(with)
-            }
         }
     };
 }

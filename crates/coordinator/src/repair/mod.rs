@@ -123,7 +123,7 @@ pub mod node {
     pub use super::host::Strays;
     pub use super::item_scan::{ITEMS_MAX as SCAN_ITEMS_MAX, ItemLister, scan_for_repair};
     pub use super::own_partitions::{OwnPartitions, OwnPartitionsCache};
-    pub use super::patience::{UNLIMITED, stalled, unless_stalled};
+    pub use super::patience::{UNLIMITED, call_patiently, unless_stalled};
     pub use super::question::{COMPARE_ITEMS, COMPARE_PARTITIONS, OFFER_STATES};
     pub use super::recipients::damage::replace as replace_damaged;
     pub use super::recipients::{accepted_by_all, by_recipient};

@@ -4,10 +4,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use dynamokv_ring::NodeId;
 use dynamokv_storage::planted::{self, Bug};
 use tokio::time::{Instant, timeout_at};
 
-use crate::ReplicaError;
+use crate::{Coordinator, HintSink, Membership, ReplicaError, ReplicaTransport};
 
 /// The timeout to send with a call that only a stall should end.
 pub const UNLIMITED: Duration = Duration::from_secs(86_400);
@@ -33,9 +34,29 @@ pub async fn unless_stalled<R>(
     }
 }
 
-/// Returns the error of a call that has stalled.
-pub fn stalled(patience: Duration) -> ReplicaError {
-    ReplicaError::Lost(format!("no bytes have moved for {patience:?}"))
+/// Makes a call, which gets its timeout as an argument, [unless it stalls](unless_stalled).
+///
+/// # Errors
+/// That of the call, or [`ReplicaError::Lost`] if it has stalled.
+pub async fn call_patiently<R, F: Future<Output = Result<R, ReplicaError>>>(
+    patience: Duration,
+    last_progress: impl Fn() -> Option<Instant>,
+    call: impl FnOnce(Duration) -> F,
+) -> Result<R, ReplicaError> {
+    let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
+    let stalled = || ReplicaError::Lost(format!("no bytes have moved for {patience:?}"));
+    answer.unwrap_or_else(|| Err(stalled()))
+}
+
+impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+    /// Returns the [last progress](ReplicaTransport::last_progress) with a node. None counts while
+    /// a membership change waits for the operations of this node.
+    #[doc(hidden)]
+    pub fn last_progress(&self, with: NodeId) -> Option<Instant> {
+        let moved = self.shared.general.transport().0.last_progress(with)?;
+        let phase = self.shared.membership.view().phase;
+        (!self.drain().has_any_before(phase)).then_some(moved)
+    }
 }
 
 #[cfg(test)]

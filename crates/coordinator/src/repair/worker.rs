@@ -15,7 +15,7 @@ use super::anti_entropy::{self, ComparisonStats};
 use super::erased::{Boxing, Calls, Cluster};
 use super::links::Links;
 use super::own_partitions::OwnPartitionsCache;
-use super::patience::{UNLIMITED, stalled, unless_stalled};
+use super::patience::call_patiently;
 use super::status::Status;
 use super::{
     Config, Error, Hints, Host, RepairTransport, Task, Trees, cleanup, hint_delivery, trees,
@@ -120,7 +120,7 @@ impl Repair {
     }
 
     /// Makes a call, which gets its timeout as an argument. Gives up when no bytes have moved for
-    /// `patience`. Progress does not count while a membership change waits for this node's calls.
+    /// `patience`.
     pub(super) async fn call<R, F: Future<Output = Result<R, ReplicaError>>>(
         &self,
         to: NodeId,
@@ -128,14 +128,10 @@ impl Repair {
         call: impl FnOnce(Duration) -> F,
     ) -> Result<R, ReplicaError> {
         let asked = Instant::now();
-        let last_progress = || {
-            let moved = self.transport.last_progress(to);
-            moved.filter(|_| !self.cluster.is_draining())
-        };
-        let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
+        let answer = call_patiently(patience, || self.cluster.last_progress(to), call).await;
 
         self.links.note_call(to, asked.elapsed(), patience);
-        answer.unwrap_or_else(|| Err(stalled(patience)))
+        answer
     }
 
     /// As [`call`](Self::call), and tells the failure detector how it has ended.

@@ -3,27 +3,14 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::node::{UNLIMITED, stalled, unless_stalled};
-use dynamokv_coordinator::{Membership, ReplicaError, ReplicaTransport};
+use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::repair::node::{UNLIMITED, unless_stalled};
 use dynamokv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::base::Base;
 
 impl Base {
-    /// Makes a call, which gets its timeout as an argument. Gives up when no bytes have moved for
-    /// `patience`.
-    pub(crate) async fn call_patiently<R, F: Future<Output = Result<R, ReplicaError>>>(
-        &self,
-        to: NodeId,
-        patience: Duration,
-        call: impl FnOnce(Duration) -> F,
-    ) -> Result<R, ReplicaError> {
-        let last_progress = || self.last_progress_with(to);
-        let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
-        answer.unwrap_or_else(|| Err(stalled(patience)))
-    }
-
     /// Runs an operation with several calls, which gets its timeout as an argument. If it fails
     /// while bytes still move, it runs once more: after all others of its kind, and for as long as
     /// bytes move.
@@ -47,13 +34,7 @@ impl Base {
     /// Returns when a slow message to or from any node has last moved. O(nodes).
     fn last_progress(&self) -> Option<Instant> {
         let view = self.cluster.view();
-        let with = |node: &NodeId| self.last_progress_with(*node);
+        let with = |node: &NodeId| self.coordinator.last_progress(*node);
         view.live.iter().filter_map(with).max()
-    }
-
-    fn last_progress_with(&self, node: NodeId) -> Option<Instant> {
-        let moved = self.transport.last_progress(node)?;
-        let drain = self.coordinator.drain();
-        (!drain.has_any_before(self.cluster.view().phase)).then_some(moved)
     }
 }

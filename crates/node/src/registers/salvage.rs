@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dynamokv_coordinator::repair::node::call_patiently;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::{ClusterFacts, Gossip, Status};
 use dynamokv_ring::{NodeId, PartitionId};
@@ -109,7 +110,8 @@ async fn fetch(
     loop {
         let subject = Subject::Kept(wanted.clone());
         let ask = |timeout| electorate.question(from, subject, Instant::now() + timeout);
-        let page: KeptPage = match registers.call_patiently(from, TIMEOUT, ask).await {
+        let progress = || registers.coordinator.last_progress(from);
+        let page: KeptPage = match call_patiently(TIMEOUT, progress, ask).await {
             Ok(page) => page,
             Err(error) if error == answer::unknown() => return Ok(()),
             Err(error) => {
