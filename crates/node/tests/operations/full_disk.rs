@@ -267,8 +267,10 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             reserve_bytes,
         )
         .await;
-        for disk in &world.disks {
-            disk.set_room(disk.used() + reserve_bytes + (256 << 10));
+        let room_of = |disk: &SimDisk| disk.used() + reserve_bytes + (256 << 10);
+        let rooms = Vec::from_iter(world.disks.iter().map(room_of));
+        for (disk, room) in world.disks.iter().zip(&rooms) {
+            disk.set_room(*room);
         }
 
         world.nodes[3].client().leave().await;
@@ -279,22 +281,22 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
         })
         .await;
 
-        // The leaver keeps hints of these writes, also for replicas of the next ring. Compaction
-        // may free a little room, until the transfers have taken that too.
+        // The leaver keeps hints of these writes, also for replicas of the next ring. The room that
+        // compaction may free is taken away until they are refused.
         let leaver = world.nodes[3].client();
-        eventually("twenty writes in a row are refused", async || {
-            for key in &world.keys[..20] {
-                if leaver.put(key, "refused", b"").await.is_ok() {
-                    return false;
-                }
+        for key in &world.keys[..20] {
+            for (disk, room) in world.disks[..3].iter().zip(&rooms) {
+                disk.set_room((disk.used() + reserve_bytes * 9 / 16).min(*room));
             }
-            true
-        })
-        .await;
+            leaver.put(key, "refused", b"").await.unwrap_err();
+        }
         eventually("the hints are refused", async || {
             leaver.has_problem("hints").await
         })
         .await;
+        for (disk, room) in world.disks.iter().zip(rooms) {
+            disk.set_room(room);
+        }
 
         let service = world.nodes[0].running().parts().service();
         service
