@@ -35,6 +35,7 @@ mod lists;
 pub(crate) mod local;
 pub(crate) mod lost_votes;
 mod message;
+mod page;
 pub(crate) mod programs;
 mod promotion;
 mod proposer;

@@ -3,8 +3,8 @@
 //! 1. It raises its *generation*, and a quorum stores that. Proposers then ignore its earlier
 //!    votes, which may still be on their way.
 //! 2. It takes over the highest *floor* of the other owners: the promise for keys without a record.
-//! 3. For each register whose ballots differ among the owners, it runs a round that writes the
-//!    present value again, at a ballot above every promise.
+//! 3. For each register whose chosen value it may lack, it runs a round that writes the present
+//!    value again, at a ballot above every promise.
 //! 4. It promotes itself, unless it has lost data again or the quorums have changed meanwhile.
 //!
 //! Invariant: the votes of this node count again only after it has all that a quorum had accepted
@@ -56,15 +56,22 @@ pub(super) async fn run(
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
-        let differing = page.keys.iter().filter(|(_, slots)| !page.agree(slots));
-        let differing = differing.map(|(key, _)| key.clone()).collect();
+        let mut differing = Vec::new();
+        for (key, slots) in page.keys.iter().filter(|(_, slots)| !page.agree(slots)) {
+            // A round would serve only the owners that lag. One with a full disk would lag again
+            // afterwards, while each attempt takes room on all others.
+            let partition = view.current.partition_of(ObjectKey::decode(key)?.token());
+            if !page.is_chosen_at(me, slots, partition, &survey.electorate.owners) {
+                differing.push(key.clone());
+            }
+        }
         if !planted::is(Bug::CatchUpSkipped) {
             survey.rewrite_until_full(differing, reserve).await?;
         }
 
         // No round can rewrite a register from before its keyspace was dropped or cleared. The
         // floor takes over its promise, so that later versions of the key lie above it.
-        for listed in page.keys.values().flatten() {
+        for (_, listed) in page.keys.values().flatten() {
             let key = ObjectKey::decode(&listed.key)?;
             if registers.keyspaces.has_ended(key.keyspace()) {
                 acceptor.raise_floor(view.current.partition_of(key.token()), listed.promised)?;

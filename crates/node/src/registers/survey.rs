@@ -4,8 +4,8 @@
 //! must be a quorum in each partition, so that every chosen value is listed by at least one of them.
 //! The caller then runs a round for each key on which they disagree.
 //!
-//! While the next ring is filling, an old owner compares only the old owners. Each newcomer runs
-//! the rounds for its own gaps, and further proposers would only outbid it.
+//! While the next ring is filling, an old owner compares only the old owners. Each newcomer fills
+//! its own gaps, and further proposers would only outbid it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, ReplicaError, View};
-use dynamokv_register::{Action, Listed, Response, Slot, Standing, Vote};
+use dynamokv_register::{Action, Response, Standing, Vote};
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use dynamokv_storage::ObjectKey;
 use futures_util::future::join_all;
@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Registers;
 use super::electorate::{Electorate, sorted_owners};
+use super::page::{Page, vote_of};
 use super::proposer::{Goal, Proposer};
-use crate::base::merged_page::MergedPage;
 use crate::local::problems::redaction::KeyName;
 
 /// Longest time for one request or round.
@@ -119,23 +119,6 @@ pub(super) struct Survey<'a> {
     quorum: Quorum,
 }
 
-/// What a quorum has of some keys.
-pub(super) struct Page {
-    /// Number of owners that are compared.
-    pub(super) owners: usize,
-    /// For each key, the slots of the owners that have one.
-    pub(super) keys: BTreeMap<Bytes, Vec<Listed>>,
-    /// The next page begins after this key; `None` at the end.
-    pub(super) next: Option<Bytes>,
-}
-
-impl Page {
-    /// Returns whether all that are compared have the same ballots.
-    pub(super) fn agree(&self, slots: &[Listed]) -> bool {
-        slots.len() == self.owners && slots.windows(2).all(|pair| pair[0] == pair[1])
-    }
-}
-
 impl<'a> Survey<'a> {
     pub(super) async fn new(
         registers: &'a Registers,
@@ -201,33 +184,12 @@ impl<'a> Survey<'a> {
         if !owners.filling.is_empty() && is_old(me) {
             responses.retain(|(node, _)| is_old(*node));
         }
-        Ok(self.merge(responses))
-    }
 
-    /// Merges the owners' pages, and lets later ballots of this node exceed all that are listed.
-    fn merge(&self, responses: Vec<(NodeId, Response)>) -> Page {
-        let owners = responses.len();
-        let mut merged: MergedPage<Bytes, Vec<Listed>> = MergedPage::default();
-
-        for (_, response) in responses {
-            if response.more
-                && let Some(last) = response.listed.last()
-            {
-                merged.stop_at(last.key.clone());
-            }
-            for listed in response.listed {
-                self.electorate.registers.ballots.see(listed.promised);
-                if let Some(slots) = merged.entry(listed.key.clone()) {
-                    slots.or_default().push(listed);
-                }
-            }
+        // Later ballots of this node must exceed all that are listed.
+        for listed in responses.iter().flat_map(|(_, response)| &response.listed) {
+            self.electorate.registers.ballots.see(listed.promised);
         }
-
-        Page {
-            owners,
-            next: merged.end().cloned(),
-            keys: merged.into_entries(),
-        }
+        Ok(Page::merge(responses))
     }
 
     /// Runs a round for each key. One that fails does not hold up the others.
@@ -301,15 +263,10 @@ impl<'a> Survey<'a> {
     }
 
     fn is_quorum(&self, responses: &[(NodeId, Response)], index: usize) -> bool {
-        let votes = responses.iter().filter_map(|(node, response)| {
-            let standing = response.standings.get(index)?.clone();
-            Some(Vote {
-                node: *node,
-                standing,
-                slot: Slot::default(),
-            })
-        });
-        let votes: Vec<Vote> = votes.collect();
+        let vote = |(node, response): &(NodeId, Response)| {
+            Some(vote_of(*node, response.standings.get(index)?))
+        };
+        let votes: Vec<Vote> = responses.iter().filter_map(vote).collect();
 
         let owners = &self.electorate.owners;
         match self.quorum {

@@ -194,9 +194,9 @@ async fn repair(
 
         // Forget old deletes here too, since the digests of a busy partition may never agree.
         let mut idle = agreed.len();
-        if page.owners == all_owners {
-            let slots = agreed.iter().flat_map(|(_, slots)| slots.first().cloned());
-            let slots: Vec<_> = slots.collect();
+        if page.owners.len() == all_owners {
+            let slots = agreed.iter().flat_map(|(_, slots)| slots.first());
+            let slots: Vec<_> = slots.map(|(_, slot)| slot.clone()).collect();
             idle -= forget(electorate, slots).await;
         }
 
