@@ -38,7 +38,9 @@ fn lacking_room(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
             // A disk on which even compaction lacks room takes no vote and no stage.
             true if reports(gossip, id, Kind::Compaction) => true,
             true => blockers.contains(&id) && shortfall(gossip, id).is_some(),
-            false => gains::is_receiver(view, id) && stage < Some(Stage::Streamed),
+            false if gains::is_receiver(view, id) => stage < Some(Stage::Streamed),
+            // It gains nothing, but its catch-up with the registers needs room too.
+            false => blockers.contains(&id) && reports(gossip, id, Kind::Transfers),
         }
     };
     let lack = |id| {
