@@ -176,6 +176,7 @@ async fn a_refill_ends_in_gossip_although_the_node_owns_only_some_partitions() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_starts_alone_tells_clients_the_addresses_that_it_remembers() {
     let (mut nodes, _) = three().await;
+    let addresses = Vec::from_iter(nodes.iter().map(|node| node.address().to_owned()));
     for node in &mut nodes {
         node.stop().await;
     }
@@ -183,9 +184,9 @@ async fn a_node_that_starts_alone_tells_clients_the_addresses_that_it_remembers(
 
     let client = network::connect(vec![nodes[0].address()]).await.unwrap();
     let topology = client.topology();
-    for node in &nodes {
+    for address in addresses {
         let mut told = topology.nodes().iter();
-        assert!(told.any(|told| told.address == node.address()));
+        assert!(told.any(|told| told.address == address));
     }
 }
 
