@@ -114,8 +114,9 @@ impl Gateway {
         }
 
         let guard = Arc::new(guard);
-        let (upstream, connecting) = Upstream::new(&config, to_nodes.unwrap_or(security));
         let pauses = Arc::new(pauses);
+        let to_nodes = to_nodes.unwrap_or(security);
+        let (upstream, connecting) = Upstream::new(&config, to_nodes, Arc::clone(&pauses));
         let memory = follow_memory_limit(&config);
 
         let grpc = match &config.grpc_listen {
@@ -144,6 +145,7 @@ impl Gateway {
         let scrape = Scrape {
             upstream: upstream.clone(),
             started: tokio::time::Instant::now(),
+            pauses: Arc::clone(&pauses),
             guard: Arc::clone(&guard),
             open_ports: open_ports.len(),
             redis_connections: redis.as_ref().map(RedisServer::connections),

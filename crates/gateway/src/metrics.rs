@@ -7,7 +7,7 @@ use dynamokv_api::Store;
 use dynamokv_client::Stats;
 use dynamokv_http::{AdminTarget, Metric, Page};
 use dynamokv_security::Guard;
-use dynamokv_serve::{Budget, Limit};
+use dynamokv_serve::{Budget, Limit, PauseDetector};
 use prometheus_client::metrics::MetricType;
 use tokio::time::Instant;
 
@@ -18,6 +18,7 @@ use crate::upstream::Upstream;
 pub(crate) struct Scrape {
     pub(crate) upstream: Upstream,
     pub(crate) started: Instant,
+    pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) guard: Arc<Guard>,
     /// Number of ports that are open to everyone.
     pub(crate) open_ports: usize,
@@ -60,6 +61,9 @@ impl AdminTarget for Scrape {
         let labels = [("version", env!("CARGO_PKG_VERSION"))];
         page.gauges(&BUILD, [(labels, 1.0)])?;
         page.gauge(&UPTIME, self.started.elapsed().as_secs_f64())?;
+        let (pauses, paused) = self.pauses.totals();
+        page.counter(&PAUSES, pauses)?;
+        page.counter(&PAUSED, paused.as_secs_f64())?;
         page.gauge(&OPEN_PORTS, self.open_ports)?;
         let credentials = self.guard.credentials.as_ref();
         let expires = credentials.and_then(|own| own.expires_in());
@@ -111,6 +115,8 @@ macro_rules! metrics {
 metrics! {
     BUILD: Gauge "build" "Always 1; the label has the release of the gateway"
     UPTIME: Gauge "uptime_seconds" "Seconds since the gateway was started"
+    PAUSES: Counter "pauses" "Times that the process has stood still or got no CPU time, and has then refused older writes"
+    PAUSED: Counter "paused_seconds" "Seconds of those pauses, each measured between two heartbeats that are 0.25 s apart"
     OPEN_PORTS: Gauge "open_ports" "Ports that other machines can reach without authentication; 0 \
         if `insecure` is set"
     CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the earliest expiry \

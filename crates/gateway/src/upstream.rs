@@ -12,6 +12,7 @@ use dynamokv_api::{
 use dynamokv_client::{Client, ClientSecurity, Stats};
 use dynamokv_http::MethodRequests;
 use dynamokv_rpc::Topology;
+use dynamokv_serve::{Freshness, PauseDetector};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -24,6 +25,7 @@ pub(crate) struct Upstream {
     client: watch::Receiver<Option<Arc<Connected>>>,
     requests: Arc<MethodRequests>,
     waiters: Waiters,
+    pauses: Arc<PauseDetector>,
 }
 
 struct Connected {
@@ -41,12 +43,14 @@ impl Upstream {
     pub(crate) fn new(
         config: &GatewayConfig,
         security: ClientSecurity,
+        pauses: Arc<PauseDetector>,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (sender, client) = watch::channel(None);
         let upstream = Self {
             client,
             requests: Arc::default(),
             waiters: Waiters::default(),
+            pauses,
         };
 
         let config = config.clone();
@@ -67,6 +71,18 @@ impl Upstream {
         let mut client = self.client.clone();
         // Fails only if the gateway is gone; then the result does not matter.
         let _ = client.wait_for(Option::is_some).await;
+    }
+
+    /// Makes no further attempt after a pause, since the caller may have written elsewhere.
+    async fn write_unless_paused(
+        &self,
+        write: impl Future<Output = Result<Response, Failure>>,
+    ) -> Result<Response, Failure> {
+        let began = Freshness::now(Some(Arc::clone(&self.pauses)));
+        began.unless_paused(write).await.unwrap_or_else(|| {
+            let message = "the gateway was paused during the request";
+            Err(Failure::new(ErrorKind::Unknown, Reason::Other, message))
+        })
     }
 
     /// Checks that a node answers, and is ready.
@@ -194,6 +210,10 @@ impl Store for Upstream {
             let waiter = self.waiters.admit(&request)?;
             let is_validation = dynamokv_redis::inquiry::is_validation(&request);
             let outcome = match self.client() {
+                Ok(connected) if method.is_write() => {
+                    self.write_unless_paused(connected.client.send(caller, request))
+                        .await
+                }
                 Ok(connected) => connected.client.send(caller, request).await,
                 Err(failure) => Err(request.unsent(failure)),
             };
@@ -254,9 +274,26 @@ mod tests {
 
     use super::*;
 
+    fn unconnected() -> Upstream {
+        let config = GatewayConfig::default();
+        let (upstream, _) = Upstream::new(&config, ClientSecurity::default(), Arc::default());
+        upstream
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_makes_no_further_attempt_after_a_pause() {
+        // No heartbeat runs, so the wait between the attempts is a pause.
+        let attempts = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            unreachable!("a second attempt");
+        };
+        let failure = unconnected().write_unless_paused(attempts).await;
+        assert_eq!(failure.unwrap_err().kind, ErrorKind::Unknown);
+    }
+
     #[tokio::test]
     async fn before_it_connects_a_gateway_knows_nothing_of_earlier_attempts() {
-        let (upstream, _) = Upstream::new(&GatewayConfig::default(), ClientSecurity::default());
+        let upstream = unconnected();
         let kind = async |action: Action| {
             let sent = upstream.send::<Response>(&Trusted, Request::new("locks", "key", action));
             sent.await.unwrap_err().kind

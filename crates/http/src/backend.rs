@@ -10,7 +10,7 @@ use dynamokv_api::{
     adapt_store,
 };
 use dynamokv_security::Access;
-use dynamokv_serve::{Account, Charge, Purpose};
+use dynamokv_serve::{Account, Charge, Freshness, Purpose};
 use tokio::time::Instant;
 
 use crate::Limits;
@@ -41,6 +41,7 @@ pub(crate) struct Backend {
     /// That of the connection, if the process has a memory limit.
     account: Option<Account>,
     store: Arc<dyn Store>,
+    arrival: Freshness,
     pub(crate) withheld: Withheld,
 }
 
@@ -57,6 +58,7 @@ impl Backend {
             Box::pin(self.check_by(read, &mut request)).await?;
         }
 
+        self.arrival.admit(&request)?;
         let method = request.method();
         let response: Response = self.store.send(&self.caller, request).await?;
         withheld.check(method, &response)?;
@@ -132,6 +134,7 @@ impl FromRequestParts<Arc<Shared>> for Backend {
                 None => store,
             },
             account,
+            arrival: parts.extensions.remove().unwrap_or_default(),
             withheld: Withheld::of_request(&parts.uri, &parts.headers),
             caller: parts.extensions.remove().ok_or_else(unknown)?,
             shared: Arc::clone(shared),

@@ -11,7 +11,7 @@ use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::HeaderValue;
-use axum::http::header::CACHE_CONTROL;
+use axum::http::header::{CACHE_CONTROL, CONNECTION};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -54,6 +54,11 @@ pub(crate) enum Front {
 
 impl Codec for Http {
     const WAITS_FOR_SLOT: bool = true;
+
+    /// Only the routes of a store are known to do so.
+    fn refuses_late_writes(&self) -> bool {
+        self.store.is_some()
+    }
 
     async fn serve(&self, stream: impl Connection, session: Session) -> io::Result<()> {
         let activity = Arc::new(Activity::new(Arc::clone(session.slot())));
@@ -160,6 +165,8 @@ impl Http {
         }
 
         let rest = request.body().clone();
+        let is_last = session.ends_after_pause();
+        request.extensions_mut().insert(session.arrival());
 
         // The cluster is checked before the caller, whose token another cluster would not know.
         let cluster = self.store.as_ref().and_then(|store| store.cluster_id());
@@ -183,6 +190,10 @@ impl Http {
             }
             if let Some(id) = cluster.and_then(|id| cluster_id::format(id).try_into().ok()) {
                 answer.headers_mut().insert(CLUSTER_HEADER, id);
+            }
+            if is_last {
+                let close = HeaderValue::from_static("close");
+                answer.headers_mut().insert(CONNECTION, close);
             }
             without_caching(answer)
         }

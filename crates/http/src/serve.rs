@@ -91,7 +91,8 @@ impl Server {
     }
 
     /// Like [`start_for_hosts`](Self::start_for_hosts), on a port that is open. Responses name the
-    /// cluster of `store`, and requests for another one are refused.
+    /// cluster of `store`, and requests for another one are refused. With a store, connections stay
+    /// open after a pause, so only [`key_routes`](crate::key_routes) may write.
     #[doc(hidden)]
     pub fn start_on(
         port: Port<impl Listener>,

@@ -1,13 +1,10 @@
 //! Keeps writes from before or during a stall of this process from beginning after it.
 //!
-//! The client of such a write may have given up, and gone on elsewhere. The other ports close their
-//! connections for that reason. Redis clients would then send all open commands again, also those
-//! that have taken effect. So this port keeps its connections, and refuses the late writes.
+//! The client of such a write may have given up, and gone on elsewhere. Redis clients send all open
+//! commands again on a new connection, also those that have taken effect. So this port keeps its
+//! connections after a stall of any length, and refuses the late writes.
 
-use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
-use std::task::Poll;
 use std::time::Duration;
 
 use dynamokv_serve::{Connection, Freshness};
@@ -67,12 +64,10 @@ impl Arrival {
 
     /// Completes a write. After a stall it takes no further step, and `None` is returned.
     pub(crate) async fn unless_stalled<F: Future>(&self, write: F) -> Option<F::Output> {
-        let mut write = pin!(write);
-        poll_fn(|context| match self.is_late() {
-            true => Poll::Ready(None),
-            false => write.as_mut().poll(context).map(Some),
-        })
-        .await
+        match self.is_late {
+            true => None,
+            false => self.period.unless_paused(write).await,
+        }
     }
 }
 

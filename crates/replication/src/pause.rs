@@ -15,13 +15,13 @@ pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 /// must be running.
 ///
 /// A client that sent a request before a pause may have given up and repeated it on another node,
-/// and the value may have been read and deleted since. So no request from before a pause, and none
-/// that waited in a socket during it, is begun afterwards: older connections are closed unread, and
-/// writes that were admitted before get no dot.
+/// and the value may have been read and deleted since. So no write from before a pause, and none
+/// that waited in a socket during it, is begun afterwards: servers refuse them, and writes that were
+/// admitted before get no dot.
 ///
 /// More than 0.75 s without a heartbeat counts as a pause. That is less than the second after which
-/// the client turns to another node. A heartbeat is due every 0.25 s, so a busy machine closes
-/// connections needlessly only if it delays a task by 0.5 s. A shorter delay counts as
+/// the client turns to another node. A heartbeat is due every 0.25 s, so a busy machine refuses
+/// writes needlessly only if it delays a task by 0.5 s. A shorter delay counts as
 /// [`lag`](Self::lag), and shortens the time in which a write must begin.
 pub struct PauseDetector {
     /// The clock of the runtime if none is set.
@@ -29,12 +29,15 @@ pub struct PauseDetector {
     start: Instant,
     /// Time of the last heartbeat. This and all fields below are in nanoseconds since `start`.
     last_beat: AtomicU64,
-    /// Time between the last two heartbeats if it was too long, else 0.
+    /// Time between the last two heartbeats if it was a lag and no pause, else 0.
     last_gap: AtomicU64,
     /// The current [`RunPeriod`].
     period: AtomicU64,
     /// Length of the last pause.
     last_pause: AtomicU64,
+    /// Sum of all pauses, and their number.
+    paused: AtomicU64,
+    count: AtomicU64,
     /// End of the last long pause; 0 if there was none.
     long_pause_end: AtomicU64,
     noticed: watch::Sender<()>,
@@ -54,6 +57,8 @@ impl Default for PauseDetector {
             last_gap: AtomicU64::new(0),
             period: AtomicU64::new(0),
             last_pause: AtomicU64::new(0),
+            paused: AtomicU64::new(0),
+            count: AtomicU64::new(0),
             long_pause_end: AtomicU64::new(0),
             noticed: watch::Sender::new(()),
         }
@@ -81,10 +86,15 @@ impl PauseDetector {
     fn beat(&self, now: Instant) {
         let now = self.nanos(now);
         let gap = now.saturating_sub(self.last_beat.load(Ordering::Relaxed));
-        self.last_gap
-            .store(if is_lag(gap) { gap } else { 0 }, Ordering::Relaxed);
+        let is_pause = gap > nanos(PAUSE);
 
-        if gap > nanos(PAUSE) {
+        // The new period keeps out what has waited during a pause.
+        let lag = if is_lag(gap) && !is_pause { gap } else { 0 };
+        self.last_gap.store(lag, Ordering::Relaxed);
+
+        if is_pause {
+            self.paused.fetch_add(gap, Ordering::Relaxed);
+            self.count.fetch_add(1, Ordering::Relaxed);
             self.last_pause.store(gap, Ordering::Relaxed);
             self.period.store(now + nanos(SETTLING), Ordering::Relaxed);
             if gap > nanos(LONG_PAUSE) {
@@ -95,9 +105,10 @@ impl PauseDetector {
         // This comes last: a thread that sees this heartbeat also sees the values above.
         self.last_beat.store(now, Ordering::Release);
 
-        if gap > nanos(PAUSE) {
+        if is_pause {
             let paused = Duration::from_nanos(gap);
-            tracing::info!(?paused, "process was paused, refusing older requests");
+            let help = "check for a stopped or migrated machine, swapping, or too little CPU";
+            tracing::warn!(?paused, help, "process was paused, refusing older writes");
             self.noticed.send_replace(());
         }
     }
@@ -114,6 +125,22 @@ impl PauseDetector {
         let now = self.nanos(self.now());
         let since_beat = now.saturating_sub(self.last_beat.load(Ordering::Acquire));
         since_beat <= nanos(PAUSE) && self.period() == period && now >= period.0
+    }
+
+    /// Returns how much is left of the 0.1 s after a pause.
+    #[doc(hidden)]
+    pub fn settling(&self) -> Duration {
+        Duration::from_nanos(self.period().0.saturating_sub(self.nanos(self.now())))
+    }
+
+    /// As [`is_current`](Self::is_current), but only pauses of more than 30 s count.
+    #[doc(hidden)]
+    pub fn is_recent(&self, period: RunPeriod) -> bool {
+        let now = self.nanos(self.now());
+        let since_beat = now.saturating_sub(self.last_beat.load(Ordering::Acquire));
+        let woke = self.long_pause_end.load(Ordering::Relaxed);
+        since_beat <= nanos(LONG_PAUSE)
+            && (woke == 0 || period.0.min(now) >= woke + nanos(SETTLING))
     }
 
     /// How long a request that is read now may have waited because the process did not run. Zero if
@@ -142,6 +169,13 @@ impl PauseDetector {
     /// The length of the last pause that a heartbeat has detected; zero if there was none.
     pub fn last_pause(&self) -> Duration {
         Duration::from_nanos(self.last_pause.load(Ordering::Relaxed))
+    }
+
+    /// The number of pauses so far, and their length together.
+    #[doc(hidden)]
+    pub fn totals(&self) -> (u64, Duration) {
+        let paused = Duration::from_nanos(self.paused.load(Ordering::Relaxed));
+        (self.count.load(Ordering::Relaxed), paused)
     }
 
     /// Notifies of pauses.
@@ -238,6 +272,35 @@ mod tests {
         pauses.beat(turn(950));
         assert_eq!(lag(950), 0);
         assert!(pauses.is_current(pauses.period()), "that was no pause");
+    }
+
+    #[test]
+    fn a_pause_is_counted_and_leaves_no_lag() {
+        let (pauses, turn) = at_rest();
+        pauses.beat(turn(3_000));
+        turn(3_040);
+        assert_eq!(pauses.settling(), Duration::from_millis(60));
+        assert_eq!(pauses.lag(), Duration::ZERO);
+
+        pauses.beat(turn(4_000));
+        assert_eq!(pauses.totals(), (2, Duration::from_secs(4)));
+    }
+
+    #[test]
+    fn only_a_long_pause_ends_the_recent_periods() {
+        let (pauses, turn) = at_rest();
+        let first = pauses.period();
+        pauses.beat(turn(30_000));
+        assert!(pauses.is_recent(first));
+
+        let woke = turn(60_001);
+        assert!(!pauses.is_recent(first), "before the heartbeat");
+        pauses.beat(woke);
+        let accepted = pauses.period();
+        assert!(!pauses.is_recent(first) && !pauses.is_recent(accepted));
+
+        turn(60_101);
+        assert!(!pauses.is_recent(first) && pauses.is_recent(accepted));
     }
 
     #[test]

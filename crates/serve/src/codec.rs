@@ -23,6 +23,13 @@ pub trait Codec: Send + Sync + 'static {
     /// writes itself, by [`Session::accepted`].
     const OUTLASTS_PAUSES: bool = false;
 
+    /// Returns whether the codec checks each write by [`Session::arrival`]. The server then reads on
+    /// after a pause of up to 30 s.
+    #[doc(hidden)]
+    fn refuses_late_writes(&self) -> bool {
+        false
+    }
+
     /// Serves a connection until it ends. `stream` is decrypted. The server drops the future to
     /// close the connection: for a new one, after a pause, or at the end of the grace time.
     ///

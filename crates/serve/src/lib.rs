@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod backlog;
 mod budget;
 mod certificate_watch;
 mod codec;

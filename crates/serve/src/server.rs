@@ -1,5 +1,6 @@
 //! The accept loop, and the life of a connection.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
+use crate::backlog::Backlog;
 use crate::certificate_watch::CertificateWatch;
 use crate::{
     Codec, Connection, ConnectionSlot, ConnectionSlots, FreshStream, Freshness, Limit, Listener,
@@ -40,7 +42,8 @@ impl Server {
     }
 
     /// Closes all connections after a pause of this process, without reading the data that waited
-    /// in them. The detector, if there is one, must [run](PauseDetector::run).
+    /// in them, unless the codec refuses late writes itself. The detector, if there is one, must
+    /// [run](PauseDetector::run).
     #[must_use]
     pub fn close_after_pauses(self, pauses: Option<Arc<PauseDetector>>) -> Self {
         Self { pauses, ..self }
@@ -81,7 +84,7 @@ impl Server {
         codec: Arc<C>,
         stopping: watch::Receiver<()>,
         open: &mut JoinSet<()>,
-    ) -> std::convert::Infallible {
+    ) -> Infallible {
         let refusals = Limit::new(REFUSALS_MAX, "connections are being refused");
         let needs_identity = self.guard.clients == TlsMode::Required;
         loop {
@@ -128,7 +131,11 @@ impl Server {
                 true => Freshness::now(None),
                 false => accepted.clone(),
             };
-            let stream = FreshStream::new(stream, open_during.clone()).in_slot(Arc::clone(&slot));
+            let reads_on = self.pauses.is_some() && codec.refuses_late_writes();
+            let backlog = reads_on.then(|| Backlog::new(&accepted));
+            let stream = FreshStream::new(stream, open_during.clone())
+                .in_slot(Arc::clone(&slot))
+                .reporting(backlog.as_ref().map(Backlog::drained));
 
             let has_tls = self.guard.credentials.is_some();
             let watch =
@@ -136,16 +143,18 @@ impl Server {
             let ending = watch.as_ref().map(CertificateWatch::ending);
             let ending = ending.unwrap_or_else(|| stopping.clone());
             let session = Session::new(caller, Arc::clone(&self.guard), slot, accepted, ending);
+            let session = session.following(backlog.as_ref().map(Backlog::arrival));
             let codec = Arc::clone(&codec);
             let connection = open.spawn(async move {
                 let account = session.slot().account().clone();
                 let served = tokio::select! {
                     biased;
-                    () = open_during.outdated() => return,
+                    () = open_during.outdated(), if !reads_on => return,
                     () = silent, if needs_identity => return,
                     _ = evicted => return,
                     () = account.evicted() => return debug!("stalled connection closed"),
                     served = codec.serve(stream, session) => served,
+                    never = follow(backlog) => match never {},
                 };
                 if let Err(error) = served {
                     debug!(%error, "connection ended");
@@ -156,6 +165,13 @@ impl Server {
             }
         }
     }
+}
+
+async fn follow(backlog: Option<Backlog>) -> Infallible {
+    if let Some(backlog) = backlog {
+        backlog.follow().await;
+    }
+    std::future::pending().await
 }
 
 /// Tells a client why its connection is closed.

@@ -7,6 +7,7 @@ use dynamokv_api::{ErrorKind, Failure, Reason, RequestId};
 use dynamokv_security::{Access, Attempts, Caller, Denied, Guard, Need, audit};
 use tokio::sync::watch;
 
+use crate::backlog::OUTLASTS_MAX;
 use crate::{ConnectionSlot, Freshness};
 
 /// The name under which [`Session::authorize`] asks for `Bearer ` and a token.
@@ -22,6 +23,8 @@ pub struct Session {
     accepted: Freshness,
     /// Changes, or loses its sender, when the connection is to end.
     stopping: watch::Receiver<()>,
+    /// From the [backlog](crate::backlog), if there is one. Loses its sender for the same purpose.
+    arrival: Option<watch::Receiver<Freshness>>,
 }
 
 impl Session {
@@ -39,7 +42,12 @@ impl Session {
             slot,
             accepted,
             stopping,
+            arrival: None,
         }
+    }
+
+    pub(crate) fn following(self, arrival: Option<watch::Receiver<Freshness>>) -> Self {
+        Self { arrival, ..self }
     }
 
     /// The client. Its certificate is known after the first read.
@@ -61,6 +69,19 @@ impl Session {
     /// The period without a pause in which the connection was accepted.
     pub fn accepted(&self) -> &Freshness {
         &self.accepted
+    }
+
+    /// Returns the period of a request whose head is read now.
+    #[doc(hidden)]
+    pub fn arrival(&self) -> Freshness {
+        let arrival = self.arrival.as_ref();
+        arrival.map_or_else(Freshness::default, |arrival| arrival.borrow().clone())
+    }
+
+    /// Returns whether the connection ends when its late requests are answered.
+    #[doc(hidden)]
+    pub fn ends_after_pause(&self) -> bool {
+        self.accepted.last_pause() > OUTLASTS_MAX && !self.arrival().is_fresh()
     }
 
     /// Checks that the caller has what a request needs. `header` returns a header of the request; a
@@ -88,13 +109,40 @@ impl Session {
         })
     }
 
-    /// Completes when the server stops, or a certificate of the connection is about to expire. The
-    /// codec then finishes the requests in progress, and takes no new one.
+    /// Completes when the server stops, a certificate of the connection is about to expire, or the
+    /// process was paused for seconds. The codec then finishes the requests in progress, and takes
+    /// no new one.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.ending(false)
+    }
+
+    /// As [`stopping`](Self::stopping), for a stream of requests that begins now. Its
+    /// [`arrival`](Self::arrival) is never renewed, so it also ends after each shorter pause.
+    #[doc(hidden)]
+    pub fn stream_stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.ending(true)
+    }
+
+    fn ending(&self, ends_at_renewal: bool) -> impl Future<Output = ()> + Send + use<> {
         let mut stopping = self.stopping.clone();
+        let mut arrival = self.arrival.clone();
+        if let Some(arrival) = &mut arrival {
+            arrival.mark_unchanged();
+        }
+
         async move {
+            let paused = async {
+                let Some(arrival) = &mut arrival else {
+                    return std::future::pending().await;
+                };
+                while arrival.changed().await.is_ok() && !ends_at_renewal {}
+            };
             // A dropped sender means the same as a change.
-            let _ = stopping.changed().await;
+            tokio::select! {
+                biased;
+                _ = stopping.changed() => {}
+                () = paused => {}
+            }
         }
     }
 

@@ -3,11 +3,13 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::task::coop::poll_proceed;
+use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
+use crate::backlog::Drained;
 use crate::{ConnectionSlot, Freshness};
 
 /// Tokio lets other tasks run after 128 units, and takes one for a read or write of any size. A fast
@@ -25,6 +27,8 @@ pub struct FreshStream<S> {
     stream: S,
     accepted: Freshness,
     slot: Option<Arc<ConnectionSlot>>,
+    /// Set if the connection has a [backlog](crate::backlog).
+    drained: Option<Drained>,
 }
 
 impl<S> FreshStream<S> {
@@ -34,6 +38,7 @@ impl<S> FreshStream<S> {
             stream,
             accepted,
             slot: None,
+            drained: None,
         }
     }
 
@@ -41,6 +46,18 @@ impl<S> FreshStream<S> {
     pub(crate) fn in_slot(self, slot: Arc<ConnectionSlot>) -> Self {
         let slot = Some(slot);
         Self { slot, ..self }
+    }
+
+    /// With `drained`, fails only after a long pause, and notes there whether data waits.
+    pub(crate) fn reporting(self, drained: Option<Drained>) -> Self {
+        Self { drained, ..self }
+    }
+
+    fn may_use_data(&self) -> bool {
+        match self.drained {
+            Some(_) => self.accepted.is_recent(),
+            None => self.accepted.is_fresh(),
+        }
     }
 
     /// Counts traffic in the slot, and against the budget of the task.
@@ -65,8 +82,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for FreshStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        if self.record(buffer.filled().len() - before, context) > 0 && !self.accepted.is_fresh() {
+        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if let Some(drained) = &self.drained {
+            // A task that has used up its budget reads nothing, whatever waits.
+            drained.store(read.is_pending() && has_budget_remaining(), Relaxed);
+        }
+
+        ready!(read)?;
+        if self.record(buffer.filled().len() - before, context) > 0 && !self.may_use_data() {
             buffer.set_filled(before);
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }

@@ -17,10 +17,17 @@ use tokio::time::{Instant, sleep};
 
 /// A request is `SECONDS [TOKEN]`. It needs the role `write`, works for that time, and returns the
 /// name of its caller.
-struct Work(Limit);
+struct Work {
+    limit: Limit,
+    refuses_late: bool,
+}
 
 impl Codec for Work {
     const TOO_MANY_CONNECTIONS: &'static [u8] = b"full\n";
+
+    fn refuses_late_writes(&self) -> bool {
+        self.refuses_late
+    }
 
     async fn serve(&self, stream: impl Connection, session: Session) -> io::Result<()> {
         let mut lines = BufReader::new(stream).lines();
@@ -38,6 +45,10 @@ impl Codec for Work {
 
 impl Work {
     async fn answer(&self, line: &str, session: &Session) -> String {
+        if session.arrival().check().is_err() {
+            return "late".to_owned();
+        }
+
         let mut words = line.split(' ');
         let seconds = words.next().unwrap().parse().unwrap();
         let token = words.next().map(|token| format!("Bearer {token}"));
@@ -46,7 +57,7 @@ impl Work {
             Ok(access) => access,
             Err(refusal) => return refusal.report("work", None).await.reason,
         };
-        let _permit = match self.0.admit(1) {
+        let _permit = match self.limit.admit(1) {
             Ok(permit) => permit,
             Err(overloaded) => return overloaded.to_string(),
         };
@@ -81,8 +92,15 @@ struct Port {
 
 impl Port {
     fn open(server: Server, requests_max: usize) -> Self {
+        Self::open_with(server, requests_max, false)
+    }
+
+    fn open_with(server: Server, requests_max: usize, refuses_late: bool) -> Self {
         let (pipes, accepted) = unbounded_channel();
-        let work = Work(Limit::new(requests_max, "requests are in progress"));
+        let work = Work {
+            limit: Limit::new(requests_max, "requests are in progress"),
+            refuses_late,
+        };
         let running = Running::spawn(|stop| server.serve(Pipes(accepted), work, stop));
         Self { pipes, running }
     }
@@ -213,6 +231,47 @@ async fn a_request_that_waited_during_a_pause_is_not_read() {
     seconds.store(1, Relaxed);
     client.send("0").await;
     assert_eq!(client.answer().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_codec_that_refuses_late_writes_keeps_its_connections_through_a_short_pause() {
+    for (seconds, late, stays_open) in [
+        (1, Some("late"), true),
+        (5, Some("late"), false),
+        (31, None, false),
+    ] {
+        let pauses = Arc::new(PauseDetector::default());
+        let ahead = Arc::new(AtomicU64::new(0));
+        let clock = Arc::clone(&ahead);
+        pauses.set_clock(Arc::new(move || {
+            Instant::now() + Duration::from_secs(clock.load(Relaxed))
+        }));
+        let server = Server::new(4).close_after_pauses(Some(Arc::clone(&pauses)));
+        let mut noticed = pauses.subscribe();
+        tokio::spawn(async move { pauses.run().await });
+
+        let port = Port::open_with(server, 1, true);
+        let [mut busy, mut idle] = [(); 2].map(|()| port.connect());
+        assert_eq!(idle.ask("0").await, "anyone");
+        ahead.store(seconds, Relaxed);
+        busy.send("0").await;
+        assert_eq!(busy.answer().await.as_deref(), late, "{seconds} s");
+
+        // The next heartbeat finds the pause. This connection may have been made during it.
+        noticed.changed().await.unwrap();
+        let mut waiting = port.connect();
+        waiting.send("0").await;
+        assert_eq!(waiting.answer().await.as_deref(), late, "{seconds} s");
+
+        sleep(Duration::from_millis(110)).await;
+        for client in [&mut busy, &mut idle, &mut waiting] {
+            match stays_open {
+                true => assert_eq!(client.ask("0").await, "anyone"),
+                false => assert_eq!(client.answer().await, None, "{seconds} s"),
+            }
+        }
+        assert_eq!(port.connect().ask("0").await, "anyone");
+    }
 }
 
 #[tokio::test(start_paused = true)]

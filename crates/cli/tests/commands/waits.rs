@@ -253,7 +253,7 @@ async fn a_wait_outlasts_a_connection_that_its_node_closes() {
     let waiting = run_until(&shell, &["transfers", "--watch"], "n2, n3");
     let (client, (mut child, _errors)) = relay(&listener, &node, waiting).await;
 
-    // As a node does after a pause, close the connection while a request waits in it.
+    // As a node does after a long pause, close the connection while a request waits in it.
     client.unwrap().read_u8().await.unwrap();
 
     let ending = async {

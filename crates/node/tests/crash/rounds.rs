@@ -12,9 +12,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
 
-/// A node that was paused closes its connections. Its log tells that from a bug.
-const LOG_PAUSES: [&str; 2] = ["--log", "warn,dynamokv_replication::pause=info"];
-
 /// The writers of a run, and what they know.
 pub trait Keys: Default + 'static {
     /// A writer with its own keys. No other writer uses them.
@@ -45,7 +42,7 @@ pub trait Keys: Default + 'static {
 /// while it starts. Acknowledged writes survive the process in every `durability`.
 pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
     let more = ["--engine", engine, "--durability", durability];
-    let options = [K::OPTIONS, &more, &LOG_PAUSES].concat();
+    let options = [K::OPTIONS, &more].concat();
     let folder = tempfile::tempdir().unwrap();
     let mut rng = SeededRng::new("DYNAMOKV_CRASH_SEED");
     let mut keys = K::default();

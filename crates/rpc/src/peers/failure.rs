@@ -3,10 +3,12 @@
 
 use std::error::Error;
 
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::ReplicaError;
 use tonic::{Code, ConnectError, Status};
 
 use crate::envelope::is_wrong_node;
+use crate::failure_in;
 
 pub(super) fn unreachable(reason: String) -> ReplicaError {
     ReplicaError::Unreachable(reason)
@@ -47,8 +49,15 @@ pub(super) fn replica_error(status: &Status) -> ReplicaError {
         | Code::Unimplemented
         | Code::PermissionDenied
         | Code::Unauthenticated => ReplicaError::Failed(words),
+        _ if is_too_late(status) => ReplicaError::Failed(words),
         _ => lost(words),
     }
+}
+
+/// Returns whether the peer has refused a call that waited during its pause.
+fn is_too_late(status: &Status) -> bool {
+    let failure = failure_in(status).map(Failure::from);
+    failure.is_some_and(|it| it.kind == ErrorKind::NotApplied && it.reason == Reason::TooLate)
 }
 
 fn never_connected(status: &Status) -> bool {

@@ -90,6 +90,20 @@ fn need(path: &str) -> Need {
     }
 }
 
+/// Returns whether a request to `path` is known to change nothing.
+pub(super) fn is_query(path: &str) -> bool {
+    match need(path) {
+        Need::Nothing | Need::Role(Role::Read) => true,
+        Need::Identity => {
+            path.ends_with("/ReadRecords")
+                || [OPERATORS, WORKERS, MONITOR, RESOURCES]
+                    .iter()
+                    .any(|service| serves(path, service))
+        }
+        _ => false,
+    }
+}
+
 /// Runs `call`, or refuses the caller. The request has its [`Access`] in its extensions.
 pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
     session: &Session,
@@ -118,7 +132,7 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
     let token = token.flatten();
     let ended = token.and_then(|token| session.guard().ended(token));
     if is_stream {
-        let stopping: Stopping = session.stopping().boxed().shared();
+        let stopping: Stopping = session.stream_stopping().boxed().shared();
         request.extensions_mut().insert(stopping);
     }
     if may_be_order {

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dynamokv_api::{Caller, ErrorKind, Failure, Method, Outcomes, Reason, Request, Store};
+use dynamokv_serve::Freshness;
 use futures_util::stream::{self, BoxStream, SelectAll, Stream};
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
@@ -23,6 +24,7 @@ pub(super) async fn run_all(
     caller: &dyn Caller,
     operations: Vec<impl Into<pb::Call>>,
     carried: Option<Duration>,
+    arrival: &Freshness,
 ) -> Result<Vec<pb::Reply>, Failure> {
     check_count(operations.len())?;
     let is_single = operations.len() == 1;
@@ -36,7 +38,7 @@ pub(super) async fn run_all(
     loop {
         if operations.len() > 0 {
             let some = operations.by_ref().take(std::mem::take(&mut room));
-            running.push(start(store, caller, some, (carried, waited)));
+            running.push(start(store, caller, some, (carried, waited), arrival));
         }
         let Some(first) = running.next().await else {
             return Ok(results);
@@ -64,6 +66,7 @@ pub(super) fn start<'a>(
     caller: &'a dyn Caller,
     operations: impl ExactSizeIterator<Item = (usize, impl Into<pb::Call>)>,
     (carried, waited): (Option<Duration>, Duration),
+    arrival: &Freshness,
 ) -> BoxStream<'a, (usize, pb::Reply)> {
     let mut refused = Vec::new();
     let mut requests = Vec::with_capacity(operations.len());
@@ -74,6 +77,7 @@ pub(super) fn start<'a>(
         let request = Request::try_from(call).and_then(|mut request| {
             within(&mut request, carried);
             request.charge(waited)?;
+            arrival.admit(&request)?;
             Ok(request)
         });
         match request {
@@ -196,7 +200,8 @@ mod tests {
                 ..Default::default()
             })),
         };
-        let results = run_all(&Slow, &Trusted, times.iter().map(get).collect(), None).await;
+        let gets = times.iter().map(get).collect();
+        let results = run_all(&Slow, &Trusted, gets, None, &Freshness::default()).await;
         let time = |result: pb::Reply| match result.outcome {
             Some(Outcome::Get(read)) => read.context.len(),
             other => panic!("{other:?}"),

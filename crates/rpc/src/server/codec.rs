@@ -27,7 +27,7 @@ use super::call::Answer;
 use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use super::pulses::Pulses;
 use super::traced::traced;
-use super::{KvFrontEnd, Load, http1, panics};
+use super::{KvFrontEnd, Load, http1, late, panics};
 use crate::{RequestIds, deadline, status_of};
 
 pub(super) struct Grpc {
@@ -122,6 +122,10 @@ impl Grpc {
 impl Codec for Grpc {
     const ALPN: Protocol = Protocol::Http2;
 
+    fn refuses_late_writes(&self) -> bool {
+        true
+    }
+
     async fn serve(&self, stream: impl Connection, session: Session) -> io::Result<()> {
         // Later reads are larger than this buffer, and so bypass it.
         let mut stream = BufReader::with_capacity(METHOD_BYTES, stream);
@@ -151,6 +155,7 @@ impl Codec for Grpc {
             if serves_peers(request.uri().path()) {
                 request = pulses.attach(request);
             }
+            let request = late::guarded(request, session.arrival());
             self.call(&session, &budgeted, request)
         });
 

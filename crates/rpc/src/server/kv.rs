@@ -21,9 +21,10 @@ use super::admission::Permit;
 use super::batch::release_degraded;
 use super::budgeted::Charges;
 use super::call::{stop_if_cancelled, within};
+use super::late::arrival_of;
 use super::pipeline::{Charged, Input, Pipeline};
 use super::read_only::ReadOnly;
-use super::watches::{self, concerns_watch, interruption_of};
+use super::watches::{self, concerns_watch, interruption_of, interruption_of_stream};
 use super::{batch, keys, stopping_of};
 use crate::{Topology, deadline, pb, status_of};
 
@@ -137,7 +138,8 @@ impl KvFrontEnd {
         self.answer(self.caller(&mut request).map(|caller| {
             let store = self.store(&request);
             let stopping = stopping_of(&mut request);
-            let interruption = interruption_of(&request);
+            let interruption = interruption_of_stream(&request, stopping.clone());
+            let arrival = arrival_of(&mut request);
 
             // A node may enter a cluster, and a gateway may change it, while the stream is open.
             let header = request.metadata().get(CLUSTER_HEADER).cloned();
@@ -148,6 +150,7 @@ impl KvFrontEnd {
                 message
             });
             Pipeline::new((store, caller), version, input, stopping, permit)
+                .arrived(arrival)
                 .interrupted_by(interruption)
                 .boxed()
         }))
@@ -169,10 +172,12 @@ impl KvFrontEnd {
         let sent = async move {
             let caller = self.caller(&mut call)?;
             let store = self.store(&call);
+            let arrival = arrival_of(&mut call);
 
             let mut request = call.into_inner().try_into().map_err(Into::into)?;
             request.operation = request.operation.into_typed();
             within(&mut request, carried);
+            arrival.admit(&request)?;
 
             let is_read = !request.method().is_write();
             let response = store.send(caller.as_ref(), request).await?;
@@ -205,7 +210,9 @@ impl KvFrontEnd {
             let caller = self.caller(&mut call)?;
             let carried = self.carried(&call);
             let store = self.store(&call);
-            batch::run_all(store.as_ref(), caller.as_ref(), call.into_inner(), carried).await
+            let arrival = arrival_of(&mut call);
+            let calls = call.into_inner();
+            batch::run_all(store.as_ref(), caller.as_ref(), calls, carried, &arrival).await
         };
         self.answer(replies.await)
     }

@@ -3,7 +3,7 @@
 //! Each call runs in a task that the server owns, as it does behind a socket. So a caller holds
 //! nothing of the store, even if it stops polling.
 //!
-//! Invariant: no call begins that was sent before a pause of the process.
+//! Invariant: no write begins that was sent before a pause of the process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -227,21 +227,22 @@ impl LocalChannel {
 }
 
 impl Open {
-    /// Returns whether a pause has just ended. Until the next heartbeat it counts as a lag, which
-    /// uses up the timeout of a write.
+    /// Returns whether a pause has just ended.
     fn is_waking(&self) -> bool {
-        let pauses = &self.pauses;
-        let lag = pauses.lag();
-        !pauses.is_current(pauses.period()) || (!lag.is_zero() && lag == pauses.last_pause())
+        !self.pauses.is_current(self.pauses.period())
     }
 }
 
 impl Admitted {
     async fn batch(self, message: pb::Calls, timeout: Duration) -> Result<pb::Replies, Failure> {
-        check_fresh(&self.sent)?;
-
         let carried = less_response_time(timeout).min(self.timeout_max);
-        let replies = batch::run_all(&*self.store, &Trusted, message.calls, Some(carried));
+        let replies = batch::run_all(
+            &*self.store,
+            &Trusted,
+            message.calls,
+            Some(carried),
+            &self.sent,
+        );
         Ok(pb::Replies::new(replies.await?, None))
     }
 
@@ -251,7 +252,7 @@ impl Admitted {
     ) -> BoxStream<'static, Result<pb::Replies, Failure>> {
         let sent = self.sent;
         let input = stream::poll_fn(move |context| calls.poll_recv(context)).map(move |message| {
-            check_fresh(&sent).map_err(|failure| status_of(failure.into()))?;
+            sent.check().map_err(|failure| status_of(failure.into()))?;
             Ok(Charged::free(message))
         });
 
@@ -262,18 +263,6 @@ impl Admitted {
             .map(|replies| replies.map_err(failure_of))
             .boxed()
     }
-}
-
-fn check_fresh(sent: &Freshness) -> Result<(), Failure> {
-    if sent.is_fresh() {
-        return Ok(());
-    }
-    let message = "the process was paused before the request began; retry";
-    Err(Failure::new(
-        ErrorKind::NotApplied,
-        Reason::TooLate,
-        message,
-    ))
 }
 
 fn failure_of(status: Status) -> Failure {

@@ -14,6 +14,7 @@ mod inbound;
 mod keys;
 mod keyspaces;
 mod kv;
+mod late;
 mod load;
 mod local;
 mod monitor;
@@ -321,8 +322,9 @@ impl ServerBuilder {
         self
     }
 
-    /// Closes all connections after a pause of this process, without reading the data that waited
-    /// in them. The detector must [run](PauseDetector::run).
+    /// Refuses the calls that have waited during a pause of this process, except for reads. After a
+    /// pause of more than 30 s, connections are closed unread. The detector must
+    /// [run](PauseDetector::run).
     #[must_use]
     pub fn close_after_pauses(self, pauses: Arc<PauseDetector>) -> Self {
         let server = self.server.close_after_pauses(Some(pauses));

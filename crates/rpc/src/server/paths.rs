@@ -20,7 +20,12 @@ pub(super) fn serves(path: &str, service: &str) -> bool {
 
 /// Returns whether `path` belongs to a service for the keys of a cluster.
 pub(super) fn serves_clients(path: &str) -> bool {
-    serves(path, STORE) || serves(path, CLIENTS) || serves(path, ITEMS) || serves(path, RECORDS)
+    serves_store(path) || serves(path, RECORDS)
+}
+
+/// Returns whether `path` belongs to a service that passes its requests to a store.
+pub(super) fn serves_store(path: &str) -> bool {
+    serves(path, STORE) || serves(path, CLIENTS) || serves(path, ITEMS)
 }
 
 /// Returns whether `path` belongs to a service between nodes.

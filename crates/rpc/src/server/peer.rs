@@ -11,6 +11,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::call::stop_if_cancelled;
+use super::late::arrival_of;
 use super::pulses::Pulses;
 use super::replication::Replication;
 use super::stopping_of;
@@ -93,10 +94,12 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
     ) -> Result<Response<Self::ReplicateStream>, Status> {
         self.check_envelope(request.metadata())?;
         let stopping = stopping_of(&mut request);
+        let arrival = arrival_of(&mut request);
         let pulses = Pulses::of(&request);
         let requests = request.into_inner().take_until(stopping);
         let service = Arc::clone(&self.service);
-        let replication = Replication::new(service, requests, pulses, self.admission.clone());
+        let admission = self.admission.clone();
+        let replication = Replication::new(service, requests, pulses, admission, arrival);
         Ok(Response::new(replication.boxed()))
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dynamokv_api::{Caller, Store};
 use dynamokv_security::Access;
-use dynamokv_serve::Charge;
+use dynamokv_serve::{Charge, Freshness};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt, TakeUntil};
 use futures_util::task::AtomicWaker;
@@ -53,6 +53,8 @@ pub(super) struct Pipeline<I: Stream, M: Input> {
     in_progress: usize,
     /// They count as in progress only once they have their reply.
     watches: Watches,
+    /// The period in which the stream has begun.
+    arrival: Freshness,
     _permit: Option<Permit>,
 }
 
@@ -152,8 +154,14 @@ where
             batches: FuturesUnordered::new(),
             in_progress: 0,
             watches: Watches::new(),
+            arrival: Freshness::default(),
             _permit: permit,
         }
+    }
+
+    /// Refuses the writes after a pause of the process.
+    pub(super) fn arrived(self, arrival: Freshness) -> Self {
+        Self { arrival, ..self }
     }
 
     /// Sets what ends its watches.
@@ -187,6 +195,7 @@ where
         let some = std::mem::replace(&mut self.waiting, rest).into_iter();
         let shared = Arc::clone(&self.shared);
         let times = (None, self.waited);
+        let arrival = self.arrival.clone();
         let charge = if self.waiting.is_empty() {
             self.charge.take()
         } else {
@@ -198,8 +207,13 @@ where
 
         let run = async move {
             let _charge = charge;
-            let mut replies =
-                batch::start(&*shared.store, &*shared.caller, some.enumerate(), times);
+            let mut replies = batch::start(
+                &*shared.store,
+                &*shared.caller,
+                some.enumerate(),
+                times,
+                &arrival,
+            );
             while let Some((_, reply)) = replies.next().await {
                 shared.finished.lock().push_back(reply);
             }

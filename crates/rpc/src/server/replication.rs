@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite};
-use dynamokv_serve::Limit;
+use dynamokv_serve::{Freshness, Limit};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, FuturesUnordered, Stream, StreamExt};
 use prost::Message;
@@ -25,6 +25,8 @@ pub(super) struct Replication<S, I> {
     /// Each is passed on as a response without results.
     pulses: BoxStream<'static, ()>,
     admission: Limit,
+    /// The period in which the stream has begun. After a pause, only reads of replicas are served.
+    arrival: Freshness,
     writes: FuturesUnordered<BoxFuture<'static, Vec<pb::ReplicaResult>>>,
     /// The reads of messages whose records are being loaded.
     prefetches: FuturesUnordered<BoxFuture<'static, (Vec<Read>, Permit)>>,
@@ -51,12 +53,14 @@ impl<S: PeerService, I> Replication<S, I> {
         requests: I,
         pulses: BoxStream<'static, ()>,
         admission: Limit,
+        arrival: Freshness,
     ) -> Self {
         Self {
             service,
             requests: Some(requests),
             pulses,
             admission,
+            arrival,
             writes: FuturesUnordered::new(),
             prefetches: FuturesUnordered::new(),
             reads: FuturesUnordered::new(),
@@ -77,6 +81,7 @@ impl<S: PeerService, I> Replication<S, I> {
                 return Ok(());
             }
         };
+        let late = self.arrival.check().err();
         let count = message.requests.len();
         let mut ids = Vec::new();
         let mut writes = Vec::new();
@@ -88,7 +93,17 @@ impl<S: PeerService, I> Replication<S, I> {
                 let span = tracing::debug_span!("request", id = %request.request_id);
                 tracing::debug!(parent: &span, is_write = request.delta.is_some(), "taken");
             }
-            if let Some(call) = Encoded::take(&mut request) {
+
+            let encoded = Encoded::take(&mut request);
+            if let Some(late) = &late
+                && (encoded.is_some() || request.delta.is_some())
+            {
+                let error = ReplicaError::Failed(late.message.clone());
+                self.ready.push(failure(id, error));
+                continue;
+            }
+
+            if let Some(call) = encoded {
                 let answered = ask_encoded(Arc::clone(&self.service), id, fence, call);
                 self.reads.push(holding(Arc::clone(&permit), answered));
                 continue;

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use dynamokv_api::{Caller, ErrorKind, Failure, Reason, Store};
 use dynamokv_security::Access;
-use dynamokv_serve::Session;
+use dynamokv_serve::{Freshness, Session};
 use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, FutureExt, Shared};
+use futures_util::future::{BoxFuture, FutureExt, Shared, select};
 use prost::Message;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::batch;
+use super::{Stopping, batch};
 use crate::pb::{self, call::Operation};
 
 /// Greatest number of watches of one pipeline, with those whose replies are not sent yet.
@@ -35,6 +35,18 @@ pub(super) fn interruption_of<M>(call: &tonic::Request<M>) -> Interruption {
         Some(session) => session.interruption(header).boxed().shared(),
         None => pending().boxed().shared(),
     }
+}
+
+/// As [`interruption_of`], for a stream. Its watches must not keep it open once it reads no more.
+pub(super) fn interruption_of_stream<M>(
+    call: &tonic::Request<M>,
+    stopping: Stopping,
+) -> Interruption {
+    let message = "the server is closing this stream; watch again with the same token";
+    let ended =
+        stopping.map(move |()| Failure::new(ErrorKind::NotApplied, Reason::NotMember, message));
+    let first = select(interruption_of(call), ended);
+    first.map(|first| first.factor_first().0).boxed().shared()
 }
 
 /// Returns whether a call begins or cancels a watch.
@@ -57,7 +69,8 @@ pub(super) fn run<'a>(
 ) -> impl Future<Output = pb::Reply> + Send + 'a {
     let id = call.id;
     let calls = std::iter::once((0, detached(call)));
-    let mut replies = batch::start(store, caller, calls, (carried, Duration::ZERO));
+    let times = (carried, Duration::ZERO);
+    let mut replies = batch::start(store, caller, calls, times, &Freshness::default());
 
     async move {
         tokio::select! {

@@ -142,7 +142,7 @@ async fn many_calls_that_arrive_cancelled_leave_the_connection_open() {
 }
 
 #[tokio::test]
-async fn connections_from_before_a_pause_are_closed_unread() {
+async fn connections_from_before_a_long_pause_are_closed_unread() {
     let pipes = Pipes::default();
     let listener = pipes.bind(ADDRESS).unwrap();
     let fake = Arc::new(FakePeer::default());
@@ -169,7 +169,7 @@ async fn connections_from_before_a_pause_are_closed_unread() {
 
     // No timer has run since the pause. The data sent meanwhile can be read, on new connections
     // too.
-    millis.store(2_000, Relaxed);
+    millis.store(31_000, Relaxed);
     for _ in 0..5 {
         let missed = in_time(peer.write(NODE, write("meanwhile"), TIMEOUT)).await;
         missed.unwrap_err();
@@ -186,7 +186,7 @@ async fn connections_from_before_a_pause_are_closed_unread() {
     in_time(open(1)).await;
     tokio::spawn(async move { pauses.run().await });
     in_time(open(0)).await;
-    millis.store(2_200, Relaxed);
+    millis.store(31_200, Relaxed);
     for peer in [&peer, &idle] {
         let again = async { while peer.write(NODE, write("after"), TIMEOUT).await.is_err() {} };
         in_time(again).await;

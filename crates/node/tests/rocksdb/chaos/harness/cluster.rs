@@ -128,8 +128,7 @@ impl Cluster {
         }
     }
 
-    /// Suspends a node. Returns when it answers again: for a moment after a pause, it closes all
-    /// connections unread, new ones too.
+    /// Suspends a node. Returns when it answers again.
     pub async fn suspend(&self, node: usize, lasts: Duration) {
         let process = &self.nodes[node];
         process.pause().await;

@@ -1,0 +1,92 @@
+//! Takes a connection through a pause of the process, if its codec refuses late writes.
+//!
+//! The connection is *late* from the pause on, until the process has settled and the codec has read
+//! all that waited. It is then fresh again, and needs no reconnection.
+//!
+//! A machine that stands still drops packets, and TCP may send them again as long after the pause
+//! as that has lasted. So after more than [`OUTLASTS_MAX`] the connection stays late and ends.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::Freshness;
+
+/// The usual timeout of a request, for which the network may delay it in any case.
+pub(crate) const OUTLASTS_MAX: Duration = Duration::from_secs(2);
+
+/// Whether the last read of a connection has found nothing.
+pub(crate) type Drained = Arc<AtomicBool>;
+
+/// Publishes the period of the requests that a connection reads. Dropping it ends the session.
+pub(crate) struct Backlog {
+    arrival: watch::Sender<Freshness>,
+    drained: Drained,
+    /// The length of all pauses when the connection was last fresh.
+    paused: Duration,
+}
+
+impl Backlog {
+    pub(crate) fn new(accepted: &Freshness) -> Self {
+        // A connection that is accepted right after a pause may have been made during it.
+        let arrival = accepted.pinned();
+        let lived_through = match accepted.is_settling() {
+            true => accepted.last_pause(),
+            false => Duration::ZERO,
+        };
+
+        Self {
+            arrival: watch::Sender::new(arrival),
+            drained: Drained::default(),
+            paused: accepted.paused().saturating_sub(lived_through),
+        }
+    }
+
+    pub(crate) fn arrival(&self) -> watch::Receiver<Freshness> {
+        self.arrival.subscribe()
+    }
+
+    pub(crate) fn drained(&self) -> Drained {
+        Arc::clone(&self.drained)
+    }
+
+    /// Renews the period after each pause, and completes when the connection is to end. The task
+    /// must poll its codec first, which has then begun all requests that it has read.
+    pub(crate) async fn follow(mut self) {
+        loop {
+            let arrival = self.arrival.borrow().clone();
+            if arrival.is_fresh() {
+                arrival.outdated().await;
+            }
+
+            let renewed = arrival.renewed().await;
+            self.until_drained().await;
+            if !renewed.is_fresh() {
+                continue;
+            }
+
+            let before = std::mem::replace(&mut self.paused, renewed.paused());
+            if self.paused - before > OUTLASTS_MAX {
+                return;
+            }
+            self.arrival.send_replace(renewed);
+        }
+    }
+
+    /// Needs no waker, since only the codec of the same task reads.
+    async fn until_drained(&self) {
+        self.drained.store(false, Relaxed);
+        tokio::task::yield_now().await;
+
+        let drained = poll_fn(|_| match self.drained.load(Relaxed) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        });
+        drained.await;
+    }
+}
