@@ -165,11 +165,21 @@ impl NodeBuilder {
         let address = advertised(&self.config, &port.address);
         first_seed::respell(&mut self.config, &address, &port.address).await;
 
+        // Callers would wait in the backlog of an open port while the node loads its state. A closed
+        // one sends them elsewhere at once. Nobody knows a port that the system has just chosen.
+        let chosen = self.config.listen.ends_with(":0").then_some(port.listener);
+
         let peers = self.config.peers();
         let connect = |book| Peers::secured(Arc::new(book), peers, security.clone());
         let config = self.config.clone();
         self.pause_clock.get_or_insert_with(machine_clock);
-        let mut node = self.serve(engine, memory, port, guard, connect)?;
+        let parts = self.start_parts(engine, memory, &address, connect)?;
+
+        let listener = match chosen {
+            Some(listener) => listener,
+            None => open(&Tcp, &port.address).await?.listener,
+        };
+        let mut node = Node::serve(parts, &config, address, listener, guard);
         node.builder = builder;
 
         node.serve_redis(&config, &Tcp).await?;
@@ -223,7 +233,10 @@ impl NodeBuilder {
         };
         let peers = self.config.peers();
         let connect = |book| Peers::over(Arc::new(book), peers, network);
-        self.serve(engine, None, Port { listener, address }, guard, connect)
+        let config = self.config.clone();
+        let address = advertised(&config, &address);
+        let parts = self.start_parts(engine, None, &address, connect)?;
+        Ok(Node::serve(parts, &config, address, listener, guard))
     }
 
     fn open_engine(&self) -> Result<Arc<dyn Engine>, Error> {
@@ -234,26 +247,24 @@ impl NodeBuilder {
         }
     }
 
-    fn serve(
+    fn start_parts(
         self,
         engine: Arc<dyn Engine>,
         memory: Option<Arc<MemoryLimit>>,
-        port: Port<impl Listener>,
-        guard: Guard,
+        address: &str,
         connect: impl FnOnce(Addresses) -> Peers,
-    ) -> Result<Node, Error> {
+    ) -> Result<Parts<Peers>, Error> {
         let mut config = self.config;
         let brought = self.engine.is_some();
         if config.engine == EngineKind::Memory && !brought {
             config.replace.get_or_insert_with(|| FORMER_SELF.to_owned());
         }
-        let address = advertised(&config, &port.address);
         let around = Surroundings {
             engine,
             sync_mode: self.sync_mode,
             random_seed: self.random_seed,
             wall_clock: self.wall_clock,
-            address: address.clone(),
+            address: address.to_owned(),
         };
         let connect = Box::new(|addresses| (self.transport)(connect(addresses)));
         let started = Parts::start_erased(&config, around, connect, &|task| task);
@@ -273,23 +284,7 @@ impl NodeBuilder {
             parts.store().limit_memory(memory.clone());
             parts.services().health.memory.get_or_init(|| memory);
         }
-
-        let server = parts.services().serve(port.listener, guard);
-        let engine = parts.store().engine().name();
-        tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");
-        let node = Node {
-            parts,
-            address,
-            server,
-            local: LocalPort::new(),
-            builder: None,
-            http: None,
-            admin: None,
-            console: None,
-            redis: None,
-        };
-        node.serve_local();
-        Ok(node)
+        Ok(parts)
     }
 }
 
@@ -337,6 +332,31 @@ pub struct Node {
 }
 
 impl Node {
+    fn serve(
+        parts: Parts<Peers>,
+        config: &NodeConfig,
+        address: String,
+        listener: impl Listener,
+        guard: Guard,
+    ) -> Self {
+        let server = parts.services().serve(listener, guard);
+        let engine = parts.store().engine().name();
+        tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");
+        let node = Self {
+            parts,
+            address,
+            server,
+            local: LocalPort::new(),
+            builder: None,
+            http: None,
+            admin: None,
+            console: None,
+            redis: None,
+        };
+        node.serve_local();
+        node
+    }
+
     /// Returns a builder for a node with this configuration.
     pub fn builder(config: NodeConfig) -> NodeBuilder {
         NodeBuilder::new(config)

@@ -79,6 +79,22 @@ fn single(folder: &Path) -> NodeBuilder {
     Node::builder(config).pause_clock(patient_clock())
 }
 
+#[tokio::test]
+async fn no_caller_waits_for_a_node_that_is_loading_its_state() {
+    let mut config = config("n1");
+    config.single = true;
+    config.listen = reserved_address();
+    let address = config.listen.clone();
+
+    let while_loading = move |peers| {
+        std::net::TcpStream::connect(address).unwrap_err();
+        peers
+    };
+    let builder = Node::builder(config).wrap_peers(while_loading);
+    let node = builder.start().await.unwrap();
+    std::net::TcpStream::connect(node.address()).unwrap();
+}
+
 async fn start(builder: NodeBuilder) -> Node {
     let node = builder.start().await.unwrap();
     node.wait_until_next_may_go(PATIENCE).await.unwrap();
