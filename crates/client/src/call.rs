@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dynamokv_api::{Reason, Ticket};
 use dynamokv_proto::pb;
-use dynamokv_quorum::{ErrorKind, PeerHealth, Retry};
+use dynamokv_quorum::{ErrorKind, PeerHealth, Retry, Silences, Wait};
 use dynamokv_ring::{NodeId, Token};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
 use crate::transport::{Answered, AttemptError, Cause, Request, Transport};
 use crate::wire::{Completed, Marks, Received, Stamped};
-use crate::{Error, Options, QuorumMode, Result, Topology, crdt, route, whole_key};
+use crate::{Error, Options, QuorumMode, Result, Topology, crdt, quiet, route, whole_key};
 
 /// Time after a degraded read for which the cluster may be partitioned.
 const DEGRADED_LASTS: Duration = Duration::from_secs(60);
@@ -41,6 +41,8 @@ pub(crate) struct Started {
     kind: Kind,
     /// A write that has succeeded is never sent again, even if the read before it was degraded.
     is_strict_read: bool,
+    /// The kind of its round trip, if it may leave a [quiet](crate::quiet) node.
+    pub(crate) wait: Option<Wait>,
     start: Instant,
 }
 
@@ -158,6 +160,7 @@ impl<T: Transport> Shared<T> {
             age,
             kind,
             is_strict_read: kind == Kind::Read && options.mode == QuorumMode::Strict,
+            wait: quiet::wait_of(&prepared.request),
             start: now,
         };
         if is_repeat {
@@ -205,10 +208,17 @@ impl<T: Transport> Shared<T> {
         // The node of the latest attempt while it has not answered, and since when.
         let mut awaited: Option<(NodeId, Instant)> = None;
         let mut slow_at = Some(started.start + SLOW);
+        let mut check_at = started.wait.map(|_| started.start + Silences::PATIENCE_MIN);
         loop {
             let now = Instant::now();
             if slow_at.take_if(|at| *at <= now).is_some() && awaited.is_some() {
                 self.suspect_candidates(prepared.token);
+            }
+
+            if check_at.take_if(|at| *at <= now).is_some()
+                && let Some(((node, sent), wait)) = awaited.zip(started.wait)
+            {
+                check_at = self.check_silence(node, wait, sent, now);
             }
 
             let until: Instant = match self.step(started, now) {
@@ -239,7 +249,10 @@ impl<T: Transport> Shared<T> {
                     continue;
                 }
             };
-            let until = slow_at.map_or(until, |at| at.min(until));
+            let until = slow_at
+                .into_iter()
+                .chain(check_at)
+                .fold(until, Instant::min);
             let Ok((node, result)) = tokio::time::timeout_at(until, next(&mut in_flight)).await
             else {
                 continue;
@@ -368,7 +381,20 @@ impl<T: Transport> Shared<T> {
             let health = |node| state.breakers.health(node);
             let zone = state.zone.as_ref();
             let tried = started.operation.tried();
-            let next = route::next(topology, token, zone, tried, health, started.random)?;
+            let pick = |tried: &[NodeId]| {
+                route::next(topology, token, zone, tried, health, started.random)
+            };
+            let mut next = pick(tried)?;
+            if started.wait.is_some() && self.silences.is_quiet(next) {
+                let is_equal = |other: &NodeId| {
+                    health(*other) <= health(next)
+                        && !self.silences.is_quiet(*other)
+                        && quiet::may_replace(topology, token, zone, next, *other)
+                };
+                let other = pick(&[tried, &[next]].concat());
+                next = other.filter(is_equal).unwrap_or(next);
+            }
+
             // A silent node would leave a write unknown, so those that answer are asked again.
             let is_silent = |node| health(node) >= PeerHealth::Silent;
             let has_better = || tried.iter().any(|node| !is_silent(*node));
@@ -445,12 +471,21 @@ impl<T: Transport> Shared<T> {
             Err(failed) => failed.topology,
         };
         self.note_topology(node, topology);
+        match &result {
+            Ok(_) => self.silences.heard(node, Instant::now().into_std()),
+            Err(_) => self.silences.failed(node),
+        }
         result
     }
 
     /// Records a successful attempt.
     pub(crate) fn answered(self: &Arc<Self>, node: NodeId, started: &Started) {
-        let took = started.start.elapsed();
+        let now = Instant::now();
+        let took = now - started.start;
+        if let Some(wait) = started.wait.filter(|_| started.operation.attempts() == 1) {
+            let asked = started.start.into_std();
+            self.silences.answered(node, wait, asked, now.into_std());
+        }
         if started.kind == Kind::Read {
             self.state.lock().latency.sample(took);
         }

@@ -34,6 +34,7 @@ mod pipeline;
 mod prepare;
 mod probe;
 mod progress;
+mod quiet;
 mod refresh;
 mod repeat;
 mod resolver;

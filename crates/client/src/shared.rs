@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dynamokv_api::Slots;
 use dynamokv_proto::pb;
-use dynamokv_quorum::Breakers;
+use dynamokv_quorum::{Breakers, Silences};
 use dynamokv_ring::{NodeId, Zone};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -16,6 +16,7 @@ use crate::cluster::ClusterChange;
 use crate::deadline::ClusterClock;
 use crate::latency::Percentile;
 use crate::mutex::Mutex;
+use crate::probe::SLOW;
 use crate::sharing::Sharing;
 use crate::stats::Attempts;
 use crate::watch::WatchLanes;
@@ -27,6 +28,7 @@ pub(crate) struct Shared<T> {
     pub(crate) seeds: Vec<String>,
     pub(crate) topology: Mutex<Arc<Topology>>,
     pub(crate) state: Mutex<State>,
+    pub(crate) silences: Silences,
     pub(crate) attempts: Attempts,
     pub(crate) sharing: Sharing,
     pub(crate) watches: WatchLanes,
@@ -86,6 +88,7 @@ impl<T: Transport> Shared<T> {
             seeds,
             topology: Mutex::new(Arc::new(topology)),
             state: Mutex::new(state),
+            silences: Silences::new(SLOW, Instant::now().into_std()),
             attempts: Attempts::default(),
             sharing: Sharing::default(),
             watches: WatchLanes::default(),
@@ -119,11 +122,13 @@ impl<T: Transport> Shared<T> {
 
     /// Records the topology version and the clock in a message that has just arrived.
     pub(crate) fn note_replies(&self, node: NodeId, message: &pb::Replies) {
+        let now = Instant::now();
         self.note_topology(node, message.topology);
+        self.silences.heard(node, now.into_std());
 
         let clocks = message.replies.iter().filter_map(|reply| reply.clock_ms);
         if let Some(clock_ms) = clocks.max() {
-            self.clock.set(clock_ms, Instant::now());
+            self.clock.set(clock_ms, now);
         }
     }
 

@@ -18,6 +18,7 @@ mod recipients;
 mod request_id;
 mod retry;
 mod scan;
+mod silences;
 #[doc(hidden)]
 pub mod survival;
 mod view;
@@ -44,4 +45,6 @@ pub use read::{Found, ReadAction, ReadOp, ReadVerdict};
 pub use request_id::RequestId;
 pub use retry::Retry;
 pub use scan::{ScanAsk, ScanOp, Scanned};
+#[doc(hidden)]
+pub use silences::{Silences, Wait};
 pub use view::{Fence, RECOVERING, Refusal, View};

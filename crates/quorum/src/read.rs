@@ -246,6 +246,20 @@ impl<V: Merge> ReadOp<V> {
         owners.filter(|owner| self.awaits(&[*owner]))
     }
 
+    /// Returns the live owner that [`on_slow`](Self::on_slow) would ask, if the read needs one in
+    /// place of a quiet node.
+    #[doc(hidden)]
+    pub fn spare_owner(&self, is_quiet: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let is_expected = |(node, state): &&(NodeId, AnswerState<V>)| {
+            matches!(state, AnswerState::Pending) && !is_quiet(*node)
+        };
+        let expected = self.asked.iter().filter(is_expected).count();
+        let is_needed = !self.responded && self.counted() + expected < self.quorum;
+
+        let next = self.live_owners.get(self.asked.len()).copied();
+        next.filter(|owner| is_needed && !is_quiet(*owner))
+    }
+
     /// Answers without the silent nodes, if the read [is answerable](Self::is_answerable).
     pub fn stop_waiting(&mut self) {
         if self.is_answerable() {

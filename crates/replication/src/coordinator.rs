@@ -15,6 +15,7 @@ mod calls;
 mod delivery;
 mod driver;
 mod latencies;
+mod quiet;
 mod quorums;
 mod range;
 mod read;
@@ -28,6 +29,7 @@ mod writing;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_quorum::Silences;
 use dynamokv_ring::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
@@ -79,6 +81,7 @@ struct Shared<S, M, T> {
     drain: Arc<Drain>,
     repairs: Repairs,
     latencies: Latencies,
+    silences: Silences,
     /// Limits the work that goes on after its caller was answered.
     background: Arc<Semaphore>,
     /// Limits the requests whose callers wait.
@@ -194,6 +197,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             shared: Arc::new(Shared {
                 background: Arc::new(Semaphore::new(config.background_max.get())),
                 foreground: Arc::new(Semaphore::new(config.in_flight_max.get())),
+                silences: Silences::new(config.slow_after, Instant::now().into_std()),
                 config,
                 membership,
                 transport,
@@ -249,6 +253,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         deadline: Instant,
     ) {
         self.shared.report_timed(node, result, asked, deadline);
+        self.shared.note_end(node, None, result, asked);
     }
 
     /// Admits a request that the caller coordinates itself, within the limits of all others. Returns

@@ -4,6 +4,7 @@
 pub mod batch;
 mod config;
 mod coordinator;
+mod delays;
 mod drain;
 mod error;
 mod fixed_membership;
@@ -22,6 +23,8 @@ mod transport;
 
 pub use config::{Config, Options};
 pub use coordinator::{Coordinator, Reply, Scan, Writes};
+#[doc(hidden)]
+pub use delays::Delays;
 pub use drain::{Drain, DrainGuard};
 pub use error::SetupError;
 pub use fixed_membership::FixedMembership;

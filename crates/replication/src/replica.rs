@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, OptionFuture, join_all};
+use tokio::time::Instant;
 
 use crate::{
-    Fence, Found, Hints, Key, Membership, NodeId, Page, Read, Refusal, ReplicaError, StoreError,
-    Transfer, View, Write,
+    Delays, Fence, Found, Hints, Key, Membership, NodeId, Page, Read, Refusal, ReplicaError,
+    StoreError, Transfer, View, Write,
 };
 
 /// Serves the requests of coordinators: checks that the sender's view is new enough and that this
@@ -24,6 +25,7 @@ pub struct Replica<S, M> {
     membership: Arc<M>,
     /// Lets the conformance suite tell a hint that was delivered from one that never arrived.
     pub(crate) hints_received: AtomicUsize,
+    delays: Arc<Delays>,
 }
 
 /// A value that this node has agreed to store.
@@ -41,12 +43,19 @@ impl<S: Hints, M: Membership> Replica<S, M> {
             store,
             membership,
             hints_received: AtomicUsize::new(0),
+            delays: Arc::default(),
         }
     }
 
     /// The store.
     pub fn store(&self) -> &S {
         &self.store
+    }
+
+    /// The delays of the requests that this node coordinates, and of the copies that it stores.
+    #[doc(hidden)]
+    pub fn delays(&self) -> &Arc<Delays> {
+        &self.delays
     }
 
     /// The current view.
@@ -102,6 +111,7 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         &self,
         copies: impl Iterator<Item = Result<AdmittedCopy<S::Key, S::Value>, ReplicaError>>,
     ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
+        let began = Instant::now();
         let (count, _) = copies.size_hint();
         let mut results = Vec::with_capacity(count);
         let mut own = Vec::with_capacity(count);
@@ -123,6 +133,7 @@ impl<S: Hints, M: Membership> Replica<S, M> {
 
         async move {
             let (merged, held) = tokio::join!(merged, join_all(held));
+            self.delays.note(began.elapsed());
 
             // A failed merge fails all admitted copies. The hints then get their own results back.
             if let Some(error) = merged.and_then(Result::err).map(failed) {

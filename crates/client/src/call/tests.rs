@@ -65,6 +65,26 @@ async fn a_dead_node_costs_one_attempt_and_is_then_avoided() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_writes_go_past_a_quiet_node_until_it_answers() {
+    let fake = Fake::new(3);
+    fake.behave(1..=3, Behavior::Good(MILLI));
+    let client = fake.client(ClientConfig::default()).await;
+    let owner = put(&client).await.unwrap().coordinator;
+
+    fake.behavior(owner.0, Behavior::Good(100 * MILLI));
+    let later = async {
+        tokio::time::sleep(15 * MILLI).await;
+        put(&client).await
+    };
+    let (first, second) = tokio::join!(put(&client), later);
+    let (first, second) = (first.unwrap(), second.unwrap());
+    assert_eq!((first.coordinator, first.attempts), (owner, 1));
+    assert_ne!(second.coordinator, owner);
+
+    assert_eq!(put(&client).await.unwrap().coordinator, owner);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_suspended_node_gets_one_write_whatever_the_timeout() {
     for timeout in [500, 1_000, 4_000] {
         let fake = Fake::new(3);

@@ -4,6 +4,7 @@
 //! 1. Send each node one list with the requests that the operations have for it.
 //! 2. Pass the answers that have come to their operations, which may make further requests.
 //! 3. Tell the operations whose *alarm* is due that nodes are slow, or that their time is over.
+//!    Before the first alarm, tell those that wait for a [quiet](super::quiet) node.
 //!
 //! An operation gives its caller a *verdict* as soon as its quorum is decided. It may then go on in
 //! the background, for the remaining replicas: it exchanges its foreground permit for a background
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dynamokv_quorum::{Silences, Wait};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
@@ -45,8 +47,8 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
     type Answer;
     /// What its caller gets.
     type Verdict: Send;
-    /// Whether the latencies of its answers are recorded, by which later reads choose their nodes.
-    const IS_TIMED: bool;
+    /// The kind of its requests. Later reads choose their nodes by the latencies of reads.
+    const WAIT: Wait;
 
     /// Sends a list of requests with their timeouts to a node, which may be this one.
     fn send<'a>(
@@ -65,6 +67,9 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
         node: NodeId,
         answer: Result<Self::Answer, ReplicaError>,
     );
+
+    /// Reports that a node which it has asked is quiet.
+    fn on_quiet(&mut self, _shared: &Shared<S, M, T>, _view: &View) {}
 
     /// Reports an alarm before the deadline. Returns whether the operation wants another alarm
     /// after `slow_after`; otherwise the next one is at its deadline.
@@ -149,18 +154,20 @@ where
     async fn drive(mut self, own: Option<OwnCall<O::Answer>>, verdicts: VerdictSender<O::Verdict>) {
         // Set the first alarms. They count from now: the time that this node's store has taken
         // since the batch began must not make other nodes seem slow.
-        let slow_at = Instant::now() + self.shared.config.slow_after;
-        let mut first_alarm = slow_at;
+        let now = Instant::now();
+        let slow_at = now + self.shared.config.slow_after;
+        let mut alarm = slow_at;
         let mut last_deadline = self.began;
         for slot in self.slots.iter_mut().flatten() {
             last_deadline = last_deadline.max(slot.operation.deadline());
             slot.alarm = slot.alarm.min(slow_at);
-            first_alarm = first_alarm.min(slot.alarm);
+            alarm = alarm.min(slot.alarm);
         }
-        let mut timer = pin!(sleep_until(first_alarm));
+        let mut timer = pin!(sleep_until(alarm.min(now + Silences::PATIENCE_MIN)));
 
         let mut driver = Driver {
             unfinished: self.slots.len(),
+            began: self.began,
             slow_at,
             turn: Turn {
                 capacity: self.slots.len().min(LIST_CAPACITY_MAX),
@@ -200,7 +207,12 @@ where
                 if driver.unfinished == 0 || timer.poll_unpin(context).is_pending() {
                     break;
                 }
-                let next = driver.fire_alarms(timer.deadline(), &calls);
+                let next = if timer.deadline() < alarm {
+                    driver.check_silences(&calls).unwrap_or(alarm).min(alarm)
+                } else {
+                    alarm = driver.fire_alarms(alarm, &calls);
+                    alarm
+                };
                 timer.as_mut().reset(next);
             }
 
@@ -290,6 +302,7 @@ impl<'a, S, M, T, O: Operation<S, M, T>> Turn<'a, S, M, T, O> {
 struct Driver<'a, S, M, T, O: Operation<S, M, T>> {
     slots: &'a mut [Option<Slot<O>>],
     unfinished: usize,
+    began: Instant,
     /// When the nodes that were asked first count as slow.
     slow_at: Instant,
     turn: Turn<'a, S, M, T, O>,
@@ -313,6 +326,10 @@ where
         while let Some(verdict) = slot.operation.act(at, &mut self.turn) {
             self.verdicts.push(verdict);
             self.foreground.ended += 1;
+            if at == 0 {
+                // One sample stands for the batch.
+                self.turn.shared.replica.delays().note(self.began.elapsed());
+            }
             if slot.operation.is_finished() {
                 continue;
             }
@@ -379,8 +396,9 @@ where
             // further reports would add nothing.
             if is_peer && !(has_reported_success && answer.is_ok()) {
                 shared.report_timed(node, &answer, call.asked, slot.operation.deadline());
+                shared.note_end(node, Some(O::WAIT), &answer, call.asked);
                 has_reported_success = answer.is_ok();
-                if has_reported_success && O::IS_TIMED {
+                if has_reported_success && O::WAIT == Wait::Read {
                     shared.latencies.note(node, call.asked.elapsed());
                 }
             }
@@ -390,13 +408,33 @@ where
         }
     }
 
+    /// Tells the operations that wait for quiet nodes. Returns when to check the other nodes again.
+    fn check_silences(&mut self, calls: &OpenCalls<'a, O::Answer>) -> Option<Instant> {
+        let Turn { shared, view, .. } = self.turn;
+        let mut next: Option<Instant> = None;
+
+        for call in calls.iter().filter(|call| call.node != view.me) {
+            if let Some(at) = shared.check_silence(call.node, O::WAIT, call.asked) {
+                next = Some(next.map_or(at, |next| next.min(at)));
+                continue;
+            }
+            for &at in &call.slots {
+                if let Some(slot) = &mut self.slots[at] {
+                    slot.operation.on_quiet(shared, view);
+                    self.act(at);
+                }
+            }
+        }
+        next
+    }
+
     /// Suspects the nodes with open calls, and tells the operations whose alarm is due. Returns the
     /// time of the next alarm.
     fn fire_alarms(&mut self, now: Instant, calls: &OpenCalls<'a, O::Answer>) -> Instant {
         let slow_after = self.turn.shared.config.slow_after;
         let silent = calls.iter().map(|call| call.node);
         self.turn.shared.suspect(self.turn.view, silent.clone());
-        for node in silent.filter(|_| O::IS_TIMED) {
+        for node in silent.filter(|_| O::WAIT == Wait::Read) {
             self.turn.shared.latencies.note(node, slow_after);
         }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dynamokv_quorum::ReadAction;
+use dynamokv_quorum::{ReadAction, Silences, Wait};
 use dynamokv_ring::{NodeId, Token};
 use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
@@ -48,7 +48,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         loop {
             let (guard, view) = self.shared.begin();
             let asking = self.start_range(&view, token, options);
-            let outcome = self.run_range(&view, token, asking, scan, deadline).await;
+            let is_local = options.is_local();
+            let outcome = self
+                .run_range(&view, token, asking, scan, is_local, deadline)
+                .await;
             drop(guard);
 
             match outcome {
@@ -76,10 +79,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         token: Token,
         mut asking: Asking<NotEmpty>,
         scan: &Q,
+        is_local: bool,
         deadline: Instant,
     ) -> Result<Reply<BTreeMap<NodeId, Q::Answer>>, Miss> {
         let partition = view.read_ring().partition_of(token);
-        let mut slow = Instant::now() + self.shared.config.slow_after;
+        let began = Instant::now();
+        let mut slow = began + self.shared.config.slow_after;
+        let mut check_at = Some(began + Silences::PATIENCE_MIN);
         let mut calls = Calls::new();
         let mut found = BTreeMap::new();
 
@@ -110,11 +116,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 }
             }
 
-            // Report the next event: an answer, slow nodes, or the deadline.
-            match timeout_at(slow.min(deadline), calls.next()).await {
+            // Report the next event: an answer, quiet or slow nodes, or the deadline.
+            let alarm = slow.min(deadline);
+            check_at = check_at.filter(|at| *at < alarm);
+            match timeout_at(check_at.unwrap_or(alarm), calls.next()).await {
                 Ok(Some((node, (asked, answer)))) => {
                     if node != view.me {
-                        self.report_timed(node, &answer, asked, deadline);
+                        self.report_as(Wait::Range, node, &answer, asked, deadline);
                     }
 
                     let answer = answer.map(|answer| {
@@ -123,6 +131,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                         Found::from(content)
                     });
                     asking.on_answer(&self.shared, node, answer);
+                }
+                Err(_) if check_at.is_some() => {
+                    let silent = calls.nodes().filter(|node| *node != view.me);
+                    let check = |node| self.shared.check_silence(node, Wait::Range, began);
+                    check_at = silent.filter_map(check).min();
+                    self.shared.hedge(view, &mut asking.op, is_local);
                 }
                 Err(_) if slow < deadline => {
                     slow += self.shared.config.tick();

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_quorum::ReadAction;
+use dynamokv_quorum::{ReadAction, Wait};
 use futures_util::StreamExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -103,18 +103,17 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         began: Instant,
         get: Get<S::Key>,
     ) -> ReadAttempt<S::Key, S::Value> {
-        // Order the owners: near and fast ones first, avoided ones last.
+        // Order the owners: near and fast ones first, quiet and avoided ones last.
         let mut plan = self.plan_read(view, get.key.token(), &get.options);
         let needed = plan.quorum;
         let is_probe_due = self.shared.latencies.order(view, &mut plan.first, needed);
-        let membership = &self.shared.membership;
-        plan.first.sort_by_key(|node| membership.is_avoided(*node));
+        let is_local = get.options.is_local();
+        self.shared.order_by_health(view, &mut plan.first, is_local);
         let is_own_first = plan.first.first() == Some(&view.me);
 
         // The answer to a probe counts, so one of another zone could replace a local one.
         let is_near = |node: &NodeId| view.shares_zone(*node);
-        let probes = is_probe_due
-            && (!get.options.is_local() || plan.first.iter().take(needed + 1).all(is_near));
+        let probes = is_probe_due && (!is_local || plan.first.iter().take(needed + 1).all(is_near));
 
         let mut attempt = ReadAttempt {
             asking: Asking::start(plan, get.options.degrade, began),
@@ -201,7 +200,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     type Request = Read<S::Key>;
     type Answer = Found<S::Value>;
     type Verdict = Result<(usize, Reply<Option<S::Value>>), Box<MissedGet<S::Key>>>;
-    const IS_TIMED: bool = true;
+    const WAIT: Wait = Wait::Read;
 
     fn send<'a>(
         shared: &'a Shared<S, M, T>,
@@ -264,6 +263,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         answer: Result<Self::Answer, ReplicaError>,
     ) {
         self.asking.on_answer(shared, node, answer);
+    }
+
+    fn on_quiet(&mut self, shared: &Shared<S, M, T>, view: &View) {
+        shared.hedge(view, &mut self.asking.op, self.get.options.is_local());
     }
 
     fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {

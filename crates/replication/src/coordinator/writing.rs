@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use dynamokv_quorum::{PutAction, PutOp, WritePlan};
+use dynamokv_quorum::{PutAction, PutOp, Wait, WritePlan};
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
@@ -97,7 +97,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     type Request = Write<S::Key, S::Value>;
     type Answer = ();
     type Verdict = Result<(usize, Reply<()>), Box<MissedPut<S::Key, S::Value>>>;
-    const IS_TIMED: bool = false;
+    const WAIT: Wait = Wait::Write;
 
     fn send<'a>(
         shared: &'a Shared<S, M, T>,

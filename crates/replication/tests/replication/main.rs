@@ -8,6 +8,7 @@ mod flawed;
 mod flaws;
 mod hint_writes;
 mod hints;
+mod quiet_nodes;
 mod requests;
 mod scans;
 mod support;

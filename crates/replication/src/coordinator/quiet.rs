@@ -1,0 +1,96 @@
+//! Notices [quiet](Silences) peers with the clock of the runtime, and asks them last.
+
+use dynamokv_quorum::{ReadOp, Silences, Wait};
+use tokio::time::{Instant, sleep_until};
+
+use super::{Coordinator, Shared, is_answered};
+use crate::{Hints, Membership, Merge, NodeId, ReplicaError, Transport, View};
+
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
+    /// Records the end of a call to another node. `wait` is its kind, if it has a usual round trip.
+    pub(super) fn note_end<R>(
+        &self,
+        node: NodeId,
+        wait: Option<Wait>,
+        result: &Result<R, ReplicaError>,
+        asked: Instant,
+    ) {
+        let silences = &self.silences;
+        let now = Instant::now().into_std();
+
+        match wait {
+            _ if !is_answered(result) => silences.failed(node),
+            Some(wait) if result.is_ok() => silences.answered(node, wait, asked.into_std(), now),
+            _ => silences.heard(node, now),
+        }
+    }
+
+    /// See [`Silences::check`].
+    pub(super) fn check_silence(
+        &self,
+        node: NodeId,
+        wait: Wait,
+        asked: Instant,
+    ) -> Option<Instant> {
+        let now = Instant::now().into_std();
+        let next = self.silences.check(node, wait, asked.into_std(), now);
+        next.map(Instant::from_std)
+    }
+
+    /// Moves avoided owners to the end, and quiet ones before those. For a `local` request, a quiet
+    /// owner stays before the other zones.
+    pub(super) fn order_by_health(&self, view: &View, owners: &mut [NodeId], is_local: bool) {
+        if self.silences.has_quiet() {
+            let leaves_zone = |node| is_local && !view.shares_zone(node);
+            owners.sort_by_key(|node| (leaves_zone(*node), self.silences.is_quiet(*node)));
+        }
+        owners.sort_by_key(|node| self.membership.is_avoided(*node));
+    }
+
+    /// Lets a read ask further owners in place of quiet ones, as far as the budget allows.
+    pub(super) fn hedge<V: Merge>(&self, view: &View, read: &mut ReadOp<V>, is_local: bool) {
+        while let Some(owner) = read.spare_owner(|node| self.silences.is_quiet(node))
+            && (!is_local || view.shares_zone(owner))
+            && self.silences.take_hedge(Instant::now().into_std())
+        {
+            read.on_slow();
+        }
+    }
+}
+
+/// For the requests that a caller sends itself.
+#[doc(hidden)]
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
+    /// What this node knows of the silences of its peers.
+    pub fn silences(&self) -> &Silences {
+        &self.shared.silences
+    }
+
+    /// Moves avoided owners to the end, and quiet ones before those.
+    pub fn order_by_health(&self, view: &View, owners: &mut [NodeId], is_local: bool) {
+        self.shared.order_by_health(view, owners, is_local);
+    }
+
+    /// As [`report_timed`](Self::report_timed), for a request of a kind with a usual round trip.
+    pub fn report_as<R>(
+        &self,
+        wait: Wait,
+        node: NodeId,
+        result: &Result<R, ReplicaError>,
+        asked: Instant,
+        deadline: Instant,
+    ) {
+        self.shared.report_timed(node, result, asked, deadline);
+        self.shared.note_end(node, Some(wait), result, asked);
+    }
+
+    /// Completes when another node is quiet. The caller has asked it at `asked`, and drops this
+    /// future at the answer.
+    pub async fn until_quiet(&self, node: NodeId, wait: Wait, asked: Instant) {
+        let mut next = Some(asked + Silences::PATIENCE_MIN);
+        while let Some(at) = next {
+            sleep_until(at).await;
+            next = self.shared.check_silence(node, wait, asked);
+        }
+    }
+}
