@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dynamokv_quorum::{Silences, Wait};
 use dynamokv_replication::batch::{self, BoxStream};
 use dynamokv_ring::{NodeId, Token, TokenRange};
 use dynamokv_storage::{Delta, ObjectKey};
@@ -48,6 +49,8 @@ pub(crate) struct Shared<M, T, H> {
     pub(crate) wall_clock: WallClock,
     pub(crate) idempotency_window: Duration,
     pub(crate) pauses: Option<Arc<PauseDetector>>,
+    #[cfg(feature = "repair")]
+    pub(crate) pace: Arc<crate::repair::node::Pace>,
 }
 
 impl<M, T, H> Clone for Coordinator<M, T, H> {
@@ -89,6 +92,11 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         Self {
             shared: Arc::new(Shared {
+                #[cfg(feature = "repair")]
+                pace: Arc::new(crate::repair::node::Pace::new(
+                    replica.general.delays(),
+                    Arc::downgrade(&membership),
+                )),
                 general,
                 membership,
                 replica,
@@ -236,6 +244,43 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     ) {
         let general = &self.shared.general;
         general.report_timed(node, result, asked, deadline);
+    }
+
+    /// See [`replication::Coordinator::report_as`].
+    #[doc(hidden)]
+    pub fn report_as<R>(
+        &self,
+        wait: Wait,
+        node: NodeId,
+        result: &Result<R, ReplicaError>,
+        asked: Instant,
+        deadline: Instant,
+    ) {
+        let general = &self.shared.general;
+        general.report_as(wait, node, result, asked, deadline);
+    }
+
+    /// See [`replication::Coordinator::silences`].
+    #[doc(hidden)]
+    pub fn silences(&self) -> &Silences {
+        self.shared.general.silences()
+    }
+
+    /// See [`replication::Coordinator::order_by_health`].
+    #[doc(hidden)]
+    pub fn order_by_health(&self, view: &View, owners: &mut [NodeId], is_local: bool) {
+        self.shared.general.order_by_health(view, owners, is_local);
+    }
+
+    /// See [`replication::Coordinator::until_quiet`].
+    #[doc(hidden)]
+    pub fn until_quiet(
+        &self,
+        node: NodeId,
+        wait: Wait,
+        asked: Instant,
+    ) -> impl Future<Output = ()> + Send {
+        self.shared.general.until_quiet(node, wait, asked)
     }
 
     /// See [`replication::Coordinator::reserve`].

@@ -7,6 +7,8 @@
 #[expect(dead_code)]
 #[path = "virtual_time/cluster.rs"]
 mod cluster;
+#[path = "planted/copies.rs"]
+mod copies;
 #[path = "virtual_time/faulty_peers.rs"]
 mod faulty_peers;
 

@@ -15,6 +15,8 @@
 //! node a learner, or raises the *floor*, which is the promise for all keys without a record. The
 //! exception is [`Acceptor::delete_damaged`], for records that no other owner could restore.
 
+mod copies;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
@@ -32,6 +34,7 @@ use dynamokv_storage::{
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
+pub use self::copies::ExpectedCopy;
 use crate::digest::{GenerationsHash, StoredVote};
 use crate::message::{PAGE_ITEMS, PAGE_KEY_BYTES};
 use crate::summary::Summary;
@@ -68,6 +71,8 @@ struct Partition {
     written: Option<WriteSeq>,
     /// `None` until it is needed, and after a loss or a failed write.
     summary: Option<Summary>,
+    /// The number of registers that were [forgotten](Acceptor::forget) since the opening.
+    forgotten: u64,
 }
 
 /// The meta entry of a partition.
@@ -89,10 +94,21 @@ impl SavedStanding {
 }
 
 /// The record that a write replaces.
-#[derive(Clone, Copy)]
 struct Replaced {
     version: u64,
     bytes: usize,
+    /// Without its key.
+    listed: Listed,
+}
+
+impl Replaced {
+    fn of(slot: &Slot) -> Self {
+        Self {
+            version: slot.register.version,
+            bytes: slot.encoded_len(),
+            listed: slot.listed(Bytes::new()),
+        }
+    }
 }
 
 impl Acceptor {
@@ -294,42 +310,12 @@ impl Acceptor {
     ) -> Result<(Response, Option<WriteSeq>), E> {
         self.locked(id, |partition| {
             let (mut slot, is_stored) = self.slot(partition, key)?;
-            let before = slot.listed(Bytes::new());
-            let replaced = is_stored.then(|| Replaced {
-                version: slot.register.version,
-                bytes: slot.encoded_len(),
-            });
-
+            let before = (slot.promised, slot.accepted);
+            let replaced = is_stored.then(|| Replaced::of(&slot));
             let is_granted = step(&mut slot)?;
-            if (slot.promised, slot.accepted) != (before.promised, before.accepted) {
-                if !is_stored {
-                    self.store.admit_register(key)?;
-                }
-                if slot.register.is_packed() {
-                    self.store.begin_receipts()?;
-                }
 
-                // Write the record. The summary is taken out first, so that a failure leaves none
-                // instead of a wrong one.
-                let summary = partition.summary.take();
-                // Encoding fails only for a buffer that cannot grow.
-                let encode = |record: &mut Vec<u8>| slot.encode(record).unwrap_or_default();
-                let len = slot.encoded_len();
-                let claim = claim(key, replaced, &slot, len);
-                let seq = self
-                    .store
-                    .write_register_claiming(key, claim, len, encode)?;
-                partition.written = Some(seq);
-
-                partition.summary = summary.map(|mut summary| {
-                    let key = key.encode();
-                    let after = slot.listed(key.clone());
-                    if is_stored {
-                        summary.remove(&Listed { key, ..before });
-                    }
-                    summary.insert(&after);
-                    summary
-                });
+            if (slot.promised, slot.accepted) != before {
+                self.write_slot(partition, key, replaced, &slot)?;
             }
 
             let response = Response {
@@ -395,6 +381,26 @@ impl Acceptor {
         ids: &[PartitionId],
         after: Option<&ObjectKey>,
     ) -> Result<Response> {
+        let (records, more) = self.records(ring, ids, after, PAGE_READ_BYTES)?;
+        let listed = records
+            .into_iter()
+            .map(|(key, record)| Ok(decode::<Slot>(record)?.listed(key.encode())));
+
+        Ok(Response {
+            listed: listed.collect::<Result<_>>()?,
+            more,
+            ..Response::default()
+        })
+    }
+
+    /// Reads the records of a [page](Self::list), and returns whether more may follow.
+    fn records(
+        &self,
+        ring: &dyn Placement,
+        ids: &[PartitionId],
+        after: Option<&ObjectKey>,
+        bytes_max: usize,
+    ) -> Result<(Vec<(ObjectKey, Bytes)>, bool)> {
         loop {
             let mut records = Vec::new();
             let mut more = false;
@@ -407,7 +413,7 @@ impl Acceptor {
                 records.push((key, record));
                 more = records.len() >= PAGE_ITEMS
                     || key_bytes >= PAGE_KEY_BYTES
-                    || read_bytes >= PAGE_READ_BYTES;
+                    || read_bytes >= bytes_max;
                 if more {
                     ControlFlow::Break(())
                 } else {
@@ -422,14 +428,7 @@ impl Acceptor {
                 continue;
             }
 
-            let listed = records
-                .into_iter()
-                .map(|(key, record)| Ok(decode::<Slot>(record)?.listed(key.encode())));
-            return Ok(Response {
-                listed: listed.collect::<Result<_>>()?,
-                more,
-                ..Response::default()
-            });
+            return Ok((records, more));
         }
     }
 
@@ -496,6 +495,8 @@ impl Acceptor {
             };
 
             let summary = partition.summary.take();
+            partition.forgotten += 1;
+
             // The floor in memory rises even if the write fails, since a failed write may still
             // take effect after a crash.
             if !planted::is(Bug::FloorNotRaised) {
@@ -576,6 +577,43 @@ impl Acceptor {
                 })?;
         }
         Ok((Slot::vacant(floor), false))
+    }
+
+    fn write_slot(
+        &self,
+        partition: &mut Partition,
+        key: &ObjectKey,
+        replaced: Option<Replaced>,
+        slot: &Slot,
+    ) -> Result<()> {
+        if replaced.is_none() {
+            self.store.admit_register(key)?;
+        }
+        if slot.register.is_packed() {
+            self.store.begin_receipts()?;
+        }
+
+        // The summary is taken out first, so that a failure leaves none instead of a wrong one.
+        let summary = partition.summary.take();
+        // Encoding fails only for a buffer that cannot grow.
+        let encode = |record: &mut Vec<u8>| slot.encode(record).unwrap_or_default();
+        let len = slot.encoded_len();
+        let claim = claim(key, replaced.as_ref(), slot, len);
+        let seq = self
+            .store
+            .write_register_claiming(key, claim, len, encode)?;
+
+        partition.written = Some(seq);
+        partition.summary = summary.map(|mut summary| {
+            let key = key.encode();
+            let after = slot.listed(key.clone());
+            if let Some(Replaced { listed, .. }) = replaced {
+                summary.remove(&Listed { key, ..listed });
+            }
+            summary.insert(&after);
+            summary
+        });
+        Ok(())
     }
 
     fn make_voter(&self, partition: &mut Partition, unproven_floor: Option<u64>) -> Result<()> {
@@ -691,7 +729,7 @@ impl Partition {
 }
 
 /// Returns how much of a nearly full disk a slot of `len` bytes may take.
-fn claim(key: &ObjectKey, replaced: Option<Replaced>, slot: &Slot, len: usize) -> Claim {
+fn claim(key: &ObjectKey, replaced: Option<&Replaced>, slot: &Slot, len: usize) -> Claim {
     let is_deleted = slot.accepted > 0 && slot.register.value().is_none();
     let freed = replaced.map_or(0, |old| old.bytes.saturating_sub(len));
     let of_value = if is_deleted {

@@ -20,6 +20,8 @@ mod summary;
 mod write;
 
 pub use acceptor::Acceptor;
+#[doc(hidden)]
+pub use acceptor::ExpectedCopy;
 pub use command::{Command, Outcome, Verdict};
 pub use digest::ReadVote;
 #[doc(hidden)]

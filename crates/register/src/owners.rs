@@ -82,6 +82,27 @@ impl Owners {
         self.is_quorum_of(votes, agrees).then_some(latest)
     }
 
+    /// Returns the slot that a catch-up may take without a round, if the votes show one. A majority
+    /// of proven voters has its ballots in each deciding ring, so its value is chosen. No owner has
+    /// a higher ballot, so no later round has reached a quorum.
+    #[doc(hidden)]
+    pub fn settled<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
+        let ballots = |slot: &Slot| (slot.accepted, slot.promised);
+        let slots = votes.iter().map(|vote| &vote.slot);
+        let latest = slots.clone().max_by_key(|slot| ballots(slot))?;
+        let is_outbid = slots.clone().any(|slot| slot.promised > latest.promised);
+
+        let has_it = |node: &&NodeId| {
+            let is_same =
+                |vote: &Vote| vote.node == **node && ballots(&vote.slot) == ballots(latest);
+            votes.iter().any(is_same) && has_valid_standing(votes, **node, Standing::counts)
+        };
+        let is_majority = |ring: &Vec<NodeId>| ring.iter().filter(has_it).count() * 2 > ring.len();
+        let is_chosen = self.deciding.iter().all(is_majority) || planted::is(Bug::MinorityCopied);
+
+        (is_chosen && !is_outbid).then_some(latest)
+    }
+
     /// Returns the slot from which phase 2 must continue, if the votes are a quorum.
     ///
     /// That is the one with the highest accepted ballot. But an old copy of a disk may have a value

@@ -6094,6 +6094,10 @@ pub struct ReadResourcesResponse {
     /// The further data that fits there, beside the reserve and the room for compaction.
     #[prost(uint64, optional, tag = "5")]
     pub disk_capacity_bytes: ::core::option::Option<u64>,
+    /// The rate to which the node holds its background work, so that requests stay fast. Unset if
+    /// none has waited in the last second.
+    #[prost(uint64, optional, tag = "6")]
+    pub background_bytes_per_second: ::core::option::Option<u64>,
 }
 /// Generated client implementations.
 pub mod resources_client {

@@ -22,7 +22,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ExchangeOverwrites, [1, 2, 3]),
     (Bug::TombstoneCollectedEarly, [4, 10, 60]),
     (Bug::MoveSkipsKey, [90, 47, 81]),
-    (Bug::TransferConfirmedEarly, [17, 24, 65]),
+    (Bug::TransferConfirmedEarly, [18, 39, 46]),
     (Bug::AddresseeIgnored, [1, 2, 4]),
     (Bug::TwinAdmitted, [1, 2, 3]),
     (Bug::ClusterIgnored, [1, 2, 3]),
@@ -42,10 +42,10 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::LearnerCounted, [186, 63, 194]),
     (Bug::CatchUpSkipped, [15, 13, 19]),
     (Bug::NextRingIgnored, [1, 2, 3]),
-    (Bug::UndecidedValueRead, [11, 31, 33]),
+    (Bug::UndecidedValueRead, [10, 30, 39]),
     (Bug::DigestIgnored, [1, 2, 3]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
-    (Bug::StartTrusted, [125, 79, 123]),
+    (Bug::StartTrusted, [26, 117, 120]),
     (Bug::RegisterCopied, [1, 3, 4]),
     (Bug::LeaseEndedByClock, [1, 2, 3]),
     (Bug::SettlementNotKept, [1, 2, 3]),
@@ -81,9 +81,14 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
-const CAUGHT_ELSEWHERE: [Bug; 7] = [
+const CAUGHT_ELSEWHERE: [Bug; 12] = [
     Bug::RemovalsCheckedApart,
     Bug::FloorNotRaised,
+    Bug::MinorityCopied,
+    Bug::CopyNotCompared,
+    Bug::VoterCopies,
+    Bug::CopyLowersPromise,
+    Bug::CopyRevivesDelete,
     Bug::GenerationIgnored,
     Bug::LossAcceptedUnasked,
     Bug::TicketRedeemedTwice,

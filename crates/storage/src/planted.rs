@@ -189,6 +189,16 @@ bugs! {
     OwnWriteOverlooked = "own-write-overlooked",
     /// A deleted register is forgotten together with its promise.
     FloorNotRaised = "floor-not-raised",
+    /// A catch-up takes the latest value that any owner has for the chosen one.
+    MinorityCopied = "minority-copied",
+    /// A learner stores a copy whose ballots differ from those that the owners have listed.
+    CopyNotCompared = "copy-not-compared",
+    /// A voter stores a copy too, below the floor that it has promised.
+    VoterCopies = "voter-copies",
+    /// A copy replaces a higher promise.
+    CopyLowersPromise = "copy-lowers-promise",
+    /// A copy is stored although a delete was forgotten while it was on its way.
+    CopyRevivesDelete = "copy-revives-delete",
     /// The vote of an owner counts although another one knows that it has lost its disk since.
     GenerationIgnored = "generation-ignored",
     /// A majority of a register's owners is removed although the order does not accept the loss.

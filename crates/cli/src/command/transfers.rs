@@ -5,7 +5,8 @@ use std::mem;
 use std::slice;
 use std::time::{Duration, Instant};
 
-use dynamokv_rpc::pb::{Member, NodeStatus, RingResponse, TransfersRequest};
+use dynamokv_rpc::pb::resources_client::ResourcesClient;
+use dynamokv_rpc::pb::{Member, NodeStatus, ReadResourcesRequest, RingResponse, TransfersRequest};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::outcome::Outcome;
@@ -131,7 +132,14 @@ fn listed(state: &str, members: &[Member], is_in: impl Fn(&Member) -> bool) -> O
 async fn query_transfers(connect: &Connect, members: &[Member]) -> Transfers {
     let query = async |admin: Admin| {
         let call = async |mut client: Client, request| client.transfers(request).await;
-        admin.query(TransfersRequest {}, call).await
+        let transfers = admin.query(TransfersRequest {}, call).await?;
+
+        // An earlier release lacks the service, and holds nothing back.
+        let channel = admin.link.channel();
+        let call = async |_, request| ResourcesClient::new(channel).read_resources(request).await;
+        let resources = admin.query(ReadResourcesRequest::default(), call).await;
+        let held_to = resources.ok().and_then(|it| it.background_bytes_per_second);
+        Ok((transfers, held_to))
     };
     Transfers::new(members, query_each(connect, members, query).await)
 }

@@ -190,7 +190,7 @@ fn hints() -> Hints {
 }
 
 fn transfers() -> Transfers {
-    let answers = answers(|at| TransfersResponse {
+    let response = |at| TransfersResponse {
         change: if at == 0 {
             format!("4/{A}")
         } else {
@@ -216,7 +216,8 @@ fn transfers() -> Transfers {
             }],
             _ => Vec::new(),
         },
-    });
+    };
+    let answers = answers(|at| (response(at), (at == 0).then_some(8 << 20)));
     Transfers::new(&members(), answers)
 }
 

@@ -26,6 +26,8 @@ pub(crate) struct Transfer {
     bytes: u64,
     bytes_per_second: u64,
     bytes_per_second_max: u64,
+    /// The rate to which the node holds all its background work, as a sender too.
+    held_to_bytes_per_second: Option<u64>,
     elapsed_ms: u64,
     failures: u64,
     streams: Vec<Stream>,
@@ -42,12 +44,12 @@ struct Stream {
     failures: u32,
 }
 
+/// The transfers of a node, and the rate to which it holds its background work.
+type Report = (TransfersResponse, Option<u64>);
+
 impl Transfers {
-    pub(crate) fn new(
-        members: &[Member],
-        answers: Vec<(Member, Result<TransfersResponse, String>)>,
-    ) -> Self {
-        let (nodes, unreachable) = split_answers(answers, |member, transfer| Transfer {
+    pub(crate) fn new(members: &[Member], answers: Vec<(Member, Result<Report, String>)>) -> Self {
+        let (nodes, unreachable) = split_answers(answers, |member, (transfer, held_to)| Transfer {
             node: member.node.clone(),
             name: member.name.clone(),
             change: transfer.change,
@@ -58,6 +60,7 @@ impl Transfers {
             bytes: transfer.bytes,
             bytes_per_second: transfer.bytes_per_second,
             bytes_per_second_max: transfer.bytes_per_second_max,
+            held_to_bytes_per_second: held_to,
             elapsed_ms: transfer.elapsed_ms,
             failures: transfer.failures,
             streams: transfer
@@ -82,6 +85,19 @@ impl Transfers {
     pub(crate) fn running(&self) -> bool {
         self.nodes.iter().any(|node| node.running)
     }
+
+    /// Returns the lines on nodes that hold work back or do not answer.
+    fn notes(&self, ink: Ink) -> String {
+        let held = |node: &Transfer| {
+            let rate = bytes(node.held_to_bytes_per_second?);
+            let name = &node.name;
+            Some(format!(
+                "{name} holds its background work to {rate}/s, so that requests stay fast\n"
+            ))
+        };
+        let held: String = self.nodes.iter().filter_map(held).collect();
+        held + &unreachable_lines(&self.unreachable, ink)
+    }
 }
 
 impl Transfer {
@@ -104,7 +120,7 @@ impl View for Transfers {
             .collect();
         if shown.is_empty() {
             let nothing = "no transfers since the nodes were started\n".to_owned();
-            return nothing + &unreachable_lines(&self.unreachable, ink);
+            return nothing + &self.notes(ink);
         }
 
         let columns = [
@@ -177,6 +193,6 @@ impl View for Transfers {
             text.push('\n');
             text.push_str(&lines(table));
         }
-        text + &unreachable_lines(&self.unreachable, ink)
+        text + &self.notes(ink)
     }
 }

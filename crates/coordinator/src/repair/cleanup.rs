@@ -122,11 +122,9 @@ async fn clean_up_range(
     let mut damaged = BTreeSet::new();
 
     loop {
-        let (_guard, view) = repair.cluster.begin();
+        let (guard, view) = repair.cluster.begin();
         let owners = ring.owners(after.as_ref().map_or(range.first, ObjectKey::token));
-        let sizes = owners
-            .iter()
-            .map(|id| repair.links.page_bytes(*id, PAGE_BYTES));
+        let sizes = owners.iter().map(|id| repair.page_bytes(*id, PAGE_BYTES));
         let bytes = sizes.min().unwrap_or(PAGE_BYTES);
         let page = repair
             .store
@@ -170,6 +168,9 @@ async fn clean_up_range(
                 first.get_or_insert(ring.partition_of(entry.key.token()));
             }
         }
+
+        drop(guard);
+        repair.pace.page(&unowned).await;
 
         match (page.next, first) {
             (Some(next), _) => after = Some(next),

@@ -150,12 +150,15 @@ async fn deliver(
 ) -> Result<Delivered, Error> {
     let target = job.target;
     let usual_bytes = repair.config.delivery.batch_bytes;
-    let bytes = repair.links.page_bytes(target, usual_bytes.get());
+    let bytes = repair.page_bytes(target, usual_bytes.get());
     let limits = PageLimits {
         items: repair.config.delivery.batch_items,
         bytes: NonZeroUsize::new(bytes).unwrap_or(usual_bytes),
         held_before_ms: None,
     };
+
+    // The wait comes first, since a membership change waits for the guard.
+    repair.pace.step(0, bytes).await;
 
     let (guard, view) = repair.cluster.begin();
     let mut handover = Handover::new(repair, &view);

@@ -64,6 +64,13 @@
 //! `ReplicaService::with_repair` answers it. A transport of your own passes each call to the method
 //! of the same name of the receiver's [`Repair`].
 //!
+//! # Pace
+//!
+//! All tasks of a node share one rate, which follows the delay of the requests that its
+//! coordinator and replica serve. With fewer than 16 requests a second, only the rates of the
+//! [`Config`] apply. Otherwise the work takes smaller steps and pauses when it delays requests, but
+//! keeps at least 1 MiB a second.
+//!
 //! # Limits
 //!
 //! - Tombstones are never deleted. That is safe only with agreed clocks, the detection of pauses,
@@ -89,6 +96,8 @@ mod host;
 mod item_scan;
 mod links;
 mod own_partitions;
+mod pace;
+mod pacer;
 mod patience;
 mod question;
 mod recipients;
@@ -123,6 +132,7 @@ pub mod node {
     pub use super::host::Strays;
     pub use super::item_scan::{ITEMS_MAX as SCAN_ITEMS_MAX, ItemLister, scan_for_repair};
     pub use super::own_partitions::{OwnPartitions, OwnPartitionsCache};
+    pub use super::pace::Pace;
     pub use super::patience::{UNLIMITED, call_patiently, unless_stalled};
     pub use super::question::{COMPARE_ITEMS, COMPARE_PARTITIONS, OFFER_STATES};
     pub use super::recipients::damage::replace as replace_damaged;

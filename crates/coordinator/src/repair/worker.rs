@@ -15,6 +15,7 @@ use super::anti_entropy::{self, ComparisonStats};
 use super::erased::{Boxing, Calls, Cluster};
 use super::links::Links;
 use super::own_partitions::OwnPartitionsCache;
+use super::pace::Pace;
 use super::patience::call_patiently;
 use super::status::Status;
 use super::{
@@ -35,6 +36,7 @@ pub struct Repair {
     pub(super) cluster: Box<dyn Cluster>,
     pub(super) transport: Box<dyn Calls>,
     pub(super) links: Links,
+    pub(super) pace: Arc<Pace>,
     pub(super) host: Arc<dyn Host>,
     pub(super) own_partitions: OwnPartitionsCache,
     pub(super) comparisons: ComparisonStats,
@@ -73,6 +75,7 @@ impl Repair {
             hints: Arc::clone(&objects.hints),
             trees: trees.0,
             transport: Box::new(Boxing(transport)),
+            pace: Arc::clone(coordinator.pace()),
             cluster: Box::new(coordinator),
             links: Links::default(),
             host,
@@ -105,6 +108,12 @@ impl Repair {
     pub(super) fn status(&self, task: Task) -> Status {
         let host = Arc::clone(&self.host);
         Status { host, task }
+    }
+
+    /// Returns the size of the next page for a node, where `usual` is that on an idle node with a
+    /// good link.
+    pub(super) fn page_bytes(&self, with: NodeId, usual: usize) -> usize {
+        self.pace.step_bytes(self.links.page_bytes(with, usual))
     }
 
     /// Completes work that may block on the disk, where the host wants that done.

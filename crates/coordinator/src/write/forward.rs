@@ -15,17 +15,19 @@
 //! later writes. Each attempt has a deadline, and the answer waits for those of all open attempts.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_quorum::Wait;
 use dynamokv_quorum::zones::ZoneQuorum;
 use dynamokv_replication::Config;
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::crdt;
 use dynamokv_storage::planted::{self, Bug};
-use futures_util::future::{BoxFuture, ready};
+use futures_util::future::{BoxFuture, Either, ready, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
@@ -64,7 +66,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let options = self.options_on_terms(&request, admitted.terms);
         admitted.terms.each_zone = options.zone_quorum == Some(ZoneQuorum::EachZone);
 
-        let mut owners = other_live_owners(&*self.shared.membership, &view, request.key.token());
+        let is_local = options.zone_quorum == Some(ZoneQuorum::Local);
+        let mut owners = self.other_live_owners(&view, request.key.token(), is_local);
         match admitted.terms.coordinator.take() {
             Some(node) if node == view.me => owners.clear(),
             Some(node) => owners.make_contiguous().sort_by_key(|owner| *owner != node),
@@ -94,6 +97,21 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             sleep_until(deadline).await;
         }
         verdict
+    }
+
+    /// The nodes that this one may forward a write to: those of its zone first, quiet and avoided
+    /// ones last. For a `local` write, a quiet one stays before the other zones.
+    fn other_live_owners(&self, view: &View, token: Token, is_local: bool) -> VecDeque<NodeId> {
+        let mut owners = Vec::new();
+        for owner in view.write_sets(token).iter().copied().flatten() {
+            if *owner != view.me && view.live.contains(owner) && !owners.contains(owner) {
+                owners.push(*owner);
+            }
+        }
+
+        owners.sort_by_key(|owner| !view.shares_zone(*owner));
+        self.order_by_health(view, &mut owners, is_local);
+        owners.into()
     }
 
     /// Returns whether a write needs another zone even if all owners are healthy.
@@ -130,9 +148,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         };
 
         let transport = &self.shared.general.transport().0;
-        let answer = transport
-            .forward_with(owner, forwarded, terms, timeout)
-            .await;
+        let answer = pin!(transport.forward_with(owner, forwarded, terms, timeout));
+
+        // This write waits on for a quiet owner, but later ones choose another.
+        let quiet = pin!(self.until_quiet(owner, Wait::Relay, asked));
+        let answer = match select(answer, quiet).await {
+            Either::Left((answer, _)) => answer,
+            Either::Right(((), answer)) => answer.await,
+        };
 
         // A near owner may have waited for a zone that is cut off. Avoiding it would send `local`
         // reads there, so a probe decides.
@@ -143,7 +166,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         if matches!(answer, Err(ReplicaError::Lost(_))) && may_wait_for_others() {
             self.shared.membership.suspect(owner);
         } else {
-            self.report_timed(owner, &answer, asked, deadline);
+            self.report_as(Wait::Relay, owner, &answer, asked, deadline);
         }
 
         if let Ok(Err(error)) = &answer
@@ -393,16 +416,4 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         let transfer = Duration::from_millis((bytes / BYTES_PER_MS) as u64);
         left.min(share + transfer)
     }
-}
-
-/// The nodes that this one may forward a write to: those of its zone first, avoided ones last.
-fn other_live_owners(membership: &impl Membership, view: &View, token: Token) -> VecDeque<NodeId> {
-    let mut owners = Vec::new();
-    for owner in view.write_sets(token).iter().copied().flatten() {
-        if *owner != view.me && view.live.contains(owner) && !owners.contains(owner) {
-            owners.push(*owner);
-        }
-    }
-    owners.sort_by_key(|owner| (membership.is_avoided(*owner), !view.shares_zone(*owner)));
-    owners.into()
 }

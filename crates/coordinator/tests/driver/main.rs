@@ -395,10 +395,27 @@ async fn a_write_of_unknown_outcome_is_repeated_only_with_an_idempotency_key() {
     let reply = outsider.put(put_once("k", "v", "a")).await.unwrap();
     assert_eq!(reply.coordinator, ranking[1]);
     assert!(start.elapsed() < Config::default().timeout);
-    let error = outsider.put(put("k", "w", &nothing_seen())).await;
+
+    // The other outsider has not yet found the first owner quiet.
+    let unaware = cluster.coordinator(ranking[3]);
+    let error = unaware.put(put("k", "w", &nothing_seen())).await;
     assert!(matches!(error, Err(Error::Unknown { .. })), "{error:?}");
     let read = cluster.coordinator(ranking[1]).get(get("k")).await.unwrap();
     assert_eq!(texts(&read.state), ["v"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_write_is_forwarded_past_a_quiet_owner() {
+    let cluster = Cluster::new(5, &Config::default());
+    let ranking = cluster.ring.ranking(key("k").token());
+    cluster.fault(ranking[0], Some(Fault::Stalled));
+    let outsider = cluster.coordinator(ranking[4]);
+    outsider.put(put_once("k", "v", "a")).await.unwrap();
+
+    let start = Instant::now();
+    let reply = outsider.put(put("k", "w", &nothing_seen())).await.unwrap();
+    assert_eq!(reply.coordinator, ranking[1]);
+    assert!(start.elapsed() < Config::default().slow_after);
 }
 
 #[tokio::test(start_paused = true)]

@@ -127,7 +127,7 @@ pub(crate) async fn clean_up(
 async fn pass(cleanup: &Cleanup<'_>, registers: &Registers, view: &View) -> Result<bool, Error> {
     let is_partial = match view.next {
         Some(_) => Ok(true),
-        None => local::release_unowned(registers),
+        None => local::release_unowned_slowly(registers, view).await,
     };
 
     cleanup.pass(view).await?;

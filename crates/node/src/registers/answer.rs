@@ -23,6 +23,9 @@ use super::{Registers, fast_path, forward, lost_votes, salvage};
 use crate::base::keyspaces::OTHER_INCARNATION;
 use crate::base::stalled;
 
+/// A page of a survey takes about as much work as a copy of so many bytes.
+const PAGE_WORK_BYTES: usize = 128 << 10;
+
 /// Answers the encoded request of another node.
 pub(crate) async fn encoded(
     registers: &Arc<Registers>,
@@ -74,7 +77,7 @@ async fn answer_question(
         }
         Subject::Kept(wanted) => {
             registers.cluster.fence().admit(&fence, 0)?;
-            let page = async { salvage::serve(registers, &wanted) };
+            let page = salvage::serve(registers, &wanted);
             registers.blocking.run(page).await?
         }
         Subject::Lost(mut asked) => {
@@ -157,6 +160,9 @@ async fn carry_out(
             )
         }
         Action::Survey(survey) => {
+            // The wait comes first, since the groups of a catch-up all begin at once.
+            registers.coordinator.pace().step(0, PAGE_WORK_BYTES).await;
+
             registers.cluster.check_source_of_votes(&fence)?;
             for standing in &survey.standings {
                 admit(PartitionId(standing.partition))?;

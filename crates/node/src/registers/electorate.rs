@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_coordinator::{Membership, Refusal, ReplicaError, View};
+use dynamokv_coordinator::quorum::Wait;
+use dynamokv_coordinator::{Refusal, ReplicaError, View};
 use dynamokv_register::{Action, Owners, Request, Response};
 use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, WriteRings};
 use dynamokv_storage::planted::{self, Bug};
@@ -40,17 +41,15 @@ pub(super) fn sorted_owners(ring: &dyn Placement, partition: PartitionId) -> Vec
 }
 
 /// Returns the live nodes in the order in which to ask them: this node first, then its zone,
-/// avoided ones last. Ties go to the ids that follow this node's, which spreads the load.
+/// quiet and avoided ones last. Ties go to the ids that follow this node's, which spreads the load.
 pub(super) fn order_live(registers: &Registers, view: &View, nodes: &[NodeId]) -> Nodes {
     let me = registers.me;
     let mut nodes = Nodes::from_slice(nodes);
     nodes.retain(|node| *node == me || view.live.contains(node));
 
-    let cluster = &registers.cluster;
-    nodes.sort_by_key(|node| {
-        let is_far = !view.shares_zone(*node);
-        (cluster.is_avoided(*node), is_far, node.0.wrapping_sub(me.0))
-    });
+    nodes.sort_by_key(|node| (!view.shares_zone(*node), node.0.wrapping_sub(me.0)));
+    let coordinator = &registers.coordinator;
+    coordinator.order_by_health(view, &mut nodes, false);
     nodes
 }
 
@@ -60,13 +59,15 @@ pub(super) struct Outgoing {
     encoded: Bytes,
 }
 
-/// What the timeout of a call tells of its receiver.
-#[derive(PartialEq, Eq)]
-enum Timeout {
-    IsFailure,
-    /// A forwarded command waits behind others of its keyspace, and probes judge its owner
-    /// meanwhile. Otherwise one keyspace's burst would make that owner count as down for all.
-    MayBeQueue,
+impl Outgoing {
+    /// The kind of its round trip, if it has a usual one.
+    pub(super) fn wait(&self) -> Option<Wait> {
+        match self.request.action.as_ref()? {
+            Action::Read(_) => Some(Wait::Read),
+            Action::Prepare(_) | Action::Accept(_) => Some(Wait::Write),
+            Action::Survey(_) | Action::Forget(_) => None,
+        }
+    }
 }
 
 /// The nodes that decide the registers of a partition.
@@ -166,9 +167,10 @@ impl<'a> Electorate<'a> {
     pub(super) async fn ask(
         &self,
         to: NodeId,
-        Outgoing { request, encoded }: &Outgoing,
+        outgoing: &Outgoing,
         deadline: Instant,
     ) -> Result<Response, ReplicaError> {
+        let Outgoing { request, encoded } = outgoing;
         let registers = self.registers;
         let fence = self.view.fence;
         if to == registers.me {
@@ -176,7 +178,7 @@ impl<'a> Electorate<'a> {
                 tokio::time::timeout_at(deadline, answer(registers, fence, request)).await;
             return answered.map_err(|_| ReplicaError::Lost("not synced in time".to_owned()))?;
         }
-        self.send(to, encoded.clone(), deadline, Timeout::IsFailure)
+        self.send(to, encoded.clone(), deadline, outgoing.wait())
             .await
     }
 
@@ -187,15 +189,17 @@ impl<'a> Electorate<'a> {
         subject: Subject,
         deadline: Instant,
     ) -> Result<R, ReplicaError> {
-        let meaning = match subject {
-            Subject::Submit(_) => Timeout::MayBeQueue,
-            _ => Timeout::IsFailure,
+        let wait = match subject {
+            Subject::Reads(_) => Some(Wait::Read),
+            Subject::Accepts(_) => Some(Wait::Write),
+            Subject::Submit(_) => Some(Wait::Relay),
+            _ => None,
         };
         let question = Question {
             epoch: epoch(&self.view),
             subject: Some(subject),
         };
-        self.send(to, question.encode_to_vec().into(), deadline, meaning)
+        self.send(to, question.encode_to_vec().into(), deadline, wait)
             .await
     }
 
@@ -204,7 +208,7 @@ impl<'a> Electorate<'a> {
         to: NodeId,
         request: Bytes,
         deadline: Instant,
-        meaning: Timeout,
+        wait: Option<Wait>,
     ) -> Result<R, ReplicaError> {
         let registers = self.registers;
         let asked = Instant::now();
@@ -214,9 +218,13 @@ impl<'a> Electorate<'a> {
             .ask_acceptor(to, self.view.fence, request, timeout)
             .await;
 
-        if meaning == Timeout::IsFailure || Instant::now() < deadline {
-            let coordinator = &registers.coordinator;
-            coordinator.report_timed(to, &answered, asked, deadline);
+        let coordinator = &registers.coordinator;
+        match wait {
+            // A forwarded command waits behind others of its keyspace, and probes judge its owner
+            // meanwhile. Otherwise one keyspace's burst would make that owner count as down for all.
+            Some(Wait::Relay) if Instant::now() >= deadline => {}
+            Some(wait) => coordinator.report_as(wait, to, &answered, asked, deadline),
+            None => coordinator.report_timed(to, &answered, asked, deadline),
         }
         if let Err(ReplicaError::Refused(Refusal::StaleRing { .. })) = answered {
             registers.cluster.gossip().gossip_now();

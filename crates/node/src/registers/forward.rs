@@ -12,23 +12,28 @@
 //! Invariant: once an attempt may have been applied, the caller gets the outcome that a round has
 //! decided, or "unknown"; never an error that says "not applied".
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::{ErrorKind, Failure, Reason};
-use dynamokv_coordinator::quorum::PeerHealth;
+use dynamokv_coordinator::quorum::{PeerHealth, Silences, Wait};
 use dynamokv_coordinator::{Answer, Error, Membership, ReplicaError};
 use dynamokv_register::Command;
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_rpc::{less_response_time, pb};
 use dynamokv_storage::ObjectKey;
-use tokio::time::{Instant, sleep};
+use futures_util::future::select;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Registers;
 use super::electorate::Electorate;
-use super::message::{Subject, Submit, Submitted};
+use super::message::{Compare, Digests, Subject, Submit, Submitted};
 use super::queue::{self, Decided, Role};
 use crate::base::relayed::reported;
+
+/// Longer than any wait for a quiet owner.
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Submits a command to the first owner of its key that can decide it, or else to this node.
 ///
@@ -151,13 +156,13 @@ fn is_skipped(registers: &Registers, owners: &[NodeId], node: NodeId) -> bool {
     let breakers = &registers.cluster.breakers;
     let is_impaired = |owner: &&NodeId| breakers.health(**owner) == PeerHealth::Impaired;
     match breakers.health(node) {
-        PeerHealth::Healthy => false,
+        PeerHealth::Healthy => registers.coordinator.silences().is_quiet(node),
         PeerHealth::Impaired => owners.iter().filter(is_impaired).count() * 2 <= owners.len(),
         _ => true,
     }
 }
 
-/// Sends a command to an owner, and waits until that answers or has failed a probe.
+/// Sends a command to an owner, and waits until that answers, is quiet, or has failed a probe.
 async fn pass_on(
     registers: &Registers,
     to: NodeId,
@@ -207,15 +212,50 @@ async fn pass_on(
     })
 }
 
-/// Completes when a slow owner has failed a probe. One that only has a long queue passes them.
+/// Completes when a slow owner is quiet, or has failed a probe. One that only has a long queue
+/// answers pings and passes probes.
 async fn until_skipped(electorate: &Electorate<'_>, node: NodeId) {
     let registers = electorate.registers;
-    sleep(registers.slow()).await;
+    let asked = Instant::now();
+    sleep(Silences::PATIENCE_MIN.min(registers.slow())).await;
 
-    let owners = electorate.owners.nodes();
-    while !is_skipped(registers, &owners, node) {
-        registers.cluster.suspect(node);
-        sleep(registers.slow() / 4).await;
+    let failed_probe = async {
+        sleep_until(asked + registers.slow()).await;
+        let owners = electorate.owners.nodes();
+        while !is_skipped(registers, &owners, node) {
+            registers.cluster.suspect(node);
+            sleep(registers.slow() / 4).await;
+        }
+    };
+    let quiet = Box::pin(until_quiet(electorate, node, asked));
+    select(Box::pin(failed_probe), quiet).await;
+    registers.cluster.suspect(node);
+}
+
+/// Completes when an owner has also left a ping unanswered. Leaving one that is only busy with the
+/// command would make two proposers outbid each other.
+async fn until_quiet(electorate: &Electorate<'_>, node: NodeId, mut asked: Instant) {
+    let coordinator = &electorate.registers.coordinator;
+    let silences = coordinator.silences();
+
+    while !silences.is_quiet(node) {
+        let now = Instant::now();
+        let due = Instant::from_std(silences.due(node, Wait::Relay, asked.into_std()));
+        if now < due {
+            sleep_until(due.min(now + Silences::PATIENCE_MIN)).await;
+            continue;
+        }
+
+        let ping = Subject::Compare(Compare::default());
+        let answer = electorate.question::<Digests>(node, ping, now + PING_TIMEOUT);
+        select(
+            pin!(answer),
+            pin!(coordinator.until_quiet(node, Wait::Read, now)),
+        )
+        .await;
+
+        // A ping that fails at once must not be repeated at once.
+        asked = Instant::now() + Silences::PATIENCE_MIN;
     }
 }
 
@@ -239,7 +279,11 @@ pub(super) async fn serve(
         queue::submit(registers, key, submit.command, role, deadline).await
     };
 
-    match decided.await {
+    let began = Instant::now();
+    let decided = decided.await;
+    registers.coordinator.pace().note_request(began.elapsed());
+
+    match decided {
         Ok(Decided {
             outcome, answers, ..
         }) => Submitted {

@@ -7,16 +7,20 @@
 //! vote is cast after its request began, and in the epoch in which that chose the owners.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dynamokv_coordinator::quorum::{Silences, Wait};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_ring::NodeId;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::SetOnce;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use super::Registers;
 use super::electorate::Electorate;
@@ -71,8 +75,8 @@ pub(super) struct Place {
 type Places = SmallVec<[Place; 2]>;
 
 impl Place {
-    /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, or
-    /// has not answered within `slow-ms`.
+    /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, is
+    /// quiet, or has not answered within `slow-ms`.
     pub(super) async fn digest(&self) -> Option<u64> {
         self.list.digests.wait().await.get(self.index).copied()
     }
@@ -153,10 +157,20 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
     };
 
     // The call is given up before its deadline, so that a slow owner does not count as down.
-    let deadline = Instant::now() + registers.slow() + PAUSE;
+    let now = Instant::now();
+    let slow_at = now + registers.slow();
     let electorate = Electorate::without_owners(&registers, Arc::clone(&list.view));
-    let asked = electorate.question::<Digests>(to, subject, deadline);
-    let answered = timeout(registers.slow(), asked).await;
+    let mut asked = pin!(electorate.question::<Digests>(to, subject, slow_at + PAUSE));
+
+    let check_at = slow_at.min(now + Silences::PATIENCE_MIN);
+    let mut answered = timeout_at(check_at, &mut asked).await;
+    if answered.is_err() {
+        answered = tokio::select! {
+            biased;
+            answered = timeout_at(slow_at, asked) => answered,
+            never = release_if_quiet(&registers, to, kind, &list, now) => match never {},
+        };
+    }
     if answered.is_err() {
         registers.cluster.suspect(to);
     }
@@ -166,6 +180,29 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
         let mut recipients = registers.lists.0.lock();
         recipients.entry((to, kind)).or_default().paused_until = Some(Instant::now() + PAUSE);
     }
-    // No other task sets them.
+    // The reads of a quiet owner may have gone on already.
     let _ = list.digests.set(votes.unwrap_or_default().digests);
+}
+
+/// Lets the reads of a list ask the other owners once its recipient is quiet. Accepts have asked
+/// all owners already.
+async fn release_if_quiet(
+    registers: &Registers,
+    to: NodeId,
+    kind: Kind,
+    list: &List,
+    asked: Instant,
+) -> Infallible {
+    let coordinator = &registers.coordinator;
+    let wait = match kind {
+        Kind::Reads => Wait::Read,
+        Kind::Accepts => Wait::Write,
+    };
+    coordinator.until_quiet(to, wait, asked).await;
+
+    if kind == Kind::Reads && coordinator.silences().take_hedge(Instant::now().into_std()) {
+        // Only this task sets them.
+        let _ = list.digests.set(Vec::new());
+    }
+    pending().await
 }

@@ -1,7 +1,9 @@
 //! Reads, lists and deletes this node's own records of registers.
 
-use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError, ReplicaState};
-use dynamokv_ring::{PartitionId, Placement, TokenRange};
+use std::collections::BTreeSet;
+
+use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError, ReplicaState, View};
+use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
 use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
@@ -9,6 +11,9 @@ use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 use super::Registers;
 use super::requests::content_of;
 use crate::repair::expiry;
+
+/// Releasing the registers of a partition takes about as much work as a copy of so many bytes.
+const RELEASE_BYTES: usize = 64 << 10;
 
 /// Returns the value that this node has accepted last, which a majority may not have.
 pub(crate) fn own_copy(registers: &Registers, key: &ObjectKey) -> Result<ReplicaState, Error> {
@@ -71,29 +76,67 @@ pub(crate) fn release_unowned(registers: &Registers) -> Result<bool, Error> {
         return Ok(false);
     }
 
-    let ring = &view.current;
     let mut keeps_any = false;
-    for id in ring
-        .partition_ids()
-        .filter(|id| !ring.owns(registers.me, *id))
-    {
-        let range = ring.range_of(id);
-        let has_records = has_any && registers.store.has_registers(range)?;
-        let owners = ring.owners_of(id);
-        let remaining = owners.iter().filter(|owner| !removals.contains(owner));
-        let has_majority =
-            remaining.count() * 2 > owners.len() || planted::is(Bug::LastCopyReleased);
-
-        if has_records && !has_majority {
-            registers.acceptor.demote(id, None)?;
-            keeps_any = true;
-        } else {
-            registers
-                .acceptor
-                .release(id, has_records.then(|| range.into()))?;
-        }
+    for id in unowned(&view) {
+        let has_records = has_any && registers.store.has_registers(view.current.range_of(id))?;
+        keeps_any |= release(registers, &view, id, has_records, &removals)?;
     }
     Ok(keeps_any)
+}
+
+/// As [`release_unowned`], at the pace of background work. Leaves the rest when `view` is outdated.
+pub(crate) async fn release_unowned_slowly(
+    registers: &Registers,
+    view: &View,
+) -> Result<bool, Error> {
+    let is_outdated = || {
+        let now = registers.cluster.view();
+        now.next.is_some() || now.fence.number != view.fence.number
+    };
+    let has_any = registers.store.has_registers(TokenRange::ALL)?;
+
+    for id in unowned(view).filter(|_| has_any) {
+        if registers.store.has_registers(view.current.range_of(id))? {
+            registers.coordinator.pace().step(0, RELEASE_BYTES).await;
+
+            // A release counts as a loss, which would void a catch-up that is under way.
+            let _alone = registers.catching_up.lock().await;
+            if is_outdated() {
+                return Ok(true);
+            }
+
+            let removals = registers.cluster.gossip().with(|gossip| gossip.removals());
+            release(registers, view, id, true, &removals)?;
+        }
+    }
+    release_unowned(registers)
+}
+
+fn unowned(view: &View) -> impl Iterator<Item = PartitionId> {
+    let ring = &view.current;
+    ring.partition_ids().filter(|id| !ring.owns(view.me, *id))
+}
+
+/// Releases one partition. Returns whether its records stay.
+fn release(
+    registers: &Registers,
+    view: &View,
+    id: PartitionId,
+    has_records: bool,
+    removals: &BTreeSet<NodeId>,
+) -> Result<bool, Error> {
+    let owners = view.current.owners_of(id);
+    let remaining = owners.iter().filter(|owner| !removals.contains(owner));
+    let has_majority = remaining.count() * 2 > owners.len() || planted::is(Bug::LastCopyReleased);
+
+    let is_kept = has_records && !has_majority;
+    if is_kept {
+        registers.acceptor.demote(id, None)?;
+    } else {
+        let span = has_records.then(|| view.current.range_of(id).into());
+        registers.acceptor.release(id, span)?;
+    }
+    Ok(is_kept)
 }
 
 /// Deletes the registers of some keyspaces, and returns their number.

@@ -37,7 +37,8 @@ pub(super) enum Subject {
     Kept(Kept),
 }
 
-/// Requests the copies that a node has [kept](super::salvage) of ascending partitions.
+/// Requests a node's slots of ascending partitions, also those that it has only
+/// [kept](super::salvage).
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Kept {
     #[prost(uint32, repeated, tag = "1")]
@@ -45,6 +46,9 @@ pub(super) struct Kept {
     /// The page begins after this key.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub(super) after: Option<Bytes>,
+    /// The page ends with this key at the latest. Earlier releases ignore that.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub(super) until: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -25,6 +25,8 @@ mod ballots;
 mod batch;
 pub(crate) mod catch_up;
 mod collections;
+mod copies;
+mod digests;
 mod electorate;
 mod fast_path;
 mod forward;

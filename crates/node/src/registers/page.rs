@@ -51,40 +51,37 @@ impl Page {
         slots.len() == self.owners.len() && slots.windows(2).all(|pair| pair[0].1 == pair[1].1)
     }
 
-    /// Returns whether `node` has the chosen value of a key, and the highest promise. That is so if
-    /// a quorum of the rings with all values has its slot, and no owner a later one.
-    pub(super) fn is_chosen_at(
+    /// Returns the ballots of a key that are [settled](Owners::settled), in a slot without a value.
+    pub(super) fn settled(
         &self,
-        node: NodeId,
         slots: &Slots,
         partition: PartitionId,
         owners: &Owners,
-    ) -> bool {
-        let Some((_, own)) = slots.iter().find(|(owner, _)| *owner == node) else {
-            return false;
-        };
-        let is_later = |slot: &Listed| slot.promised > own.promised || slot.accepted > own.accepted;
-        if slots.iter().any(|(_, slot)| is_later(slot)) {
-            return false;
-        }
-
-        // The other votes are kept too: they may know that one of the quorum has lost its disk.
-        let vote = |(owner, standings): &(NodeId, Vec<Standing>)| {
-            let at = standings.binary_search_by_key(&partition.0, |it| it.partition);
-            let mut vote = vote_of(*owner, standings.get(at.ok()?)?);
-            let has_it = slots.iter().any(|(of, slot)| of == owner && slot == own);
-            vote.slot.accepted = u64::from(has_it);
+    ) -> Option<Slot> {
+        let vote = |(owner, _): &(NodeId, Vec<Standing>)| {
+            let mut vote = vote_of(*owner, self.standing(*owner, partition)?);
+            vote.slot = ballots_at(*owner, slots);
             Some(vote)
         };
-        let votes: Vec<Vote> = self.owners.iter().filter_map(vote).collect();
-
-        let deciding = Owners {
-            filling: Vec::new(),
-            ..owners.clone()
-        };
-        let chosen = deciding.chosen(&votes);
-        chosen.is_some_and(|slot| slot.accepted == 1)
+        let votes: Vec<Vote> = self.owners.iter().map(vote).collect::<Option<_>>()?;
+        owners.settled(&votes).cloned()
     }
+
+    pub(super) fn standing(&self, node: NodeId, partition: PartitionId) -> Option<&Standing> {
+        let (_, standings) = self.owners.iter().find(|(owner, _)| *owner == node)?;
+        let at = standings.binary_search_by_key(&partition.0, |it| it.partition);
+        standings.get(at.ok()?)
+    }
+}
+
+/// Returns the ballots that an owner has listed, in a slot without a value.
+pub(super) fn ballots_at(node: NodeId, slots: &Slots) -> Slot {
+    let own = slots.iter().find(|(owner, _)| *owner == node);
+    own.map_or_else(Slot::default, |(_, listed)| Slot {
+        promised: listed.promised,
+        accepted: listed.accepted,
+        ..Slot::default()
+    })
 }
 
 /// Returns the vote of an owner that has only told its standing.

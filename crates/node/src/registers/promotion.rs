@@ -3,8 +3,9 @@
 //! 1. It raises its *generation*, and a quorum stores that. Proposers then ignore its earlier
 //!    votes, which may still be on their way.
 //! 2. It takes over the highest *floor* of the other owners: the promise for keys without a record.
-//! 3. For each register whose chosen value it may lack, it runs a round that writes the present
-//!    value again, at a ballot above every promise.
+//! 3. It lists the registers of the partitions whose [digests](super::digests) differ. A learner
+//!    [copies](super::copies) the chosen values that it lacks. For each other register that it may
+//!    lack, it runs a round that writes the present value again, at a ballot above every promise.
 //! 4. It promotes itself, unless it has lost data again or the quorums have changed meanwhile.
 //!
 //! Invariant: the votes of this node count again only after it has all that a quorum had accepted
@@ -17,9 +18,11 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 
-use super::Registers;
+use super::copies::Copies;
 use super::electorate::epoch;
+use super::page::ballots_at;
 use super::survey::{Quorum, Reserve, Survey};
+use super::{Registers, digests};
 
 /// Runs the steps of the module for partitions that have the same owners. The caller holds
 /// `catching_up`, and has read the acceptor's `losses`.
@@ -53,35 +56,10 @@ pub(super) async fn run(
         .with_quorum(quorum);
     let generations = survey.standings.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
-    let mut after = None;
-    loop {
-        let page = survey.page(after).await?;
-        let mut differing = Vec::new();
-        for (key, slots) in page.keys.iter().filter(|(_, slots)| !page.agree(slots)) {
-            // A round would serve only the owners that lag. One with a full disk would lag again
-            // afterwards, while each attempt takes room on all others.
-            let partition = view.current.partition_of(ObjectKey::decode(key)?.token());
-            if !page.is_chosen_at(me, slots, partition, &survey.electorate.owners) {
-                differing.push(key.clone());
-            }
-        }
-        if !planted::is(Bug::CatchUpSkipped) {
-            survey.rewrite_until_full(differing, reserve).await?;
-        }
-
-        // No round can rewrite a register from before its keyspace was dropped or cleared. The
-        // floor takes over its promise, so that later versions of the key lie above it.
-        for (_, listed) in page.keys.values().flatten() {
-            let key = ObjectKey::decode(&listed.key)?;
-            if registers.keyspaces.has_ended(key.keyspace()) {
-                acceptor.raise_floor(view.current.partition_of(key.token()), listed.promised)?;
-            }
-        }
-
-        after = page.next;
-        if after.is_none() {
-            break;
-        }
+    let differing = digests::differing(&mut survey, group).await?;
+    if !differing.is_empty() {
+        let survey = Survey::new(registers, view, &differing).await?;
+        compare(survey.with_quorum(quorum), reserve).await?;
     }
 
     // Step 4.
@@ -95,4 +73,54 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+/// Gives this node all that the other owners list.
+async fn compare(mut survey: Survey<'_>, reserve: Reserve) -> Result<(), ReplicaError> {
+    let registers = survey.electorate.registers;
+    let ring = Arc::clone(&survey.electorate.view.current);
+    let mut after = None;
+
+    loop {
+        let page = survey.page(after.clone()).await?;
+        let mut copies = Copies::after(after);
+        let mut unsettled = Vec::new();
+
+        for (encoded, slots) in &page.keys {
+            let key = ObjectKey::decode(encoded)?;
+            let partition = ring.partition_of(key.token());
+
+            // No round can rewrite a register from before its keyspace was dropped or cleared. The
+            // floor takes over its promise, so that later versions of the key lie above it.
+            if registers.keyspaces.has_ended(key.keyspace()) {
+                for (_, listed) in slots {
+                    registers.acceptor.raise_floor(partition, listed.promised)?;
+                }
+            } else if !page.agree(slots) {
+                // A round for a value that this node has would serve only the owners that lag. One
+                // with a full disk would lag again afterwards, while each attempt takes room.
+                let settled = page.settled(slots, partition, &survey.electorate.owners);
+                let expected = match settled {
+                    Some(slot) if slot == ballots_at(registers.me, slots) => continue,
+                    Some(slot) => registers.acceptor.expect_copy(partition, &slot)?,
+                    None => None,
+                };
+                match expected {
+                    Some(expected) => copies.want(encoded.clone(), expected, slots),
+                    None => unsettled.push(encoded.clone()),
+                }
+            }
+            copies.pass(encoded);
+        }
+
+        if !planted::is(Bug::CatchUpSkipped) {
+            unsettled.extend(copies.fetch(&survey, reserve).await?);
+            survey.rewrite_until_full(unsettled, reserve).await?;
+        }
+
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
 }

@@ -15,11 +15,13 @@
 //! Invariant: every outcome, a refusal too, rests on a value that was chosen, and was the latest at
 //! some time after the command arrived. A value that only a minority has accepted may yet be lost.
 
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_coordinator::quorum::Wait;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
 use dynamokv_handoff::Backoff;
 use dynamokv_register::{Action, Proposal, Register, Response, Slot, Verdict, Vote};
@@ -31,7 +33,7 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::batch::QueuedOutcome;
-use super::electorate::{Electorate, epoch};
+use super::electorate::{Electorate, Nodes, epoch};
 use super::queue::Queue;
 use super::{Registers, fast_path};
 use crate::base::lost;
@@ -480,6 +482,7 @@ impl<'a> Proposer<'a> {
             |&node: &NodeId| async move { (node, electorate.ask(node, request, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
 
+        let asked = Instant::now();
         let slow = electorate.registers.slow();
         let mut tally = Tally {
             votes: Vec::new(),
@@ -500,9 +503,18 @@ impl<'a> Proposer<'a> {
 
             // Wait for the next response. A slow owner is waited for only if there is no other way
             // on: enough votes, a new attempt after being outbid, or further owners to ask.
-            let next = match timeout(slow, calls.next()).await {
-                Ok(next) => next,
-                Err(_) => {
+            // The last two ways are also open beside quiet owners. Trust in unproven voters is not.
+            let wait = request
+                .wait()
+                .filter(|_| tally.is_outbid || !unasked.is_empty());
+            let next = tokio::select! {
+                biased;
+                next = timeout(slow, calls.next()) => next.ok(),
+                () = self.until_all_quiet(unasked, wait, asked) => None,
+            };
+            let next = match next {
+                Some(next) => next,
+                None => {
                     self.suspect_silent(unasked);
                     let can_go_on = is_quorum
                         || tally.is_outbid
@@ -539,12 +551,33 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    /// Suspects the owners that were asked in this phase, and have not answered.
+    /// Returns the owners that were asked in this phase, and have not answered.
+    fn silent(&self, unasked: &[NodeId]) -> impl Iterator<Item = NodeId> {
+        let is_silent = |it: &&Answer| it.kind == AnswerKind::Silent && !unasked.contains(&it.node);
+        self.answers.iter().filter(is_silent).map(|it| it.node)
+    }
+
     fn suspect_silent(&self, unasked: &[NodeId]) {
-        for answer in &self.answers {
-            if answer.kind == AnswerKind::Silent && !unasked.contains(&answer.node) {
-                self.electorate.registers.cluster.suspect(answer.node);
-            }
+        for node in self.silent(unasked) {
+            self.electorate.registers.cluster.suspect(node);
+        }
+    }
+
+    /// Completes when all silent owners are quiet, if the budget for hedges allows going on without
+    /// them. Never does without a `wait`, or while this node's own vote is missing.
+    async fn until_all_quiet(&self, unasked: &[NodeId], wait: Option<Wait>, asked: Instant) {
+        let registers = self.electorate.registers;
+        let silent: Nodes = self.silent(unasked).collect();
+        let Some(wait) = wait.filter(|_| !silent.contains(&registers.me)) else {
+            return pending().await;
+        };
+
+        let coordinator = &registers.coordinator;
+        for node in silent {
+            coordinator.until_quiet(node, wait, asked).await;
+        }
+        if !coordinator.silences().take_hedge(Instant::now().into_std()) {
+            pending::<()>().await;
         }
     }
 

@@ -27,7 +27,7 @@ use super::message::{Kept, KeptCopy, KeptPage, Subject};
 use super::survey::{TIMEOUT, has_ended};
 use super::{Registers, answer, lost_votes};
 
-/// Greatest size of a page with more than one copy.
+/// A page ends with the copy that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// The partitions that this node has salvaged, each with the number of the ring that lost it.
@@ -105,13 +105,11 @@ async fn fetch(
     let mut wanted = Kept {
         partitions: partitions.iter().map(|id| id.0).collect(),
         after: None,
+        until: None,
     };
 
     loop {
-        let subject = Subject::Kept(wanted.clone());
-        let ask = |timeout| electorate.question(from, subject, Instant::now() + timeout);
-        let progress = || registers.coordinator.last_progress(from);
-        let page: KeptPage = match call_patiently(TIMEOUT, progress, ask).await {
+        let page = match ask(&electorate, from, &wanted).await {
             Ok(page) => page,
             Err(error) if error == answer::unknown() => return Ok(()),
             Err(error) => {
@@ -130,6 +128,18 @@ async fn fetch(
             return Ok(());
         }
     }
+}
+
+/// Requests one page of copies.
+pub(super) async fn ask(
+    electorate: &Electorate<'_>,
+    from: NodeId,
+    wanted: &Kept,
+) -> Result<KeptPage, ReplicaError> {
+    let subject = Subject::Kept(wanted.clone());
+    let question = |timeout| electorate.question(from, subject, Instant::now() + timeout);
+    let progress = || electorate.registers.coordinator.last_progress(from);
+    call_patiently(TIMEOUT, progress, question).await
 }
 
 fn take(registers: &Registers, view: &View, copy: &KeptCopy) -> Result<(), ReplicaError> {
@@ -153,7 +163,7 @@ fn take(registers: &Registers, view: &View, copy: &KeptCopy) -> Result<(), Repli
 }
 
 /// Returns a page of this node's copies, whether it owns them or not.
-pub(super) fn serve(registers: &Registers, wanted: &Kept) -> Result<Bytes, ReplicaError> {
+pub(super) async fn serve(registers: &Registers, wanted: &Kept) -> Result<Bytes, ReplicaError> {
     let ring = Arc::clone(&registers.cluster.view().current);
     let after = wanted.after.as_ref().map(ObjectKey::decode).transpose()?;
     let first = after
@@ -164,28 +174,26 @@ pub(super) fn serve(registers: &Registers, wanted: &Kept) -> Result<Bytes, Repli
         .iter()
         .filter(|id| (first..ring.partitions()).contains(id));
     let ids: Vec<PartitionId> = ids.copied().map(PartitionId).collect();
-    let found = registers
-        .acceptor
-        .list(ring.as_ref(), &ids, after.as_ref())?;
+
+    let pace = registers.coordinator.pace();
+    let bytes_max = pace.step_bytes(PAGE_BYTES);
+    let acceptor = &registers.acceptor;
+    let found = acceptor.copies(ring.as_ref(), &ids, after.as_ref(), bytes_max)?;
 
     let mut page = KeptPage::default();
-    let mut bytes = 0;
-    for listed in found.listed {
-        let key = ObjectKey::decode(&listed.key)?;
-        if !has_ended(registers, &key) {
-            let slot = registers
-                .acceptor
-                .read(ring.partition_of(key.token()), &key)?;
-            bytes += slot.encoded_len();
-            if bytes > PAGE_BYTES && !page.copies.is_empty() {
-                break;
-            }
-            page.copies.push(KeptCopy {
-                key: listed.key.clone(),
-                slot,
-            });
+    for (key, slot) in found {
+        let encoded = key.encode();
+        if wanted.until.as_ref().is_some_and(|until| encoded > until) {
+            break;
         }
-        page.next = Some(listed.key);
+
+        page.next = Some(encoded.clone());
+        if !has_ended(registers, &key) {
+            page.copies.push(KeptCopy { key: encoded, slot });
+        }
     }
-    Ok(page.encode_to_vec().into())
+
+    let encoded = page.encode_to_vec();
+    pace.step(page.copies.len(), encoded.len()).await;
+    Ok(encoded.into())
 }

@@ -34,6 +34,8 @@ const PARTITIONS_MAX: usize = 256;
 pub(super) const ROUNDS_AT_ONCE: usize = 16;
 /// Limit of the rounds of all groups together. Each holds the values of all owners in memory.
 pub(super) const REWRITES_MAX: usize = 64;
+/// A round takes about as much work as a copy of so many bytes.
+const ROUND_BYTES: usize = 16 << 10;
 const GROUPS_AT_ONCE: usize = 16;
 
 /// Splits ascending partitions into groups with the same owners, each small enough for one message.
@@ -81,11 +83,8 @@ async fn rewrite(
     reserve: Reserve,
 ) -> Result<(), (Error, Duration)> {
     let _permit = registers.rewrites.acquire().await;
-    let range = TokenRange {
-        first: key.token(),
-        last: key.token(),
-    };
-    let _loan = (reserve == Reserve::Lent).then(|| registers.store.lend_reserve(range));
+    registers.coordinator.pace().step(0, ROUND_BYTES).await;
+    let _loan = reserve.loan_for(registers, key);
 
     let attempt = |timeout| async move {
         let began = Instant::now();
@@ -104,11 +103,26 @@ pub(super) enum Quorum {
     OfOwners,
 }
 
-/// Whether the rounds of this node may use the reserve of its disk.
+/// Whether the rounds and copies of this node may use the reserve of its disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reserve {
     Kept,
     Lent,
+}
+
+impl Reserve {
+    /// Returns a guard, during whose life the key may use the reserve if that is lent.
+    pub(super) fn loan_for<'a>(
+        self,
+        registers: &'a Registers,
+        key: &ObjectKey,
+    ) -> Option<impl Sized + use<'a>> {
+        let range = TokenRange {
+            first: key.token(),
+            last: key.token(),
+        };
+        (self == Self::Lent).then(|| registers.store.lend_reserve(range))
+    }
 }
 
 /// A walk over one of the [`groups`].
@@ -125,25 +139,30 @@ impl<'a> Survey<'a> {
         view: &Arc<View>,
         group: &[PartitionId],
     ) -> Result<Self, ReplicaError> {
-        let acceptor = &registers.acceptor;
-        let mut standings = Vec::new();
-        let mut written = None;
-        for id in group {
-            standings.push(acceptor.standing(*id)?);
-            written = written.max(acceptor.last_write(*id)?);
-        }
+        let standings = group.iter().map(|id| registers.acceptor.standing(*id));
+        let survey = Self {
+            electorate: Electorate::new(registers, Arc::clone(view), group[0]),
+            standings: standings.collect::<Result<_, _>>()?,
+            quorum: Quorum::OfVoters,
+        };
 
         // The standings are told to other owners, so a crash must not take them back.
+        survey.await_own_sync().await?;
+        Ok(survey)
+    }
+
+    /// Waits until all that this node has written in the partitions is synced.
+    pub(super) async fn await_own_sync(&self) -> Result<(), ReplicaError> {
+        let registers = self.electorate.registers;
+        let mut written = None;
+        for own in &self.standings {
+            written = written.max(registers.acceptor.last_write(PartitionId(own.partition))?);
+        }
+
         if let Some(written) = written {
             registers.store.wait_fsync(written).await?;
         }
-
-        let electorate = Electorate::new(registers, Arc::clone(view), group[0]);
-        Ok(Self {
-            electorate,
-            standings,
-            quorum: Quorum::OfVoters,
-        })
+        Ok(())
     }
 
     pub(super) fn with_quorum(self, quorum: Quorum) -> Self {

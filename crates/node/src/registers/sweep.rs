@@ -25,8 +25,8 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
+use super::digests::OtherDigests;
 use super::electorate::{Electorate, epoch};
-use super::message::{Compare, Digests, Subject};
 use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
 use crate::base::workers::{Ended, Worker};
@@ -104,25 +104,15 @@ async fn sweep(
 
     let all_owners = count_owners(view, group[0]);
 
-    // Fetch the digests of the other owners.
-    let others = live.iter().filter(|node| **node != registers.me);
-    let theirs = join_all(others.map(|node| {
-        let partitions = group.iter().map(|id| id.0).collect();
-        let compare = Subject::Compare(Compare { partitions });
-        electorate.question::<Digests>(*node, compare, Instant::now() + TIMEOUT)
-    }))
-    .await;
-
-    // Compare them. A missing digest counts as different.
+    let theirs = OtherDigests::fetch(&electorate, live.iter().copied(), group).await;
     let mut differing = Vec::new();
     let mut expired = Vec::new();
     for (index, id) in group.iter().enumerate() {
         let own = registers
             .acceptor
             .outline(view.current.as_ref(), *id, due_ms)?;
-        let mut digests = theirs.iter().map(|of| of.as_ref().ok()?.digests.get(index));
         match &own {
-            Some(own) if digests.all(|digest| digest == Some(&own.digest)) => {
+            Some(own) if theirs.all_match(index, own) => {
                 if live.len() == all_owners {
                     forget(&electorate, own.deleted.clone()).await;
                 }

@@ -198,6 +198,12 @@ impl Open {
         gate: &'a Gate,
         reply: impl Future<Output = Result<Reply, Error>> + Send + 'a,
     ) -> Progress<'a, (usize, Outcome)> {
-        Progress::Alone(reply.map(|reply| self.close(gate, reply)).boxed())
+        let close = |reply| {
+            // The coordinator notes the delays of its batches itself.
+            let pace = gate.core.coordinator.pace();
+            pace.note_request(self.arrival.at.elapsed());
+            self.close(gate, reply)
+        };
+        Progress::Alone(reply.map(close).boxed())
     }
 }

@@ -6,8 +6,10 @@ use dynamokv::rpc::pb::PutRequest;
 use dynamokv_client::{Client, Context};
 use futures_util::future::join_all;
 
-use dynamokv_testkit::process::three;
-use dynamokv_testkit::{bodies, eventually};
+use dynamokv_testkit::process::{Process, three};
+use dynamokv_testkit::{bodies, eventually, http, reserved_address};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 
 /// Time after which the client sends the request to another node.
 const ATTEMPT: Duration = Duration::from_secs(1);
@@ -61,6 +63,46 @@ async fn a_write_delayed_by_a_suspended_node_brings_no_deleted_key_back() {
         assert_eq!(bodies(&own.own(key).await.values), [""; 0], "{key}");
         assert_eq!(other.values(key).await, [""; 0], "{key}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "not checked: needs processes; `make test` runs it"]
+async fn after_a_pause_reads_are_served_and_late_writes_are_told_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let [web, admin] = [(); 2].map(|()| reserved_address());
+    let ports = ["--http-listen", &web, "--admin-listen", &admin];
+    let node = Process::start(folder.path(), &ports).await;
+    let grpc = node.client();
+    grpc.put("before", "v", b"").await.unwrap();
+    let mut kept = BufReader::new(TcpStream::connect(&web).await.unwrap());
+
+    node.pause().await;
+    let request = "PUT /v1/keys/late HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n";
+    kept.write_all(request.as_bytes()).await.unwrap();
+    let (read, written, web_read, ()) = tokio::join!(
+        grpc.get("before"),
+        grpc.put("late", "v", b""),
+        http::get(&web, "/v1/keys/before"),
+        async {
+            tokio::time::sleep(ATTEMPT).await;
+            node.go_on().await;
+        }
+    );
+
+    assert_eq!(bodies(&read.unwrap().values), ["v"]);
+    assert_eq!(web_read.0, 200);
+    assert!(written.unwrap_err().message().contains("was paused"));
+    let mut status = String::new();
+    kept.read_line(&mut status).await.unwrap();
+    assert!(status.starts_with("HTTP/1.1 503"), "{status}");
+
+    eventually("it has settled", async || {
+        grpc.put("after", "v", b"").await.is_ok()
+    })
+    .await;
+    assert_eq!(grpc.values("late").await, [""; 0]);
+    let (_, page) = http::get(&admin, "/metrics").await;
+    assert!(http::sample(&page, "dynamokv_pauses_total") >= 1.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

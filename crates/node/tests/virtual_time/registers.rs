@@ -14,6 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::{Network, Node, members, put, set_keyspace, start, until};
 
+const PAGED_KEYS: usize = 1_200;
+
 async fn cluster(network: &Network) -> [Node; 3] {
     let nodes = members(3, network).await;
     set_keyspace(&nodes, "locks", "linearizable").await;
@@ -186,6 +188,58 @@ async fn idle_registers_are_not_listed_and_yet_expire() {
     for node in &nodes {
         assert!(!node.store().has_registers(TokenRange::ALL).unwrap());
     }
+}
+
+/// Writes more keys than a page of a survey holds, and waits until the owners agree.
+async fn fill(network: &Network, through: &Node) {
+    for number in 0..PAGED_KEYS {
+        let written = write(through, &number.to_string(), Write::put("v")).await;
+        written.unwrap();
+    }
+    sleep(Duration::from_secs(30)).await;
+    network.actions.lock().clear();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_copies_chosen_values_without_rounds() {
+    let network = Network::with_majorities();
+    let nodes = cluster(&network).await;
+    fill(&network, &nodes[0]).await;
+
+    let joining = start(4, 3, &network).await;
+    until(async || joining.0.sees_members(4)).await;
+    sleep(Duration::from_secs(30)).await;
+
+    let is_round = |action: &Action| matches!(action, Action::Prepare(_) | Action::Accept(_));
+    assert_eq!(count(&network, is_round), 0);
+
+    let view = joining.view();
+    for key in keys().filter(|key| view.stores(joining.id(), key.token())) {
+        let record = |node: &Node| node.store().register(&key).unwrap();
+        assert!(record(&joining).is_some());
+        assert!(nodes.iter().any(|node| record(node) == record(&joining)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_lists_only_the_partitions_that_differ() {
+    let network = Network::with_majorities();
+    let mut nodes = cluster(&network).await;
+    fill(&network, &nodes[0]).await;
+
+    let missed = keys().next().unwrap();
+    network.apart.lock().insert(nodes[2].id());
+    put(&nodes[0], &missed, Some("new"), CausalContext::new()).await;
+    nodes[2].0.stop().await;
+    nodes[2].0.restart().await.unwrap();
+    network.apart.lock().clear();
+    sleep(Duration::from_secs(30)).await;
+
+    let record = |node: &Node| node.store().register(&missed).unwrap();
+    assert_eq!(record(&nodes[2]), record(&nodes[0]));
+
+    let lists = |action: &Action| matches!(action, Action::Survey(it) if it.after.is_some());
+    assert_eq!(count(&network, lists), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,6 +17,7 @@ mod aborts;
 mod carts;
 mod dead_ends;
 mod fifty_nodes;
+mod frozen_node;
 mod left_behind;
 mod one_member_away;
 mod sites;

@@ -149,6 +149,7 @@ pub async fn run(repair: &Arc<Repair>, refill: Option<Box<dyn Refill>>) -> Error
             }
         }
         drop(idle);
+        repair.pace.observe();
 
         // A busy partition may never be found equal, but its known difference is repaired.
         for pair in exchanges.busy.lock().next_interval(&repair.trees) {

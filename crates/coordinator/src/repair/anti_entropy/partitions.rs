@@ -10,7 +10,7 @@ use dynamokv_antientropy::{
 };
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{PartitionId, Token, TokenRange};
-use dynamokv_storage::{ObjectKey, ObjectStore, StateHash, WriteSeq};
+use dynamokv_storage::{ObjectKey, StateHash, WriteSeq};
 use tokio::time::Instant;
 
 use super::comparison_stats::TransferCounts;
@@ -61,7 +61,8 @@ pub(super) async fn repair_partitions(
     let mut items_read: BTreeMap<PartitionId, usize> = BTreeMap::new();
     while !left.is_empty() {
         wait_for_rate_limit(exchanges).await;
-        let (listing, end, mut items) = list(&repair.store, &left, page_bytes(peer))?;
+        let (listing, end, mut items) = list(repair, &left, page_bytes(peer))?;
+        repair.pace.step(listing.items().len(), 0).await;
         let question = ExchangeRequest::List(listing.asked_by(Some(repair.me)));
         let ExchangeResponse::Difference(difference) = peer.ask(&question).await? else {
             return Err(unexpected_response());
@@ -88,6 +89,7 @@ pub(super) async fn repair_partitions(
         };
         let (moved, joined) = apply_difference(peer, difference, &mut apart).await?;
         note(moved, joined);
+        pace(repair, moved).await;
 
         // Compare the items of each partition key, once even if both sides have named it.
         items.sort();
@@ -99,6 +101,7 @@ pub(super) async fn repair_partitions(
                 wait_for_rate_limit(exchanges).await;
                 let (moved, joined, rest) = peer.repair_items(&item, page).await?;
                 note(moved, joined);
+                pace(repair, moved).await;
                 range = match rest {
                     Some(rest) => Some(rest),
                     None => diff.next().await?,
@@ -151,7 +154,13 @@ pub(super) async fn repair_partitions(
 }
 
 fn page_bytes(peer: &ExchangePeer<'_>) -> usize {
-    peer.repair.links.page_bytes(peer.id, PAGE_BYTES)
+    peer.repair.page_bytes(peer.id, PAGE_BYTES)
+}
+
+async fn pace(repair: &Repair, moved: TransferCounts) {
+    let keys = moved.objects_pulled + moved.objects_pushed;
+    let bytes = moved.bytes();
+    repair.pace.step(keys as usize, bytes as usize).await;
 }
 
 /// Waits until the rate limit allows another page.
@@ -177,11 +186,12 @@ async fn wait_for_rate_limit(exchanges: &SharedState) {
 /// and the token at which it ends. The first item of a partition key stands for all of them; these
 /// are returned too.
 fn list(
-    store: &ObjectStore,
+    repair: &Repair,
     left: &Ranges,
     page_bytes: usize,
 ) -> Result<(Listing, Token, Vec<ObjectKey>), Error> {
-    let moment = store.snapshot();
+    let moment = repair.store.snapshot();
+    let items_max = repair.pace.step_keys(LISTED_ITEMS);
     let (mut items, mut first_items): (Vec<Item>, Vec<ObjectKey>) = Default::default();
     let mut bytes = 0;
     let mut full = false;
@@ -191,7 +201,7 @@ fn list(
         moment.walk_first_items(range, None, |walked| {
             let token = walked.key.token();
             let passed = items.last().is_some_and(|last| last.token < token);
-            if passed && (items.len() >= LISTED_ITEMS || bytes >= LISTED_BYTES) {
+            if passed && (items.len() >= items_max || bytes >= LISTED_BYTES) {
                 full = true;
                 return ControlFlow::Break(());
             }

@@ -177,7 +177,7 @@ async fn fetch_page(
 ) -> Result<StoredPage, Error> {
     let fence = repair.cluster.view().fence;
     let source = pull.source;
-    let request = pull.request(repair.me, repair.links.page_bytes(source, bytes_max));
+    let request = pull.request(repair.me, repair.page_bytes(source, bytes_max));
 
     let asked = Instant::now();
     let fetch = |timeout| {
@@ -196,6 +196,7 @@ async fn fetch_page(
     if let Some(newest) = repair.join_all(page.entries.iter()).await? {
         repair.store.wait_fsync(newest).await?;
     }
+    repair.pace.page(&page.entries).await;
     Ok(page.into())
 }
 

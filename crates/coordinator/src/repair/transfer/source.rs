@@ -39,24 +39,28 @@ pub fn partitions(
     })
 }
 
-/// Reads a page of those [`partitions`]. Blocks on the disk.
+/// Reads a page of those [`partitions`], at the pace that the requests of this node allow. Blocks on
+/// the disk.
 pub async fn page(
     repair: &Repair,
     view: &View,
     request: &RangeRequest,
     partitions: &[PartitionId],
 ) -> Result<Page, ReplicaError> {
+    let pace = &repair.pace;
     let wanted = Wanted {
         partitions,
         after: request.after.as_ref(),
-        items: PAGE_ITEMS_MAX,
-        bytes: request.bytes_max.min(PAGE_BYTES_MAX),
+        items: pace.step_keys(PAGE_ITEMS_MAX),
+        bytes: pace.step_bytes(request.bytes_max.min(PAGE_BYTES_MAX)),
     };
 
-    match request.asker {
-        Some(new_owner) => read_for(repair, new_owner, view, wanted).await,
-        None => Ok(read(repair, view.current.as_ref(), &wanted)?),
-    }
+    let page = match request.asker {
+        Some(new_owner) => read_for(repair, new_owner, view, wanted).await?,
+        None => read(repair, view.current.as_ref(), &wanted)?,
+    };
+    pace.page(&page.entries).await;
+    Ok(page)
 }
 
 /// What a page should contain.

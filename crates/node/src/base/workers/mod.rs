@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_coordinator::repair::Event;
+use dynamokv_coordinator::repair::node::Pace;
 use dynamokv_handoff::Backoff;
 use dynamokv_rpc::pb;
 use futures_util::FutureExt;
@@ -46,6 +47,8 @@ const BEHIND: Duration = Duration::from_secs(20);
 /// Shortest and longest pause after a paced step.
 const PACE_MIN: Duration = Duration::from_millis(2);
 const PACE_MAX: Duration = Duration::from_millis(250);
+/// Such a step takes about as much work as a copy of so many bytes.
+const STEP_BYTES: usize = 64 << 10;
 
 /// How a worker is run.
 #[derive(Debug, Clone, Copy)]
@@ -159,10 +162,12 @@ impl Worker {
     }
 
     /// Pauses for as long as the step has taken since `began`, so that a burst of work leaves half
-    /// of the time to requests. `overdue` is how late the step was.
-    pub(crate) async fn pace(&self, began: Instant, overdue: Duration) {
+    /// of the time to requests, and longer if `pace` asks for that. `overdue` is how late the step
+    /// was.
+    pub(crate) async fn pace(&self, pace: &Pace, began: Instant, overdue: Duration) {
         if overdue < BEHIND {
             self.pause(began.elapsed().clamp(PACE_MIN, PACE_MAX)).await;
+            pace.step(0, STEP_BYTES).await;
         } else {
             tokio::task::yield_now().await;
         }

@@ -229,6 +229,7 @@ pub struct NodeConfig {
     #[schemars(range(min = 1, max = 60_000))]
     pub timeout_ms: u64,
     /// Milliseconds to wait for a slow replica before sending the request to another node as well.
+    /// Reads wait less for a replica that usually answers faster.
     #[schemars(range(min = 1, max = 60_000))]
     pub slow_ms: u64,
     /// Seconds during which a retry with the same idempotency key is recognised as the same write.

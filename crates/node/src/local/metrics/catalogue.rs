@@ -16,6 +16,9 @@ macro_rules! metrics {
 metrics! {
     BUILD: Gauge "build" "Always 1; the labels name the node, its cluster and its release"
     UPTIME: Gauge "uptime_seconds" "Seconds since the start of the node"
+    PAUSES: Counter "pauses" "Times that the process has stood still or got no CPU time, and has then refused older writes"
+    PAUSED: Counter "paused_seconds" "Seconds of those pauses, each measured between two heartbeats that are 0.25 s apart"
+    BACKGROUND_HELD: Counter "background_held_seconds" "Seconds for which transfers, repair and backups have waited so that requests stay fast"
     READY: Gauge "ready" "1 if the node is a member of the ring and serves reads and writes"
     PROBLEMS: Gauge "problems" "Current problems by kind; docs/reference/problems.md explains each kind"
     PROBLEMS_OLDEST: Gauge "problems_oldest_seconds" "Age in seconds of the oldest problem of the kind; 0 if none"

@@ -39,7 +39,9 @@ pub(crate) async fn run(base: &Base, expired: &AtomicU64, worker: &Worker) -> En
         if after.is_none() || (deleted == 0 && overdue.is_some()) {
             worker.rest(EVERY).await;
         } else {
-            worker.pace(began, overdue.unwrap_or_default()).await;
+            worker
+                .pace(base.coordinator.pace(), began, overdue.unwrap_or_default())
+                .await;
         }
     }
 }

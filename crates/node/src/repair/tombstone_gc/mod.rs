@@ -149,7 +149,7 @@ pub(crate) async fn run(gc: &TombstoneGc, worker: &Worker) -> Ended {
         while Instant::now() < collector.period_ends {
             let began = Instant::now();
             match collector.step(&mut search).await {
-                Ok(Some(overdue)) => worker.pace(began, overdue).await,
+                Ok(Some(overdue)) => worker.pace(gc.coordinator.pace(), began, overdue).await,
                 Ok(None) => worker.rest(interval.min(EVERY)).await,
                 Err(error) => {
                     worker.note(error);

@@ -47,7 +47,9 @@ pub(crate) async fn run(
     loop {
         let began = Instant::now();
         match sweeper.step().await.inspect_err(|error| worker.note(error)) {
-            Ok(Some(overdue)) if sweeper.after.is_some() => worker.pace(began, overdue).await,
+            Ok(Some(overdue)) if sweeper.after.is_some() => {
+                worker.pace(core.coordinator.pace(), began, overdue).await
+            }
             _ => worker.rest(EVERY).await,
         }
     }

@@ -37,6 +37,8 @@ const PAGE_BYTES_MAX: u32 = 4 << 20;
 /// After this time a page is sent, however little it has.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
 const WIDTH_MAX: u32 = 1_024;
+/// The read of a register takes about as much work as a copy of so many bytes.
+const READ_BYTES: usize = 4 << 10;
 
 /// Where a read continues.
 #[derive(Clone, PartialEq, Message)]
@@ -180,9 +182,15 @@ impl Reading<'_> {
         let mut start = at.clone();
 
         let next = loop {
+            let keys = self.page.records.len();
+            let bytes = self.page.scanned_bytes;
             let Some(next) = self.step(&at).await? else {
                 break None;
             };
+            let keys = self.page.records.len() - keys;
+            let bytes = (self.page.scanned_bytes - bytes) as usize;
+            self.core.coordinator.pace().step(keys, bytes).await;
+
             if next.is_linearizable != start.is_linearizable {
                 start = next.clone();
                 self.given = None;
@@ -229,6 +237,7 @@ impl Reading<'_> {
             false => ScanQuorums::of_objects(self.core, &view, &self.named),
         };
 
+        let bytes_max = coordinator.pace().step_bytes(self.bytes_max as usize) as u64;
         let first = view.current.partition_of(Token(at.token));
         let last = view.current.partition_of(self.tokens.last).0;
         let last = last.min(first.0 + at.further.min(WIDTH_MAX));
@@ -238,7 +247,7 @@ impl Reading<'_> {
             first_token: at.token,
             last_token: self.tokens.last.0,
             after: at.after.clone(),
-            bytes_max: self.bytes_max,
+            bytes_max,
             ..Scan::default()
         };
 
@@ -273,7 +282,9 @@ impl Reading<'_> {
                 accepts_minority: quorums.needed < quorums.covering,
                 has_failed: false.into(),
             };
-            self.add_registers(&reader, keys.collect()).await?.or(end)
+            self.add_registers(&reader, keys.collect(), bytes_max)
+                .await?
+                .or(end)
         } else {
             for (key, settings, states) in present {
                 self.add_object(key, &settings, states)?;
@@ -295,7 +306,7 @@ impl Reading<'_> {
                 is_linearizable: at.is_linearizable,
                 token: last.0 + 1,
                 after: None,
-                further: match gathered.bytes < self.bytes_max / 4 {
+                further: match gathered.bytes < bytes_max / 4 {
                     true => at.further.min(WIDTH_MAX) * 2 + 1,
                     false => at.further,
                 },
@@ -405,15 +416,18 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Reads registers until the page is full. Returns the last key if others are left.
+    /// Reads registers up to `bytes_max` bytes. Returns the last key if others are left.
     async fn add_registers(
         &mut self,
         reader: &RegisterReader<'_>,
         keys: Vec<ObjectKey>,
+        bytes_max: u64,
     ) -> Result<Option<ObjectKey>, Error> {
         let read = |key: ObjectKey| async move { (reader.read(&key).await, key) };
-        let mut reads = stream::iter(keys).map(read).buffered(REGISTERS_AT_ONCE);
-        let full_at = self.page.scanned_bytes + self.bytes_max;
+        let pace = self.core.coordinator.pace();
+        let at_once = pace.step_bytes(REGISTERS_AT_ONCE * READ_BYTES) / READ_BYTES;
+        let mut reads = stream::iter(keys).map(read).buffered(at_once);
+        let full_at = self.page.scanned_bytes + bytes_max;
 
         while let Some((found, key)) = reads.next().await {
             match found? {

@@ -92,6 +92,7 @@ impl MonitorService for Services {
         let counted = reading.map(|reading| reading.used);
         resources.memory_bytes = counted.or_else(|| System::new(None).resident_bytes());
         resources.memory_limit_bytes = reading.map(|reading| reading.limit);
+        resources.background_bytes_per_second = self.core.coordinator.pace().limit();
 
         if let Ok(Some(engine)) = self.core.store.engine().statistics() {
             resources.disk_bytes = Some(engine.table_bytes);

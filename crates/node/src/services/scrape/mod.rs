@@ -85,6 +85,13 @@ impl Scrape {
             &metric::UPTIME,
             self.service.gate.started.elapsed().as_secs_f64(),
         )?;
+
+        let (pauses, paused) = self.service.core.pauses.totals();
+        page.counter(&metric::PAUSES, pauses)?;
+        page.counter(&metric::PAUSED, paused.as_secs_f64())?;
+        let held = self.service.core.coordinator.pace().held();
+        page.counter(&metric::BACKGROUND_HELD, held.as_secs_f64())?;
+
         let certificate = health::certificate::in_use(&self.service.health);
         let expires = certificate.map(|in_use| ([], in_use.expires_in.as_secs_f64()));
         page.gauges(&metric::CERTIFICATE_EXPIRES, expires)?;

@@ -1,0 +1,105 @@
+//! Finds the partitions in which the owners have the same registers, without listing them.
+//!
+//! A digest covers the ballots of all registers, the floor and the generations. It says nothing of
+//! whether its owner votes, so a catch-up takes it only between two pages that show that.
+
+use dynamokv_coordinator::ReplicaError;
+use dynamokv_register::{Outline, Standing};
+use dynamokv_ring::{NodeId, PartitionId};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::electorate::Electorate;
+use super::message::{Compare, Digests, Subject};
+use super::page::Page;
+use super::survey::{Survey, TIMEOUT};
+use crate::local::blocking::Duty;
+
+/// A write that is on its way makes digests differ, so a catch-up looks so many times.
+const ATTEMPTS: usize = 2;
+
+/// The digests that other owners have of some partitions.
+pub(super) struct OtherDigests(Vec<Option<Digests>>);
+
+impl OtherDigests {
+    /// Asks those of `owners` that are not this node.
+    pub(super) async fn fetch(
+        electorate: &Electorate<'_>,
+        owners: impl Iterator<Item = NodeId>,
+        ids: &[PartitionId],
+    ) -> Self {
+        let others = owners.filter(|node| *node != electorate.registers.me);
+        let ask = |node| async move {
+            let partitions = ids.iter().map(|id| id.0).collect();
+            let compare = Subject::Compare(Compare { partitions });
+            let answer = electorate.question(node, compare, Instant::now() + TIMEOUT);
+            answer.await.ok()
+        };
+        Self(join_all(others.map(ask)).await)
+    }
+
+    /// Returns whether all have this digest of the partition at an index. A missing one differs.
+    pub(super) fn all_match(&self, index: usize, own: &Outline) -> bool {
+        let digest = |of: &Option<Digests>| of.as_ref()?.digests.get(index).copied();
+        self.0.iter().all(|of| digest(of) == Some(own.digest))
+    }
+}
+
+/// Returns the partitions of a survey whose registers this node must list to catch up. For the
+/// others, a quorum has stored its generation, and it has their floor.
+pub(super) async fn differing(
+    survey: &mut Survey<'_>,
+    group: &[PartitionId],
+) -> Result<Vec<PartitionId>, ReplicaError> {
+    // A learner lacks most registers, or all.
+    if !survey.standings.iter().any(|own| own.is_voter) {
+        return Ok(group.to_vec());
+    }
+
+    let before = survey.page(None).await?;
+    let mut unequal = group.to_vec();
+    for _ in 0..ATTEMPTS {
+        if !unequal.is_empty() {
+            unequal = compare(&survey.electorate, &before, &unequal).await?;
+        }
+    }
+    let after = survey.page(None).await?;
+
+    let differs = |id: &PartitionId| {
+        unequal.binary_search(id).is_ok() || !have_same_votes(&before, &after, *id)
+    };
+    Ok(group.iter().copied().filter(differs).collect())
+}
+
+/// Returns the partitions in which an owner of the page has another digest than this node.
+async fn compare(
+    electorate: &Electorate<'_>,
+    page: &Page,
+    ids: &[PartitionId],
+) -> Result<Vec<PartitionId>, ReplicaError> {
+    let registers = electorate.registers;
+    let owners = page.owners.iter().map(|(node, _)| *node);
+    let theirs = OtherDigests::fetch(electorate, owners, ids).await;
+
+    let unequal = async {
+        let mut unequal = Vec::new();
+        for (index, id) in ids.iter().enumerate() {
+            let ring = electorate.view.current.as_ref();
+            let own = registers.acceptor.outline(ring, *id, None)?;
+            if !own.is_some_and(|own| theirs.all_match(index, &own)) {
+                unequal.push(*id);
+            }
+        }
+        Ok(unequal)
+    };
+    registers.blocking.run_as(Duty::Background, unequal).await
+}
+
+/// Returns whether each owner of the first page has lost nothing of a partition by the second.
+fn have_same_votes(before: &Page, after: &Page, id: PartitionId) -> bool {
+    before.owners.iter().all(|(node, _)| {
+        let vote = |it: &Standing| (it.is_voter, it.unproven_floor, it.generation(*node));
+        let vote_in = |page: &Page| page.standing(*node, id).map(vote);
+        vote_in(before).is_some() && vote_in(before) == vote_in(after)
+    })
+}
