@@ -2,11 +2,10 @@
 """Writes the part `engines` of docs/reference/benchmarks.md from the results that run.sh keeps.
 
 describe RESULTS DISK NAME=VALUE...   records the machine, the disk of a folder, and the settings
-write RESULTS FOLDER                  writes the page and its charts, usually to `docs/reference`
+write RESULTS FOLDER                  writes the page and its chart, usually to `docs/reference`
 """
 
 import json
-import math
 import re
 import statistics
 import sys
@@ -36,7 +35,7 @@ STORES = {
     "etcd": "etcd",
 }
 ENGINES = {"log": "#0969da", "rocksdb": "#bc4c00"}
-ACTIONS = {"put": "update", "get": "read"}
+ACTIONS = ("put", "get")
 GREY, RULE = "#8c959f", "#d1d9e0"
 WIDTH = 760
 
@@ -85,23 +84,10 @@ class Results:
                     for run in read(folder / f"{store}-{load}-{repetition}.json"):
                         workload = run["name"].partition(",")[0]
                         self.runs.setdefault((store, load, workload), []).append(run)
-        for engine in self.engines:
-            self.runs[engine, "tail", "a"] = read(folder / f"{engine}-tail-1.json")
 
     def spread(self, store: str, load: str, workload: str, figure: Figure) -> Spread:
         values = [figure(run) for run in self.runs[store, load, workload]]
         return Spread(statistics.median(values), min(values), max(values))
-
-    def tail(self, engine: str) -> Run:
-        return self.runs[engine, "tail", "a"][0]
-
-    def tail_latency(self, engine: str, workload: str) -> dict[str, Any]:
-        actions = self.tail(engine)["actions"]
-        return next(
-            dict(each["latency"])
-            for each in actions
-            if each["action"] == ACTIONS[workload]
-        )
 
 
 def read(path: Path) -> list[Run]:
@@ -124,7 +110,7 @@ def median_ms(run: Run) -> float:
     return float(run["actions"][0]["latency"]["p50_us"]) / 1_000
 
 
-# -- The charts
+# -- The chart
 
 
 def svg(title: str, height: int, parts: Sequence[str]) -> str:
@@ -181,52 +167,6 @@ def cpu_chart(results: Results) -> str:
     return svg(title, rows[-1] + 26, parts)
 
 
-def tail_chart(results: Results) -> str:
-    """Draws latency over percentile, both on logarithmic scales."""
-    left, right, top, bottom, nines = 75, 590, 50, 230, 4
-    curves = {}
-    for engine in results.engines:
-        for workload in ACTIONS:
-            latency = results.tail_latency(engine, workload)
-            points = [
-                point for point in latency["curve"] if 0.5 <= point[0] < 1 - 10**-nines
-            ]
-            points.append((1 - 10**-nines, latency["p99_99_us"]))
-            curves[engine, workload] = [
-                (share, max(us, 1) / 1_000) for share, us in points
-            ]
-    times = [math.log10(ms) for curve in curves.values() for _, ms in curve]
-    low, high = math.floor(min(times)), math.floor(max(times)) + 1
-
-    def x(share: float) -> float:
-        return left + (right - left) * math.log(2 * (1 - share)) / math.log(
-            2 * 10**-nines
-        )
-
-    def y(ms: float) -> float:
-        return bottom - (bottom - top) * (math.log10(ms) - low) / (high - low)
-
-    parts = []
-    for ms in (10.0**power for power in range(low, high + 1)):
-        parts.append(line(f"M{left} {y(ms):.1f}H{right}", RULE))
-        parts.append(text(left - 8, y(ms) + 5, f"{ms:,g} ms", "end"))
-    for share in (0.5, 0.9, 0.99, 0.999, 0.9999):
-        parts.append(line(f"M{x(share):.1f} {top}V{bottom}", RULE))
-        parts.append(text(x(share), bottom + 22, f"{share * 100:g} %", "middle"))
-    for at, ((engine, workload), curve) in enumerate(curves.items()):
-        style = ' stroke-width="2"' + (
-            ' stroke-dasharray="5 3"' if workload == "get" else ""
-        )
-        path = "M" + " ".join(f"{x(share):.1f},{y(ms):.1f}" for share, ms in curve)
-        parts += [
-            line(path, ENGINES[engine], style),
-            line(f"M{right + 20} {top + 10 + 24 * at}h29", ENGINES[engine], style),
-            text(right + 57, top + 15 + 24 * at, f"{workload}, {engine}"),
-        ]
-    title = f"Latency by percentile, at {float(results.about['rate']):,.0f} requests a second"
-    return svg(title, bottom + 38, parts)
-
-
 # -- The page
 
 
@@ -243,23 +183,6 @@ def comparison(results: Results, load: str, columns: dict[str, Figure]) -> str:
         for store in results.stores
     ]
     return table(["", *(head.format(each) for head, each, _ in cells)], rows)
-
-
-def tails(results: Results) -> str:
-    columns = {
-        "p50": "50 %",
-        "p99": "99 %",
-        "p99_9": "99.9 %",
-        "p99_99": "99.99 %",
-        "max": "maximum",
-    }
-    rows = []
-    for engine in results.engines:
-        for workload in ACTIONS:
-            latency = results.tail_latency(engine, workload)
-            times = (number(latency[f"{name}_us"] / 1_000) for name in columns)
-            rows.append([f"{workload}, `{engine}`", *times])
-    return table(["ms", *columns.values()], rows)
 
 
 def failures(results: Results) -> str:
@@ -282,9 +205,6 @@ def page(results: Results) -> str:
         ""
         if "rocksdb" in results.engines
         else "**The program was built without RocksDB.**"
-    )
-    lag_ms = (
-        max(results.tail(engine)["lag"]["p99_us"] for engine in results.engines) / 1_000
     )
     pipelined: dict[str, Figure] = {
         "{}s per second, thousands": thousands_a_second,
@@ -332,19 +252,6 @@ requests.
 {comparison(results, "lone", lone)}
 
 A single request shares no system call, wake-up or fsync with others, so it takes more CPU time.
-
-### How slow are the slowest requests?
-
-{float(about["rate"]):,.0f} requests a second arrive at random times, half of them puts, for
-{about["tail_seconds"]} s: one run for each engine, on {int(about["keys"]):,} keys. Latency counts
-from the moment at which a request was due, so a stall counts for all requests that it delays.
-
-{tails(results)}
-
-![Latency of puts and gets by percentile, for each engine](benchmarks-tails.svg)
-
-These times include the delay of the load tool itself: it started 99 % of the requests within
-{number(lag_ms)} ms. The last two columns rest on a few requests each.
 """
 
 
@@ -367,12 +274,7 @@ def write(source: str, folder: str) -> None:
     if Path(folder).resolve() == DOCS:
         replace_part(ROOT / "README.md", "speed", summary(results))
 
-    files = {
-        "benchmarks-cpu.svg": cpu_chart(results),
-        "benchmarks-tails.svg": tail_chart(results),
-    }
-    for name, content in files.items():
-        Path(folder, name).write_text(content, encoding="utf-8")
+    Path(folder, "benchmarks-cpu.svg").write_text(cpu_chart(results), encoding="utf-8")
 
 
 def main() -> None:

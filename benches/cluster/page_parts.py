@@ -110,18 +110,23 @@ def method(about: dict[str, Any], is_mixed: bool) -> str:
     trial = "**This is a trial: its runs are too short to compare.**"
     mixed = "**Some sections are from another commit or machine: measure them again.**"
     return f"""\
-All figures are from a release build of commit {about["commit"]}, measured on {about["date"]}. The
+The figures below are from a release build of commit {about["commit"]}, measured on {about["date"]}. The
 machine has {about["cores"]} cores ({about["processor"]}) and {about["memory_gib"]:.0f} GiB of memory,
 and runs {about["system"]}. An `fdatasync` of 1 KiB takes {number(about["fdatasync_ms"])} ms on its
 disk ({about["file_system"]}). {trial if about["trial"] else ""} {mixed if is_mixed else ""}"""
 
 
-def write_part(folder: Path, name: str, part: str, about: dict[str, Any]) -> None:
-    """Replaces a part and the method in the page of a folder, which starts as a copy of the manual's."""
+def page_in(folder: Path) -> Path:
+    """Returns the page of a folder, which starts as a copy of the manual's."""
     path = folder / "benchmarks.md"
     if not path.exists():
         shutil.copy(DOCS / path.name, path)
+    return path
 
+
+def write_part(folder: Path, name: str, part: str, about: dict[str, Any]) -> None:
+    """Replaces a part and the method in the page of a folder."""
+    path = page_in(folder)
     origin = (
         f"<!-- origin: {about['commit']}, {about['cores']} × {about['processor']} -->"
     )

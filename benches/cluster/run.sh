@@ -15,7 +15,6 @@
 #   --commit    the commit of that program, for the page (that of this checkout)
 #   --seconds   measured time of a run (2)
 #   --times     repetitions (5)
-#   --rate      requests a second, for the tails (2000)
 #   --memory    only prints the memory of each node, without keys and with a million; needs `curl`
 #   --engine    storage engine, with --memory (rocksdb)
 set -euo pipefail
@@ -27,7 +26,6 @@ quick=
 seconds=2
 times=5
 nodes=3
-rate=2000
 engine=rocksdb
 bin=
 commit=
@@ -37,7 +35,6 @@ while [ $# -gt 0 ]; do
         --memory) what=memory; shift; continue ;;
         --times) times=$2 ;;
         --seconds) seconds=$2 ;;
-        --rate) rate=$2 ;;
         --engine) engine=$2 ;;
         --bin) bin=$(cd "$OLDPWD" && realpath -e "$2") ;;
         --commit) commit=$2 ;;
@@ -54,12 +51,11 @@ value=1024
 in_flight=64
 lone_keys=200
 lone_seconds=1
-tail_seconds=60
 memory_keys=1000000
 keys=10000
 warm_up=1
 if [ -n "$quick" ]; then
-    seconds=0.5 lone_seconds=0.3 tail_seconds=2 warm_up=0.2 times=1
+    seconds=0.5 lone_seconds=0.3 warm_up=0.2 times=1
     keys=2000 memory_keys=10000
 fi
 
@@ -226,16 +222,6 @@ measure_stores() { # TIME
     stop_cluster
 }
 
-measure_tails() {
-    local engine
-    for engine in $engines; do
-        say "tails, engine $engine"
-        start_cluster sync
-        seconds=$tail_seconds bench "$engine-tail-1" a --mode unary --rate "$rate"
-        stop_cluster
-    done
-}
-
 # -- Measuring memory, for docs/guides/sizing.md
 
 # Prints a row for each node. The rest is the process itself, the record cache and the Merkle trees.
@@ -293,11 +279,10 @@ fi
 find_peers
 benches/cluster/cluster_page.py describe "$results" "$work" commit="$commit" trial="$quick" engines="$engines" \
     times="$times" value="$value" keys="$keys" seconds="$seconds" in_flight="$in_flight" \
-    lone_keys="$lone_keys" lone_seconds="$lone_seconds" rate="$rate" tail_seconds="$tail_seconds"
+    lone_keys="$lone_keys" lone_seconds="$lone_seconds"
 for time in $(seq "$times"); do
     measure_stores "$time"
 done
-measure_tails
 
 folder=docs/reference
 [ -z "$quick" ] || folder=$results
