@@ -31,7 +31,8 @@ const PAUSES: Backoff = Backoff {
 /// Longest wait for a keyspace that is being created.
 const CREATION_MAX: Duration = Duration::from_secs(7);
 
-const STALLED: &str = "the server stood still, and the command may be older than that; send it again";
+const STALLED: &str =
+    "the server stood still, and the command may be older than that; send it again";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Keyspace<'a> {

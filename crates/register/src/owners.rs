@@ -82,7 +82,7 @@ impl Owners {
         self.is_quorum_of(votes, agrees).then_some(latest)
     }
 
-    /// Returns the slot that a catch-up may take without a round, if the votes show one. A majority
+    /// Returns the slot that a catch-up may take without a round, if the votes show one. A quorum
     /// of proven voters has its ballots in each deciding ring, so its value is chosen. No owner has
     /// a higher ballot, so no later round has reached a quorum.
     #[doc(hidden)]
@@ -97,8 +97,12 @@ impl Owners {
                 |vote: &Vote| vote.node == **node && ballots(&vote.slot) == ballots(latest);
             votes.iter().any(is_same) && has_valid_standing(votes, **node, Standing::counts)
         };
-        let is_majority = |ring: &Vec<NodeId>| ring.iter().filter(has_it).count() * 2 > ring.len();
-        let is_chosen = self.deciding.iter().all(is_majority) || planted::is(Bug::MinorityCopied);
+        let is_quorum = |ring: &Vec<NodeId>| {
+            let holders = ring.iter().filter(has_it).count();
+            let mut remaining = ring.iter().filter(|node| !self.removed.contains(node));
+            holders * 2 > ring.len() || holders > 0 && remaining.all(|node| has_it(&node))
+        };
+        let is_chosen = self.deciding.iter().all(is_quorum) || planted::is(Bug::MinorityCopied);
 
         (is_chosen && !is_outbid).then_some(latest)
     }

@@ -106,6 +106,31 @@ fn a_value_of_a_minority_is_not_copied() {
     check(only_the_chosen_value_is_settled, Bug::MinorityCopied);
 }
 
+/// A round would write each value again on the survivor of a lost site, whose disk may be full.
+#[test]
+fn the_value_of_the_last_owner_that_is_not_removed_is_settled() {
+    let is_settled = |removed: &[u64], holder: u64| {
+        let owners = Owners {
+            deciding: vec![(0..3).map(NodeId).collect()],
+            filling: vec![NodeId(3)],
+            removed: removed.iter().copied().map(NodeId).collect(),
+        };
+        let vote = Vote {
+            node: NodeId(holder),
+            standing: Standing {
+                is_voter: true,
+                ..Standing::default()
+            },
+            slot: accepted(10),
+        };
+        owners.settled(&[vote]).is_some()
+    };
+
+    assert!(is_settled(&[1, 2], 0));
+    assert!(!is_settled(&[1], 0));
+    assert!(!is_settled(&[0, 1, 2], 3));
+}
+
 #[test]
 fn a_copy_of_a_later_round_is_not_stored() {
     let is_refused = || {
