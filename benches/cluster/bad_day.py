@@ -59,7 +59,7 @@ def frozen(server: subprocess.Popen[bytes]) -> Iterator[None]:
 
 
 def await_ring(nodes: Cluster, members: int) -> None:
-    """Waits until the last node is one of so many members. Looks seldom, since each look is load."""
+    """Waits until the last node is one of so many members. Each look is load, so they are few."""
 
     def is_done() -> bool:
         time.sleep(0.5)

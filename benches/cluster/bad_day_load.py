@@ -119,7 +119,7 @@ def fill(target: Target) -> None:
 
 
 def sustain(target: Target, rate: float, parent: Connection) -> None:
-    """Sends requests at random times until `parent` has a message, and then sends it the samples."""
+    """Sends requests at random times until `parent` has a message, and answers with the samples."""
     samples: list[Sample] = []
 
     async def send(caller: Caller, due: float) -> None:

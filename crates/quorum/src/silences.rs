@@ -1,5 +1,5 @@
-//! Which peers are *quiet*: they owe an answer, and have sent nothing for a few of their usual round
-//! trips, while others answer. Requests ask such a peer last, long before a timeout would.
+//! Which peers are *quiet*: they owe an answer, and have sent nothing for a few of their usual
+//! round trips, while others answer. Requests ask such a peer last, long before a timeout would.
 //!
 //! Whoever waits for a peer [checks](Silences::check) it, and its next answer ends the state. A
 //! peer with a long queue keeps answering, and so is never quiet. The state also ends by itself,

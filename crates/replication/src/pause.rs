@@ -16,8 +16,8 @@ pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 ///
 /// A client that sent a request before a pause may have given up and repeated it on another node,
 /// and the value may have been read and deleted since. So no write from before a pause, and none
-/// that waited in a socket during it, is begun afterwards: servers refuse them, and writes that were
-/// admitted before get no dot.
+/// that waited in a socket during it, is begun afterwards: servers refuse them, and writes that
+/// were admitted before get no dot.
 ///
 /// More than 0.75 s without a heartbeat counts as a pause. That is less than the second after which
 /// the client turns to another node. A heartbeat is due every 0.25 s, so a busy machine refuses

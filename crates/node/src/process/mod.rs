@@ -165,8 +165,9 @@ impl NodeBuilder {
         let address = advertised(&self.config, &port.address);
         first_seed::respell(&mut self.config, &address, &port.address).await;
 
-        // Callers would wait in the backlog of an open port while the node loads its state. A closed
-        // one sends them elsewhere at once. Nobody knows a port that the system has just chosen.
+        // Callers would wait in the backlog of an open port while the node loads its state. A
+        // closed one sends them elsewhere at once. Nobody knows a port that the system has just
+        // chosen.
         let chosen = self.config.listen.ends_with(":0").then_some(port.listener);
 
         let peers = self.config.peers();

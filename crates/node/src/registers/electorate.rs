@@ -221,7 +221,8 @@ impl<'a> Electorate<'a> {
         let coordinator = &registers.coordinator;
         match wait {
             // A forwarded command waits behind others of its keyspace, and probes judge its owner
-            // meanwhile. Otherwise one keyspace's burst would make that owner count as down for all.
+            // meanwhile. Otherwise one keyspace's burst would make that owner count as down for
+            // all.
             Some(Wait::Relay) if Instant::now() >= deadline => {}
             Some(wait) => coordinator.report_as(wait, to, &answered, asked, deadline),
             None => coordinator.report_timed(to, &answered, asked, deadline),

@@ -6,7 +6,7 @@ use dynamokv::rpc::pb::PutRequest;
 use dynamokv_client::{Client, Context};
 use futures_util::future::join_all;
 
-use dynamokv_testkit::process::{Process, three};
+use dynamokv_testkit::process::{Machine, await_members, three};
 use dynamokv_testkit::{bodies, eventually, http, reserved_address};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -71,18 +71,20 @@ async fn after_a_pause_reads_are_served_and_late_writes_are_told_so() {
     let folder = tempfile::tempdir().unwrap();
     let [web, admin] = [(); 2].map(|()| reserved_address());
     let ports = ["--http-listen", &web, "--admin-listen", &admin];
-    let node = Process::start(folder.path(), &ports).await;
+    let nodes = [Machine::new(folder.path()).join(&[], &ports).await];
+    await_members(&nodes).await;
+    let [node] = &nodes;
     let grpc = node.client();
     grpc.put("before", "v", b"").await.unwrap();
     let mut kept = BufReader::new(TcpStream::connect(&web).await.unwrap());
 
     node.pause().await;
-    let request = "PUT /v1/keys/late HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n";
+    let request = "PUT /v1/keyspaces/default/keys/late HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n";
     kept.write_all(request.as_bytes()).await.unwrap();
     let (read, written, web_read, ()) = tokio::join!(
         grpc.get("before"),
         grpc.put("late", "v", b""),
-        http::get(&web, "/v1/keys/before"),
+        http::get(&web, "/v1/keyspaces/default/keys/before"),
         async {
             tokio::time::sleep(ATTEMPT).await;
             node.go_on().await;

@@ -39,8 +39,8 @@ pub fn partitions(
     })
 }
 
-/// Reads a page of those [`partitions`], at the pace that the requests of this node allow. Blocks on
-/// the disk.
+/// Reads a page of those [`partitions`], at the pace that the requests of this node allow. Blocks
+/// on the disk.
 pub async fn page(
     repair: &Repair,
     view: &View,
