@@ -77,7 +77,7 @@ def dynamokv(
 ) -> Iterator[Store]:
     http = [free_address() for _ in range(4)]
     with cluster(program, work, len(http), "", http) as nodes:
-        nodes.run(f"keyspace create {KEYSPACE} --{kind}")
+        nodes.run(f"keyspace create {KEYSPACE} --kind {kind}")
         seed = f"--seed {nodes.addresses[0]}"
 
         def freeze() -> None:
@@ -90,7 +90,8 @@ def dynamokv(
             time.sleep(seconds)
 
         def replace() -> None:
-            dead = nodes.json(f"status --node {nodes.addresses[VICTIM]}")["node"]
+            members = nodes.json(f"ring --node {nodes.addresses[0]}")["members"]
+            dead = next(it["node"] for it in members if it["name"] == f"n{VICTIM + 1}")
             nodes.stop(VICTIM)
             nodes.add(Place(free_address()), f"{seed} --replace {dead}")
             await_ring(nodes, 4)
