@@ -19,7 +19,7 @@ use dynamokv_ring::NodeId;
 const ROUND_TRIPS: u64 = 4;
 /// A sample moves the usual round trip by one part in this many of their difference.
 const SMOOTHING: u64 = 8;
-/// A peer is quiet for so many times the greatest patience. A circuit breaker opens sooner.
+/// A peer is quiet for so many times `slow_after`. A circuit breaker opens sooner.
 const QUIET_LASTS: u32 = 5;
 /// The reads that may ask a further peer within one [`HEDGE_WINDOW`].
 const HEDGES_MAX: u32 = 500;
@@ -46,8 +46,8 @@ const KINDS: usize = Wait::Relay as usize + 1;
 pub struct Silences {
     /// Times are stored in nanoseconds since then.
     epoch: Instant,
-    /// No peer may be silent for longer.
-    patience_max: Duration,
+    /// The patience with a peer that has never answered.
+    slow_after: Duration,
     /// Written only when a peer is added.
     peers: RwLock<BTreeMap<NodeId, Peer>>,
     /// The number of quiet peers, so that requests take no lock while there are none.
@@ -70,10 +70,10 @@ impl Silences {
     pub const PATIENCE_MIN: Duration = Duration::from_millis(10);
 
     /// Creates the state of a sender that knows no peer.
-    pub fn new(patience_max: Duration, now: Instant) -> Self {
+    pub fn new(slow_after: Duration, now: Instant) -> Self {
         Self {
             epoch: now,
-            patience_max,
+            slow_after,
             peers: RwLock::default(),
             quiet: AtomicUsize::new(0),
             hedges: Mutex::new((now, 0)),
@@ -95,14 +95,17 @@ impl Silences {
     /// Records the answer to a request that was sent at `asked`. Samples of one moment may
     /// overwrite each other.
     pub fn answered(&self, node: NodeId, wait: Wait, asked: Instant, now: Instant) {
-        let took = now.saturating_duration_since(asked).min(self.patience_max);
-        let sample = nanos(took).max(1);
+        let took = nanos(now.saturating_duration_since(asked)).max(1);
 
         self.with_peer(node, |peer| {
             let usual = &peer.round_trips[wait as usize];
-            let smoothed = match usual.load(Relaxed) {
+            let before = usual.load(Relaxed);
+
+            // The answers after a freeze must not make the next freeze seem usual.
+            let sample = took.min(nanos(self.slow_after).max(before * 2));
+            let smoothed = match before {
                 0 => sample,
-                before => before - before / SMOOTHING + sample / SMOOTHING,
+                _ => before - before / SMOOTHING + sample / SMOOTHING,
             };
             usual.store(smoothed, Relaxed);
             self.hear(peer, now);
@@ -146,7 +149,7 @@ impl Silences {
             return Some(now + self.patience(peer, wait).max(Self::PATIENCE_MIN));
         }
 
-        let until = self.stored(now + self.patience_max * QUIET_LASTS);
+        let until = self.stored(now + self.slow_after * QUIET_LASTS);
         peer.quiet_until.store(until, Relaxed);
         self.set_quiet(peer, true);
         None
@@ -175,10 +178,11 @@ impl Silences {
         let kinds = peer.round_trips[wait as usize..].iter();
         let usual = kinds.map(|it| it.load(Relaxed)).find(|usual| *usual > 0);
 
-        let patience = usual.map_or(Duration::MAX, |usual| {
+        // There is no upper bound: a far peer may always take longer than `slow_after`.
+        let patience = usual.map_or(self.slow_after, |usual| {
             Duration::from_nanos(usual.saturating_mul(ROUND_TRIPS))
         });
-        patience.max(Self::PATIENCE_MIN).min(self.patience_max)
+        patience.max(Self::PATIENCE_MIN)
     }
 
     fn hear(&self, peer: &Peer, now: Instant) {
@@ -254,8 +258,8 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_quiet_after_four_round_trips_within_the_bounds() {
-        for (round_trip, patience) in [(1, 10), (20, 80), (80, 200)] {
+    fn a_peer_is_quiet_after_four_round_trips_and_not_before_the_least_patience() {
+        for (round_trip, patience) in [(1, 10), (20, 80), (80, 320)] {
             let (silences, at) = with_round_trips(round_trip);
             let check = |ms| silences.check(A, Wait::Read, at(0), at(ms));
 
@@ -263,6 +267,19 @@ mod tests {
             assert!(!silences.has_quiet());
             assert_eq!(check(patience), None);
             assert!(silences.is_quiet(A) && !silences.is_quiet(B));
+        }
+    }
+
+    #[test]
+    fn a_peer_that_is_always_slow_is_not_quiet() {
+        let (silences, at) = with_round_trips(480);
+        for asked in (0..10_000).step_by(500) {
+            assert!(
+                silences
+                    .check(A, Wait::Read, at(asked), at(asked + 479))
+                    .is_some()
+            );
+            silences.answered(A, Wait::Read, at(asked), at(asked + 480));
         }
     }
 

@@ -6,7 +6,7 @@ use dynamokv::rpc::pb::PutRequest;
 use dynamokv_client::{Client, Context};
 use futures_util::future::join_all;
 
-use dynamokv_testkit::process::{Machine, await_members, three};
+use dynamokv_testkit::process::{Process, await_members, three};
 use dynamokv_testkit::{bodies, eventually, http, reserved_address};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -70,8 +70,8 @@ async fn a_write_delayed_by_a_suspended_node_brings_no_deleted_key_back() {
 async fn after_a_pause_reads_are_served_and_late_writes_are_told_so() {
     let folder = tempfile::tempdir().unwrap();
     let [web, admin] = [(); 2].map(|()| reserved_address());
-    let ports = ["--http-listen", &web, "--admin-listen", &admin];
-    let nodes = [Machine::new(folder.path()).join(&[], &ports).await];
+    let flags = ["--single", "--http-listen", &web, "--admin-listen", &admin];
+    let nodes = [Process::start(folder.path(), &flags).await];
     await_members(&nodes).await;
     let [node] = &nodes;
     let grpc = node.client();
