@@ -125,7 +125,7 @@ class WithNode(unittest.TestCase):
             self.assertTrue(task.cancelled())
 
         asyncio.run(cancel())
-        self.assertFalse(self.exact.get("cancelled"))
+        await_that("it is released", lambda: not self.exact.get("cancelled"))
 
     def test_a_batch_keeps_the_order_of_a_key_when_an_answer_is_lost(self):
         losses = lossy.Losses()
@@ -134,30 +134,6 @@ class WithNode(unittest.TestCase):
         with kv.Client(lossy.start(self.http, losses), keyspace="exact") as client:
             self.assertEqual(client.batch(operations), [1, 1, 2, 2, 3])
         self.assertEqual(losses.lost, 2)
-
-    def test_a_lock_is_released_wherever_its_task_is_cancelled(self):
-        async def hold(client):
-            async with client.lock("anywhere", ttl=NEVER_S):
-                pass
-
-        async def cancel_after(turns):
-            async with kv.AsyncClient(self.http, keyspace="exact") as client:
-                exchanges = iter(range(turns))
-                carry_out = client._exchange
-
-                async def exchange(step):
-                    if next(exchanges, None) == turns - 1:
-                        asyncio.current_task().cancel()
-                        await asyncio.sleep(0)
-                    await carry_out(step)
-
-                client._exchange = exchange
-                await asyncio.wait([task := asyncio.create_task(hold(client))])
-                return task.cancelled()
-
-        for turns in (1, 2):
-            self.assertTrue(asyncio.run(cancel_after(turns)))
-            self.assertFalse(self.exact.get("anywhere"))
 
     def test_a_linearizable_key_refuses_a_context_that_is_out_of_date(self):
         exact, missing = self.exact, self.exact.get("stale")

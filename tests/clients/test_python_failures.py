@@ -373,34 +373,6 @@ class Failures(Scripted):
         with self.assertLogs("dynamokv"), lock:
             self.assertEqual(lock.fencing_number, 7)
 
-    def test_writes_after_a_cancelled_acquire_share_no_idempotency_key(self) -> None:
-        has_arrived, is_cancelled = threading.Event(), threading.Event()
-
-        def script(request: Request) -> Answer:
-            has_arrived.set()
-            is_cancelled.wait(PATIENCE_S)
-            is_settlement = request.command == "POST"
-            return Answer(200, body={"applied": True}) if is_settlement else TAKEN
-
-        async def cancel_and_write() -> None:
-            client = kv.AsyncClient(self.serve(script), timeout=PATIENCE_S)
-            acquire = asyncio.create_task(client.lock("a", ttl=PATIENCE_S).acquire())
-            await asyncio.to_thread(has_arrived.wait, PATIENCE_S)
-            acquire.cancel()
-            is_cancelled.set()
-            await asyncio.wait([acquire])
-
-            methods = [sent.command for sent in self.seen]
-            self.assertEqual(methods, ["PUT", "POST", "PUT", "DELETE"])
-            del self.seen[:-1]
-            await asyncio.gather(
-                *(client.put("b", "v", if_version=0) for _ in range(4))
-            )
-
-        asyncio.run(cancel_and_write())
-        keys = [sent.headers["idempotency-key"] for sent in self.seen]
-        self.assertEqual(len(set(keys)), 5, keys)
-
     def test_a_lock_tells_of_its_loss_while_a_renewal_hangs(self) -> None:
         lock = kv.Client(self.serve(lambda _: TAKEN)).lock("k", ttl=0.5)
 

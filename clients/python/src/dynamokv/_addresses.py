@@ -17,9 +17,11 @@ class Health(IntEnum):
     """The last outcome at an address, the best first."""
 
     GOOD = 0
+    # A caller has stopped waiting for it.
+    SUSPECT = 1
     # The cause may be the key, so such an address comes before a silent one.
-    FAILING = 1
-    SILENT = 2
+    FAILING = 2
+    SILENT = 3
 
     @staticmethod
     def of(reply: Reply) -> "Health":
@@ -69,6 +71,12 @@ class Addresses:
             self._next_probe[address] = monotonic() + PROBE_INTERVAL_S
         if Health.GOOD in outcomes:
             self.last_answer = monotonic()
+
+    def suspect(self, address: Address) -> None:
+        """Lets a probe decide. No wait is too short, since the caller's limit may be any."""
+        if self._health[address] is Health.GOOD:
+            self._health[address] = Health.SUSPECT
+            self._next_probe[address] = 0.0
 
     def note_probe(self, address: Address, reply: Reply) -> None:
         """The 404 of a node that has no `/readyz` on this port is a good outcome too."""

@@ -16,6 +16,7 @@ from ._cluster import Background, Cluster, Plan
 from ._connection import Address, Exchange
 from ._crdt import Field, Handle
 from ._errors import Error, NotAppliedError
+from ._interrupt import is_interruption
 from ._plans import Pages, describe, single
 from ._values import Data, Seconds, deadline_after
 from ._watch import Watcher
@@ -310,6 +311,8 @@ class AsyncClient(Cluster):
                         async with turns if turns and not step.is_watch else nullcontext():
                             await self._exchange(step)
                     except (OSError, h11.RemoteProtocolError) as error:
+                        if is_interruption(error):
+                            raise
                         step.fail(error)
                 elif isinstance(step, Background):
                     self._start(step.plan)
@@ -356,9 +359,12 @@ class AsyncClient(Cluster):
         try:
             if not (await asyncio.wait([opened], timeout=timeout))[0]:
                 raise TimeoutError
-            return opened.result()
-        finally:
-            opened.cancel()
+        except BaseException:
+            # A cancellation can come together with the connection.
+            if not opened.cancel() and not opened.cancelled() and not opened.exception():
+                _close(opened.result())
+            raise
+        return opened.result()
 
 
 def _has_ended(streams: Streams, asks_socket: bool) -> bool:

@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable, Coroutine
 from functools import wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
-from ._errors import LockLostError
 from ._lease import Lease
 from ._lock import Lock
 from ._values import Data, Seconds
@@ -47,8 +46,8 @@ class AsyncLock(Lock):
         lease = await self._client._run(self._begin_turn(asyncio.current_task(), wait))
         try:
             await self._client._run(lease.take(), self._client._pool().turns)
-        except BaseException:
-            await self._give_up(lease)
+        except BaseException as error:
+            await self._give_up(lease, error)
             raise
 
         # An event belongs to the first loop that waits for it.
@@ -62,6 +61,9 @@ class AsyncLock(Lock):
 
     async def release(self) -> None:
         """Frees the lock. Raises `LockLostError` afterwards if the lease had ended."""
+        await self._release(None)
+
+    async def _release(self, raised: BaseException | None) -> None:
         lease = self._detach()
         was_held = lease.held
         if not was_held:
@@ -69,19 +71,15 @@ class AsyncLock(Lock):
         if self._renewals:
             self._renewals.cancel()
 
-        await self._give_up(lease)
-        if not was_held:
+        await self._give_up(lease, raised)
+        if not was_held and not raised:
             raise self._loss()
 
     async def __aenter__(self) -> "Self":
         return await self.acquire()
 
-    async def __aexit__(self, raised: object, *_: object) -> None:
-        try:
-            await self.release()
-        except LockLostError:
-            if not raised:
-                raise
+    async def __aexit__(self, _kind: object, raised: BaseException | None, *_: object) -> None:
+        await self._release(raised)
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         @wraps(function)
@@ -106,11 +104,5 @@ class AsyncLock(Lock):
 
         lose()
 
-    async def _give_up(self, lease: Lease) -> None:
-        try:
-            await self._client._run(lease.release(), self._client._pool().turns)
-        except asyncio.CancelledError:
-            await self._client._run(lease.release())
-            raise
-        finally:
-            self._end_turn()
+    async def _give_up(self, lease: Lease, raised: BaseException | None) -> None:
+        await self._client._run(self._end_turn(lease, raised), self._client._pool().turns)

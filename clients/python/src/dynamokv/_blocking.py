@@ -1,24 +1,16 @@
-"""The client that blocks: carries out plans on sockets."""
+"""The client that blocks."""
 
-import os
-import socket
-import ssl
-import threading
-import time
 from collections.abc import Callable, Generator, Iterator
-from contextlib import suppress
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
-
-import h11
 
 from . import _crdt, _plans, _update, _watch, ops
 from ._blocking_lock import BlockingLock
-from ._cluster import Background, Cluster, Plan
-from ._connection import Exchange
+from ._cluster import Cluster, Plan
 from ._crdt import Field, Handle
 from ._errors import Error
 from ._interrupt import Interrupt, Interrupted
 from ._plans import Pages, describe, single
+from ._sockets import Sockets
 from ._values import Data, Seconds, deadline_after
 from ._watch import Watcher
 from .ops import Key
@@ -241,9 +233,7 @@ class Client(Cluster):
 
     def close(self) -> None:
         """Closes the idle connections, which the clients of `with_options` share."""
-        while self._pools:
-            for connection in self._pools.popitem()[1]:
-                connection.close()
+        Sockets(self, self._pools).close()
 
     def __enter__(self) -> "Self":
         return self
@@ -252,89 +242,4 @@ class Client(Cluster):
         self.close()
 
     def _run(self, plan: Plan[T], interrupt: Interrupt | None = None) -> T:
-        interrupt = interrupt or Interrupt()
-        try:
-            while True:
-                if isinstance(step := next(plan), Exchange):
-                    try:
-                        self._exchange(step, interrupt)
-                    except (OSError, h11.RemoteProtocolError) as error:
-                        step.fail(error)
-                elif isinstance(step, Background):
-                    self._start(step.plan)
-                else:
-                    interrupt.sleep(step)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        finally:
-            plan.close()
-
-    def _start(self, plan: Plan[None]) -> None:
-        thread = threading.Thread(target=self._run, args=(plan,), name="dynamokv", daemon=True)
-        # An interpreter that is ending starts no thread, which must not fail the call.
-        with suppress(RuntimeError):
-            thread.start()
-
-    def _exchange(self, exchange: Exchange, interrupt: Interrupt) -> None:
-        idle: list[socket.socket] = self._pools.setdefault((os.getpid(), exchange.address), [])
-        connection = _reusable(idle) or self._connect(exchange, interrupt)
-
-        with interrupt.using(connection):
-            connection.settimeout(exchange.timeout)
-            exchange.is_sent = True
-            deadline = time.monotonic() + exchange.timeout
-            # A node that stops reading a value that is too large has said so.
-            with suppress(ConnectionError):
-                connection.sendall(exchange.request)
-            while not exchange.replies:
-                connection.settimeout(max(deadline - time.monotonic(), 1e-6))
-                exchange.receive(connection.recv(1 << 16))
-
-        if exchange.is_reusable:
-            idle.append(connection)
-        else:
-            connection.close()
-
-    def _connect(self, exchange: Exchange, interrupt: Interrupt) -> socket.socket:
-        connection = _open(exchange, interrupt)
-        if not exchange.address.is_secure:
-            return connection
-
-        secured = self._tls.wrap_socket(
-            connection, server_hostname=exchange.address.host, do_handshake_on_connect=False
-        )
-        with interrupt.using(secured):
-            secured.do_handshake()
-        return secured
-
-
-def _open(exchange: Exchange, interrupt: Interrupt) -> socket.socket:
-    """Connects by TCP. `socket.create_connection` could not be interrupted."""
-    address = exchange.address
-    failure = OSError("the host has no IP address")
-    for family, *_, peer in socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM):
-        try:
-            connection = socket.socket(family)
-            with interrupt.using(connection):
-                connection.settimeout(exchange.connect_timeout)
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                connection.connect(peer)
-            return connection
-        except OSError as error:
-            failure = error
-    raise failure
-
-
-def _reusable(idle: list[socket.socket]) -> socket.socket | None:
-    """Skips connections that the node has closed: a write on one would have an unknown outcome."""
-    with suppress(IndexError):
-        while connection := idle.pop():
-            connection.setblocking(False)
-            with suppress(OSError):
-                try:
-                    connection.recv(1)
-                except (BlockingIOError, ssl.SSLWantReadError):
-                    return connection
-            connection.close()
-    return None
+        return Sockets(self, self._pools).run(plan, interrupt)

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from functools import wraps
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
-from ._errors import LockLostError
 from ._lease import Lease
 from ._lock import Lock
 from ._values import Data, Seconds
@@ -33,7 +32,6 @@ class BlockingLock(Lock):
         self.lost = threading.Event()
         self._client = client
         self._released = threading.Event()
-        self._renewals: threading.Thread | None = None
 
     def acquire(self, *, wait: Seconds | None = None) -> "Self":
         """Takes the lock, or raises `LockHeldError` or `LockUnavailableError` after `wait`.
@@ -45,35 +43,37 @@ class BlockingLock(Lock):
             self._client._run(lease.take())
 
             self.lost.clear()
-            self._released.clear()
-            self._renewals = threading.Thread(
-                target=self._renew, args=(lease,), name="dynamokv-lock", daemon=True
-            )
+            # A new one, since the thread of the last tenure may not have seen its own yet.
+            self._released = threading.Event()
             self._attach(lease)
-            self._renewals.start()
-        except BaseException:
+            threading.Thread(
+                target=self._renew, args=(lease, self._released), name="dynamokv-lock", daemon=True
+            ).start()
+        except BaseException as error:
             self._lease = None
-            self._give_up(lease)
+            self._give_up(lease, error)
             raise
         return self
 
     def release(self) -> None:
         """Frees the lock. Raises `LockLostError` afterwards if the lease had ended."""
+        self._release(None)
+
+    def _release(self, raised: BaseException | None) -> None:
         lease = self._detach()
         was_held = lease.held
-        self._give_up(lease)
         if not was_held:
+            self.lost.set()
+
+        self._give_up(lease, raised)
+        if not was_held and not raised:
             raise self._loss()
 
     def __enter__(self) -> "Self":
         return self.acquire()
 
-    def __exit__(self, raised: object, *_: object) -> None:
-        try:
-            self.release()
-        except LockLostError:
-            if not raised:
-                raise
+    def __exit__(self, _kind: object, raised: BaseException | None, *_: object) -> None:
+        self._release(raised)
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         @wraps(function)
@@ -83,27 +83,25 @@ class BlockingLock(Lock):
 
         return locked
 
-    def _renew(self, lease: Lease) -> None:
+    def _renew(self, lease: Lease, released: threading.Event) -> None:
         def lose() -> None:
             lease.lose()
-            self.lost.set()
+            if not released.is_set():
+                self.lost.set()
 
-        while not self._released.wait(lease.until_renewal()) and lease.held:
-            # The lease can end while its renewal hangs.
-            expiry = threading.Timer(lease.left(), lose)
-            expiry.start()
-            self._client._run(lease.renew())
-            expiry.cancel()
-            expiry.join()
+        while not released.wait(lease.until_renewal()):
+            with lease.renewing:
+                if not lease.held:
+                    break
+                # The lease can end while its renewal hangs.
+                expiry = threading.Timer(lease.left(), lose)
+                expiry.start()
+                self._client._run(lease.renew())
+                expiry.cancel()
+                expiry.join()
 
-        if not lease.held:
-            lose()
+        lose()
 
-    def _give_up(self, lease: Lease) -> None:
-        try:
-            self._released.set()
-            if self._renewals and self._renewals.is_alive():
-                self._renewals.join()
-            self._client._run(lease.release())
-        finally:
-            self._end_turn()
+    def _give_up(self, lease: Lease, raised: BaseException | None) -> None:
+        self._released.set()
+        self._client._run(self._end_turn(lease, raised))

@@ -321,13 +321,20 @@ class Cluster:
 
     def _carry_out(self, call: Call, exchange: Exchange, connect_timeout: float) -> Plan[Exchange]:
         exchange.connect_timeout = connect_timeout
-        yield from self._ask(exchange)
+        yield from self._ask(exchange, call.waits_until)
         call.answered(self._accepted(exchange.replies[0]), monotonic())
         return exchange
 
-    def _ask(self, exchange: Exchange) -> Plan[int]:
+    def _ask(self, exchange: Exchange, waits_until: float = 0.0) -> Plan[int]:
         """Carries out an exchange and learns from it. Returns the clock that it tells, or 0."""
-        yield exchange
+        try:
+            yield exchange
+        except GeneratorExit:
+            # Only beyond the wait of a watch does a node owe an answer.
+            if monotonic() >= waits_until:
+                self._addresses.suspect(exchange.address)
+            raise
+
         self._addresses.note_request(exchange.address, exchange.replies)
         self._identity.note(exchange)
 

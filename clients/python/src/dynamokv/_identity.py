@@ -55,6 +55,7 @@ class Identity:
         self._awaited: set[Address] = set()
         self._survey_ends = 0.0
         self._survey_process = 0
+        self._is_survey_open = False
 
     def of_call(self, began_under: str | None) -> str:
         """Returns the id for a call. One that began before any was known gets the first."""
@@ -66,9 +67,12 @@ class Identity:
 
     def claim_survey(self) -> bool:
         """Returns whether the caller is to probe all addresses now."""
-        if self.is_surveying:
+        # A survey whose callers were all interrupted counts too, or none might ever end.
+        has_result = self._is_survey_open and self._survey_process == os.getpid() and self._votes()
+        if self.is_surveying or has_result:
             return False
 
+        self._is_survey_open = True
         self._awaited = set(self._named)
         self._survey_ends = monotonic() + PROBE_TIMEOUT_S
         self._survey_process = os.getpid()
@@ -83,6 +87,7 @@ class Identity:
 
     def end_survey(self) -> None:
         """Chooses the cluster. Without any answer, the next attempt needs another survey."""
+        self._is_survey_open = False
         if self._votes():
             self._choose()
             self.needs_survey = False

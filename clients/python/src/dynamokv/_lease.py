@@ -7,6 +7,7 @@ watch only says when to try, so reads take its place wherever it fails.
 import logging
 import math
 import os
+import threading
 from contextlib import suppress
 from time import monotonic
 
@@ -38,6 +39,8 @@ class Lease:
         self, cluster: Cluster, key: Key, ttl: float, holder: Data, deadline: float
     ) -> None:
         self.version = 0
+        # Held by a thread while it renews. A task that renews is cancelled instead.
+        self.renewing = threading.Lock()
         # A renewal must find time to leave a node that hangs.
         self._timeout = min(cluster._timeout, max(ttl, 1))
         self._least_timeout = cluster._timeout / 3
@@ -175,10 +178,13 @@ class Lease:
 
     def release(self) -> Plan[None]:
         """Frees the lock if the cluster can be reached; otherwise its ttl does."""
-        self._valid_until = 0.0
+        self.lose()
         # A forked child leaves the block too, but the lock is its parent's.
         if self._process != os.getpid():
             return
+
+        while self.renewing.locked():
+            yield pause(0)
         with suppress(Error):
             if (yield from self._may_have_written()):
                 yield from self._write()

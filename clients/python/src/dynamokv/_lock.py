@@ -9,12 +9,19 @@ from typing import TYPE_CHECKING
 
 from ._cluster import Cluster, Plan, pause
 from ._errors import LockHeldError, LockLostError
+from ._interrupt import is_interruption
 from ._lease import Lease
+from ._sockets import run_detached
 from ._values import Data, Seconds, deadline_after, seconds
 from .ops import Key
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+# How long an interrupted holder waits for its release. A process that is shutting down may be
+# killed next, and its successor would have to wait for the TTL.
+GRACE_S = 0.25
+GRACE_POLL_S = 0.002
 
 
 class Lock:
@@ -55,9 +62,12 @@ class Lock:
 
     @property
     def held(self) -> bool:
-        """Whether the lease is still valid, so that no other client can hold the lock."""
+        """Whether the lease is still valid, so that no other client can hold the lock.
+
+        In a forked child it is false, since the parent may release the lock at any time.
+        """
         lease = self._lease
-        return lease is not None and lease.held
+        return lease is not None and lease.held and self._process == os.getpid()
 
     def _another(self) -> "Self":
         return type(self)(self._cluster, self._key, self._ttl, self._holder, self._wait)
@@ -82,9 +92,26 @@ class Lock:
         self._owner = owner
         return lease
 
-    def _end_turn(self) -> None:
-        self._owner = None
-        self._turn.release()
+    def _end_turn(self, lease: Lease, raised: BaseException | None) -> Plan[None]:
+        """Releases the lease: in the background if the caller was interrupted, or is meanwhile."""
+        is_detached = is_interruption(raised)
+        grace_ends = monotonic() + (GRACE_S if lease.held else 0)
+        lease.lose()
+
+        try:
+            if is_detached:
+                ended = run_detached(self._cluster, lease.release())
+                while not ended.is_set() and monotonic() < grace_ends:
+                    yield GRACE_POLL_S
+            else:
+                yield from lease.release()
+        except BaseException:
+            if not is_detached:
+                run_detached(self._cluster, lease.release())
+            raise
+        finally:
+            self._owner = None
+            self._turn.release()
 
     def _attach(self, lease: Lease) -> None:
         self._lease = lease
