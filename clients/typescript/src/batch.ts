@@ -18,7 +18,10 @@ export async function batch(cluster: Cluster, all: Iterable<Operation<unknown>>)
     const make = () => part.map((operation) => new Call(cluster.keyspace, operation));
     const calls: Call<unknown>[] = isStopped ? make() : await cluster.sendInTurn(make);
     for (const call of calls) {
-      const result = await cluster.ended(call).catch((error: unknown) => error);
+      const result = await cluster.ended(call).catch((error: unknown) => {
+        cluster.options.signal?.throwIfAborted();
+        return error;
+      });
       results.push(result);
       // Each further part would wait as long, or could overtake this write.
       isStopped ||= call.maySucceedLater || result instanceof UnknownOutcomeError;

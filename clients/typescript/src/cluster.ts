@@ -241,7 +241,12 @@ export class Cluster {
     const { health, identity } = this.network;
     const { signal } = this.options;
     const id = identity.ofCall(call.clusterId);
-    const answer = await this.network.exchange(address, id, call.fields.op, request, ms, signal);
+    const sent = this.network.exchange(address, id, call.fields.op, request, ms, signal);
+    const answer = await sent.catch((error: unknown) => {
+      // Only beyond the wait of a watch does a node owe an answer.
+      if (signal?.aborted && !call.waitLeftMs) health.suspect(address);
+      throw error;
+    });
 
     health.noteRequest(address, [answer.replies].flat());
     const told = toldMs(answer);

@@ -5,9 +5,11 @@ import { type Reply, WRONG_SERVER, isTooLate } from "./http.js";
 const PROBE_INTERVAL_MS = 5000;
 
 const GOOD = 0;
+/** A caller has stopped waiting for it. */
+const SUSPECT = 1;
 /** The cause may be the key, so such an address comes before a silent one. */
-const FAILING = 1;
-const SILENT = 2;
+const FAILING = 2;
+const SILENT = 3;
 
 export class Health {
   lastAnswer = 0;
@@ -36,6 +38,14 @@ export class Health {
       this.#nextProbe.set(address, performance.now() + PROBE_INTERVAL_MS);
     }
     if (outcomes.includes(GOOD)) this.lastAnswer = performance.now();
+  }
+
+  /** Lets a probe decide. No wait is too short, since the caller's limit may be any. */
+  suspect(address: string): void {
+    if (this.rank(address) !== GOOD) return;
+
+    this.#ranks.set(address, SUSPECT);
+    this.#nextProbe.delete(address);
   }
 
   /** The 404 of a node that has no `/readyz` on this port is a good outcome too. */

@@ -10,7 +10,7 @@ import { LockHeldError, LockLostError, LockUnavailableError } from "./errors.js"
 import { FEATURE_OFF, WRONG_SERVER } from "./http.js";
 import * as ops from "./ops.js";
 import type { Data, Key, Written } from "./values.js";
-import { TIMER_MS_MAX, pauseMs, sleep } from "./waits.js";
+import { TIMER_MS_MAX, awaitUnlessAborted, pauseMs, sleep } from "./waits.js";
 import { Watcher } from "./watch.js";
 
 /** Of one client. Each takes a connection, and waiters must leave descriptors to the holder. */
@@ -18,6 +18,11 @@ const WATCHING_MAX = 128;
 /** How long a waiter polls after a watch has failed, and after a node has said that it has none. */
 const POLLING_MS = 1000;
 const POLLING_OLDER_NODE_MS = 30_000;
+/**
+ * How long an aborted holder waits for its release. A process that is shutting down may exit next,
+ * and its successor would have to wait for the TTL.
+ */
+const GRACE_MS = 250;
 const NOT_TAKEN = "the lock was not taken";
 
 export interface Lock {
@@ -98,10 +103,9 @@ export class Lease implements Lock {
       return result;
     } finally {
       ended.abort();
-      await renewals;
-      clearTimeout(this.#expiry);
       // If the cluster cannot be reached, the ttl frees the lock.
-      await this.#release().catch(() => undefined);
+      const released = this.#release(renewals).catch(() => undefined);
+      await awaitUnlessAborted(released, signal, renewals ? GRACE_MS : 0);
     }
   }
 
@@ -123,6 +127,8 @@ export class Lease implements Lock {
           ? new LockUnavailableError(`${NOT_TAKEN}: a write takes longer than its TTL`)
           : new LockHeldError(`${NOT_TAKEN}: another client holds it`);
       } catch (cause) {
+        // The reason of a signal may be an error of this package too.
+        signal?.throwIfAborted();
         if (!(cause instanceof DynamoKVError)) throw cause;
         const { message, reason } = cause;
         // A load balancer without nodes may answer as a wrong address does.
@@ -241,7 +247,9 @@ export class Lease implements Lock {
     return this.#version ? call.began + this.#ttlMs * 0.99 : 0;
   }
 
-  async #release(): Promise<void> {
+  async #release(renewals?: Promise<void>): Promise<void> {
+    await renewals;
+    clearTimeout(this.#expiry);
     this.#validUntil = 0;
     if (await this.#mayHaveWritten()) await this.#write();
     const ifVersion = this.#version;

@@ -104,6 +104,8 @@ export class Network {
       void Promise.all(probes).then(end);
     });
     clearTimeout(timer);
+    // Its callers may all have aborted, and so may those of the next one.
+    this.identity.endSurvey();
   }
 
   async inTurn<T>(work: () => Promise<T>, signal?: AbortSignal): Promise<T> {

@@ -38,6 +38,26 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
+/** Waits for work that goes on by itself, but at most `graceMs` once the signal has aborted. */
+export async function awaitUnlessAborted(
+  work: Promise<void>,
+  signal: AbortSignal | undefined,
+  graceMs: number,
+): Promise<void> {
+  await new Promise<void>((resolve) => {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const giveUp = () => (timer = setTimeout(resolve, graceMs));
+    const forget = onAbort(signal, giveUp);
+    if (signal?.aborted) giveUp();
+
+    void work.finally(() => {
+      forget();
+      clearTimeout(timer);
+      resolve();
+    });
+  });
+}
+
 export function pauseMs(attempt: number): number {
   return (Math.min(10 * 2 ** attempt, 500) * (1 + Math.random())) / 2;
 }

@@ -3,29 +3,10 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { BatchError, ConditionError, LockLostError, RefusedError, SiblingsError } from "dynamokv";
 import { Client, LockUnavailableError, ops } from "dynamokv";
-import { Processes, run } from "./processes.js";
-
-const processes = new Processes({ after }, /listens on (\S+) /);
-const http = await freeAddress();
-const { address: grpc } = await processes.node("n1", "--single", "--http-listen", http);
-
-/** A call that waits for this has not found its cause. */
-const NEVER_MS = 600_000;
-const plain = new Client(http, { timeoutMs: NEVER_MS });
-const exact = plain.withOptions({ keyspace: "exact" });
-await plain.put("started", "");
-await run("keyspace", "create", "exact", "--kind", "linearizable", "--node", grpc);
-
-async function freeAddress(): Promise<string> {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), "close");
-  return `127.0.0.1:${port}`;
-}
+import { NEVER_MS, exact, freeAddress, grpc, http, plain } from "./node.js";
 
 void test("thousands of calls at once", async () => {
   const numbers = await Promise.all(Array.from({ length: 2000 }, () => exact.increment("all")));
