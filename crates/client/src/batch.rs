@@ -253,7 +253,9 @@ impl<T: Transport> Client<T> {
 
         let sent = Instant::now();
         let exchange = self.shared.exchange(node, &address, operations, timeout);
+        let mut awaited = self.shared.awaiting(Some((node, sent)));
         let answered = CLUSTER.scope(cluster, exchange).await;
+        awaited.attempt = None;
         if sent.elapsed() >= SLOW {
             self.shared.suspect(node);
         }

@@ -205,8 +205,8 @@ impl<T: Transport> Shared<T> {
         prepared: &Prepared,
     ) -> Result<Completed> {
         let mut in_flight = FuturesUnordered::new();
-        // The node of the latest attempt while it has not answered, and since when.
-        let mut awaited: Option<(NodeId, Instant)> = None;
+        let mut latest = self.awaiting(None);
+        let awaited = &mut latest.attempt;
         let mut slow_at = Some(started.start + SLOW);
         let mut check_at = started.wait.map(|_| started.start + Silences::PATIENCE_MIN);
         loop {
@@ -224,7 +224,7 @@ impl<T: Transport> Shared<T> {
             let until: Instant = match self.step(started, now) {
                 Step::Fail(error) => {
                     // Calls with a short timeout end before their attempt does.
-                    if let Some((node, sent)) = awaited {
+                    if let Some((node, sent)) = awaited.take() {
                         self.note_failure(node, Cause::Lost, now - sent);
                     }
                     return Err(error);
@@ -238,7 +238,7 @@ impl<T: Transport> Shared<T> {
                         continue;
                     };
                     self.sent(started, node);
-                    awaited = Some((node, now));
+                    *awaited = Some((node, now));
                     let timeout = attempt.timeout;
                     let request = self.stamp(started, prepared, now, timeout);
                     let is_first = started.operation.attempts() == 1;
@@ -265,6 +265,8 @@ impl<T: Transport> Shared<T> {
                     self.failed(started, node, AttemptError::said(failure, None));
                 }
                 Ok(received) => {
+                    // A hedge that has lost is no sign of a slow node.
+                    *awaited = None;
                     self.answered(node, started);
                     return Ok(self.complete(started, prepared, received).await);
                 }

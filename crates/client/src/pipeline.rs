@@ -72,7 +72,11 @@ impl<T: Transport> Pipeline<T> {
     ) -> Result<Done> {
         let shared = &self.client.shared;
         while let Some((node, response)) = sent.take() {
-            match response.receive().await {
+            let mut awaited = shared.awaiting(Some((node, Instant::now())));
+            let received = response.receive().await;
+            awaited.attempt = None;
+
+            match received {
                 Ok(received) => {
                     shared.answered(node, &job.started);
                     return self.client.done(job, received).await;

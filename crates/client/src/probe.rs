@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use dynamokv_api::Probe;
 use dynamokv_proto::pb;
-use dynamokv_quorum::{ErrorKind, PeerHealth, Retry};
+use dynamokv_quorum::{ErrorKind, PeerHealth, Retry, Silences};
 use dynamokv_ring::{NodeId, Placement, Token};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::cluster::CLUSTER;
@@ -18,7 +19,35 @@ use crate::transport::{AttemptError, Cause, Request, Transport};
 /// Time within which a healthy node answers most requests.
 pub(crate) const SLOW: Duration = Duration::from_millis(200);
 
+/// The attempt that a call waits for. If the caller drops the call meanwhile, a probe judges the
+/// node: the caller's own limit may end each attempt before any limit of the client.
+pub(crate) struct Awaited<'a, T: Transport> {
+    shared: &'a Arc<Shared<T>>,
+    /// The node while it has not answered, and since when.
+    pub(crate) attempt: Option<(NodeId, Instant)>,
+}
+
+impl<T: Transport> Drop for Awaited<'_, T> {
+    fn drop(&mut self) {
+        // A future may outlive its runtime, and a probe needs one.
+        if let Some((node, sent)) = self.attempt
+            && sent.elapsed() >= Silences::PATIENCE_MIN
+            && Handle::try_current().is_ok()
+        {
+            self.shared.suspect(node);
+        }
+    }
+}
+
 impl<T: Transport> Shared<T> {
+    /// Begins to wait. The caller clears the attempt when that has ended.
+    pub(crate) fn awaiting(self: &Arc<Self>, attempt: Option<(NodeId, Instant)>) -> Awaited<'_, T> {
+        Awaited {
+            shared: self,
+            attempt,
+        }
+    }
+
     /// Records how an attempt with this timeout has failed.
     pub(crate) fn note_failure(self: &Arc<Self>, node: NodeId, cause: Cause, timeout: Duration) {
         match cause {

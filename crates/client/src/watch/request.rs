@@ -46,7 +46,11 @@ impl<T: Transport> Shared<T> {
         {
             tried.push(node.id);
             message.wait_ms = Some(millis(wait_end.saturating_duration_since(Instant::now())));
+            // Without a token the node answers at once.
+            let due = message.token.is_empty().then(|| (node.id, Instant::now()));
+            let mut awaited = self.awaiting(due);
             let reply = timeout_at(deadline, self.wait_at(&node, message.clone())).await;
+            awaited.attempt = None;
             let reply = reply.unwrap_or_else(|_| Err(AttemptError::silent(wait + timeout)));
 
             let failed = match reply.and_then(|reply| decode(reply, mode)) {

@@ -1,6 +1,7 @@
 //! A client of real nodes whose writes or their responses get lost.
 
-use std::sync::{Arc, Mutex};
+use std::future::pending;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use dynamokv_client::{
@@ -8,7 +9,7 @@ use dynamokv_client::{
 };
 use dynamokv_proto::pb::{PipelineRequest, PipelineResponse};
 use dynamokv_testkit::{PATIENCE, TestNode, cluster, eventually, network, set_keyspace};
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use tokio::sync::mpsc::Receiver;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -18,9 +19,12 @@ pub(crate) enum Loss {
     Response,
 }
 
-/// What the next attempts of writes lose, and how many of them.
 #[derive(Clone, Default)]
-pub(crate) struct Losses(Arc<Mutex<Option<(Loss, u32)>>>);
+pub(crate) struct Losses {
+    /// What the next attempts of writes lose, and how many of them.
+    writes: Arc<Mutex<Option<(Loss, u32)>>>,
+    frozen: Arc<OnceLock<String>>,
+}
 
 impl Losses {
     /// Loses all attempts of the next write.
@@ -29,15 +33,27 @@ impl Losses {
     }
 
     pub(crate) fn set(&self, loss: Loss, attempts: u32) {
-        *self.0.lock().unwrap() = Some((loss, attempts));
+        *self.writes.lock().unwrap() = Some((loss, attempts));
     }
 
     pub(crate) fn are_over(&self) -> bool {
-        self.0.lock().unwrap().is_none_or(|(_, left)| left == 0)
+        self.writes
+            .lock()
+            .unwrap()
+            .is_none_or(|(_, left)| left == 0)
+    }
+
+    /// Leaves all further attempts and new streams at this address unanswered.
+    pub(crate) fn freeze(&self, address: &str) {
+        self.frozen.set(address.to_owned()).unwrap();
+    }
+
+    fn is_frozen(&self, address: &str) -> bool {
+        self.frozen.get().is_some_and(|frozen| frozen == address)
     }
 
     fn take(&self) -> Option<Loss> {
-        let mut losses = self.0.lock().unwrap();
+        let mut losses = self.writes.lock().unwrap();
         let (loss, left) = losses.as_mut()?;
         *left = left.checked_sub(1)?;
         Some(*loss)
@@ -57,6 +73,11 @@ impl Transport for Lossy {
         request: Request,
         timeout: Duration,
     ) -> Result<Answered, AttemptError> {
+        if self.1.is_frozen(address) {
+            tokio::time::sleep(timeout).await;
+            return Err(AttemptError::new(Cause::Lost, "frozen by the test"));
+        }
+
         let is_write = matches!(
             request,
             Request::Put(_) | Request::Delete(_) | Request::Crdt(_)
@@ -75,6 +96,10 @@ impl Transport for Lossy {
         address: &str,
         requests: Receiver<PipelineRequest>,
     ) -> BoxStream<'static, Result<PipelineResponse, Failed>> {
+        if self.1.is_frozen(address) {
+            let silence = stream::unfold(requests, async |_open| pending().await);
+            return Box::pin(silence);
+        }
         self.0.pipeline(address, requests)
     }
 
@@ -90,6 +115,13 @@ pub(crate) async fn connect(nodes: &[TestNode]) -> (Client<Lossy>, Losses) {
         attempt_timeout: PATIENCE / 4,
         ..ClientConfig::default()
     };
+    connect_with(config, nodes).await
+}
+
+pub(crate) async fn connect_with(
+    config: ClientConfig,
+    nodes: &[TestNode],
+) -> (Client<Lossy>, Losses) {
     let losses = Losses::default();
     let transport = Lossy(network::grpc(), losses.clone());
     let client = Client::over(transport, config, nodes.iter().map(TestNode::address));

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod crdts;
+mod interruptions;
 mod json;
 mod late_answers;
 mod linearizable;
