@@ -1,5 +1,6 @@
 //! An operator's calls to the node at a place.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +10,33 @@ use dynamokv::rpc::pb::{
     ChangeSettingsRequest, ClusterSetting, SettingChange, SettingsRequest, SettingsResponse,
 };
 use dynamokv::rpc::{AdminError, AdminService};
+use tokio::time::timeout;
 
 use crate::network::Place;
+use crate::run::GAUGING;
 use crate::transport::Wires;
 use crate::world::World;
+
+/// Waits for a call to a node, or until that node ends, which would break its connection.
+pub(crate) async fn answer_of<T>(
+    world: &World,
+    node: &Arc<Parts<Wires>>,
+    call: impl Future<Output = Result<T, AdminError>>,
+) -> Result<T, AdminError> {
+    let is_at = |place| {
+        world.host(place, |host| {
+            host.parts().is_some_and(|now| Arc::ptr_eq(now, node))
+        })
+    };
+
+    let mut call = pin!(call);
+    while (0..world.places()).any(is_at) {
+        if let Ok(answer) = timeout(GAUGING, &mut call).await {
+            return answer;
+        }
+    }
+    Err(AdminError::Unknown("the node has ended".to_owned()))
+}
 
 /// One life of a node.
 pub(crate) struct Admin {
@@ -72,7 +96,8 @@ impl Admin {
             changes: vec![change],
             ..ChangeSettingsRequest::default()
         };
-        let answer = self.parts.service().change_settings(request).await;
+        let service = self.parts.service();
+        let answer = answer_of(world, &self.parts, service.change_settings(request)).await;
         let outcome = answer.as_ref().map(|answer| &answer.lacking);
         world.note(
             Place::Node(self.place),

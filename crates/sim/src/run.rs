@@ -231,6 +231,10 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.watchers.work() => {}
         () = crate::backups::work(world) => {}
         () = gauge => {}
+        () = sleep(WORK_MAX) => {
+            let story = format!("a client or the operator still waits after {WORK_MAX:?}");
+            world.violate("calls_end", story);
+        }
     }
 
     // The last requests may have used a newer ring than the last gauging has seen.
@@ -480,6 +484,8 @@ fn fingerprint(end: &End) -> Vec<String> {
 const EVERYBODY: Place = Place::Everybody;
 const STALLS_PER_MILLE: u32 = 200;
 const FORMING_MAX: Duration = Duration::from_secs(120);
+/// The bound of virtual time within which the clients must have made all their calls.
+const WORK_MAX: Duration = Duration::from_secs(1_800);
 /// The bound of virtual time within which everything must be at rest after the last fault.
 pub const SETTLING_MAX: Duration = Duration::from_secs(120);
 pub(crate) const GAUGING: Duration = Duration::from_millis(250);

@@ -69,7 +69,10 @@ pub async fn join_full_cluster(mut ballast: Ballast) -> Result<Relief, String> {
     let after = ballast.admin()?.parts.view();
     let has_registers = ballast.kind == Kind::Linearizable || world.plan().has(Fault::Registers);
     let keeps_majorities = keeps_majorities(&before, &after);
-    if enlarged > 0 && keeps_majorities && !has_registers {
+
+    // A greater N may have waited for this node. The manual says that full disks hold that up.
+    let only_adds = after.current.replicas_wanted() == before.current.replicas_wanted();
+    if enlarged > 0 && keeps_majorities && only_adds && !has_registers {
         return Err(format!(
             "the join has waited for {enlarged} disks that no majority needs"
         ));

@@ -33,6 +33,7 @@
 //! | `../filling.rs` | disks that values have filled take writes again after their expiry |
 //! | `../foreign.rs` | a node of another cluster at a member's address stores nothing |
 //! | `../nemesis/operator/lost_volume.rs` | no node joins beside its former self |
+//! | `../run.rs` | each call of a client or of the operator ends |
 //! | `bounded` | queues and memory stay within their limits |
 
 pub mod acknowledged_copies_stay_durable;

@@ -10,6 +10,7 @@ use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{CancelResponse, WithdrawnRequest};
 
 use super::Nemesis;
+use crate::admin::answer_of;
 use crate::admin::{Admin, may_hold};
 use crate::invariants::outcomes_hold::{NAME, Wish};
 use crate::limits::Limit;
@@ -33,7 +34,12 @@ impl Nemesis {
         call.wait_ms = WAIT_MS;
 
         let known = self.known_to(asked);
-        let answer = asked.parts.service().control(call).await;
+        let answer = answer_of(
+            &self.world,
+            &asked.parts,
+            asked.parts.service().control(call),
+        )
+        .await;
         self.world.note(
             Place::Node(asked.place),
             format_args!("cancels {scope:?}: {answer:?}"),

@@ -12,7 +12,7 @@ use dynamokv::ring::NodeId;
 use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{LeaveRequest, RemoveRequest, SetPlaceRequest};
 
-use crate::admin::Admin;
+use crate::admin::{Admin, answer_of};
 use crate::dice::Dice;
 use crate::disk::Harm;
 use crate::host::Host;
@@ -206,7 +206,7 @@ impl Operator {
         };
         self.world.host(place, |host| host.leaving = true);
         self.world.allow(Wish::Leave(parts.id()));
-        let answer = parts.service().leave(LeaveRequest {}).await;
+        let answer = answer_of(&self.world, &parts, parts.service().leave(LeaveRequest {})).await;
         self.world.note(
             Place::Node(place),
             format_args!("asked to leave: {answer:?}"),
@@ -264,7 +264,7 @@ impl Operator {
                     node: id.to_string(),
                     ..RemoveRequest::default()
                 };
-                let answer = asked.service().remove(request).await;
+                let answer = answer_of(&self.world, asked, asked.service().remove(request)).await;
                 let story = format_args!("{id} is turned away and removed: {answer:?}");
                 self.world.note(Place::Node(place), story);
             } else {
@@ -290,7 +290,7 @@ impl Operator {
             zone: Some(zone.clone()),
         };
         self.world.allow(Wish::Place(parts.id()));
-        let answer = parts.service().set_place(request).await;
+        let answer = answer_of(&self.world, &parts, parts.service().set_place(request)).await;
         self.world.note(
             Place::Node(place),
             format_args!("weight {weight} and zone {zone}: {answer:?}"),

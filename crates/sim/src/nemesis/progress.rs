@@ -76,14 +76,18 @@ impl<'a> Progress<'a> {
         });
 
         // With `require-catch-up`, a node that has restarted needs the other owners, and for the
-        // catalog most of the other members.
+        // catalog most of the other members. One that has missed a change reports a refill.
         let is_learner = |node: &Admin| {
             let has_restarted = self
                 .world
                 .host(node.place, |host| host.start_number().1 > 1);
             let lacks_votes =
                 node.parts.partitions_without_vote() > 0 || node.parts.settled_catalog().is_none();
-            has_restarted && lacks_votes
+            let reports_refill = node.parts.gossip().with(|gossip| {
+                let problems = gossip.local().value("problems").unwrap_or_default();
+                problems.split(',').any(|kind| kind == "refill")
+            });
+            (has_restarted || reports_refill) && lacks_votes
         };
         let catches_up = plan.has(Fault::OlderDisk) && self.nodes.iter().any(is_learner);
 

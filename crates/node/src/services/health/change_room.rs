@@ -12,13 +12,14 @@ use crate::membership::gains;
 
 pub(super) fn check(health: &HealthChecks, view: &View) {
     let gossip = health.cluster.gossip();
-    let lacking = gossip.with(|gossip| lacking_room(gossip, view));
+    let has_registers = health.keyspaces.has_linearizable();
+    let lacking = gossip.with(|gossip| lacking_room(gossip, view, has_registers));
     health.problems.replace(Kind::ChangeRoom, lacking);
 }
 
 /// Returns the full nodes that hold the change up, and what each lacks. O(members), and
 /// O(partitions) for each full disk.
-fn lacking_room(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
+fn lacking_room(gossip: &Gossip, view: &View, has_registers: bool) -> Vec<(NodeId, String)> {
     let Some((next, open)) = view.next.as_ref().zip(gossip.open_change()) else {
         return Vec::new();
     };
@@ -30,15 +31,16 @@ fn lacking_room(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
     }
 
     let blockers = gossip.change_blockers();
+    let is_streaming = |id: NodeId| {
+        let mark = gossip.member(id).and_then(|state| state.stage_mark());
+        mark.and_then(|mark| mark.stage_of(open.id())) < Some(Stage::Streamed)
+    };
     let holds_up = |id: NodeId| {
-        let stage = gossip
-            .member(id)
-            .and_then(|state| state.stage_mark()?.stage_of(open.id()));
         match gains::is_relieved(view, id) {
             // A disk on which even compaction lacks room takes no vote and no stage.
             true if reports(gossip, id, Kind::Compaction) => true,
             true => blockers.contains(&id) && shortfall(gossip, id).is_some(),
-            false if gains::is_receiver(view, id) => stage < Some(Stage::Streamed),
+            false if gains::is_receiver(view, id) => is_streaming(id),
             // It gains nothing, but its catch-up with the registers needs room too.
             false => blockers.contains(&id) && reports(gossip, id, Kind::Transfers),
         }
@@ -48,8 +50,16 @@ fn lacking_room(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
         mib.map(|mib| format!("it needs about {mib} MiB more"))
     };
 
-    full.retain(|id| holds_up(*id));
-    full.into_iter()
-        .map(|id| (id, lack(id).unwrap_or_default()))
-        .collect()
+    // A register whose last write has failed halfway needs a round, in which full owners must vote.
+    let members = || next.members().iter().map(|member| member.id);
+    let is_stuck = |id| is_streaming(id) && reports(gossip, id, Kind::Transfers);
+    let lacks_votes = has_registers
+        && members().all(|id| gossip.is_live(id))
+        && members().any(|id| is_stuck(id) && !full.contains(&id));
+
+    let named = full.iter().filter_map(|id| match holds_up(*id) {
+        true => Some((*id, lack(*id).unwrap_or_default())),
+        false => lacks_votes.then(|| (*id, "it must store votes for linearizable keys".to_owned())),
+    });
+    named.collect()
 }

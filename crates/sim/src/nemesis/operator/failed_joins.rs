@@ -6,7 +6,7 @@ use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::RemoveRequest;
 
 use super::{Loss, Operator, Replacement, is_known};
-use crate::admin::Admin;
+use crate::admin::{Admin, answer_of};
 use crate::dice::Dice;
 use crate::host::Host;
 use crate::network::Place;
@@ -42,7 +42,12 @@ impl Operator {
                 node: id.to_string(),
                 without_majority,
             };
-            let answer = asked.parts.service().remove(request).await;
+            let answer = answer_of(
+                &self.world,
+                &asked.parts,
+                asked.parts.service().remove(request),
+            )
+            .await;
             let story = format_args!("is asked to remove the joiner {id}: {answer:?}");
             self.world.note(Place::Node(asked.place), story);
             if !answer.is_err_and(|error| error.to_string().contains("--without-majority")) {

@@ -1,6 +1,7 @@
 //! Destroys, restores or copies the disk of a node, and then does what the manual says.
 
 use super::{Loss, Operator, Replacement, is_in_a_ring, is_known};
+use crate::admin::answer_of;
 use crate::dice::Dice;
 use crate::host::Host;
 use crate::invariants::outcomes_hold::Wish;
@@ -337,7 +338,8 @@ impl Operator {
                 node: node.to_string(),
                 without_majority: is_forced || outdated == Some(node),
             };
-            let mut answer = asked.service().remove(request.clone()).await;
+            let mut answer =
+                answer_of(&self.world, &asked, asked.service().remove(request.clone())).await;
 
             let warns = |error: &AdminError| error.to_string().contains("linearizable keys");
             if is_safe && answer.as_ref().is_err_and(warns) {
@@ -346,7 +348,7 @@ impl Operator {
                     without_majority: true,
                     ..request
                 };
-                answer = asked.service().remove(request).await;
+                answer = answer_of(&self.world, &asked, asked.service().remove(request)).await;
             }
             self.world.note(
                 Place::Node(place),
