@@ -33,6 +33,12 @@ pub trait Membership: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether `node` refuses writes for lack of room, so that its copies fall behind. Reads
+    /// and scans ask it after the other owners of its zone. It is called for each owner of each read.
+    fn is_full(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// Reports to the failure detector whether a request reached `node`.
     fn report(&self, node: NodeId, reached: bool);
 

@@ -3,6 +3,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dynamokv::api::crdt::{Action, Crdt, Elements, Expiry, Kind};
+use dynamokv::api::{Request, Store, Trusted};
 use dynamokv::rpc::AdminService;
 use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::PutRequest;
@@ -309,5 +311,32 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             problems.iter().map(|it| &it.kind).eq(["disk-low"])
         })
         .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_full_replicas_hide_no_write_from_a_read_or_a_delete() {
+    let world = World::filled(5, "value-bytes-max=999", (0, 8), RESERVE_BYTES).await;
+    for disk in &world.disks[3..] {
+        disk.set_room(disk.used() + RESERVE_BYTES * 9 / 16);
+    }
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    let service = world.nodes[0].running().parts().service();
+    for number in 0..60 {
+        let send = async |action| {
+            let counter = Crdt::new(Kind::Counter, action);
+            let request = Request::new(KEYSPACE, format!("limit {number}"), counter);
+            service.send::<Elements>(&Trusted, request).await.unwrap()
+        };
+
+        for count in 1..=2 {
+            let name = "".into();
+            let added = send(Action::Add { name, amount: 1 }).await;
+            assert_eq!(added.elements[0].number, Some(count), "{number}");
+        }
+        let expiry = Expiry::After(Duration::from_secs(900));
+        assert_eq!(send(Action::Expire(expiry)).await.count, 1, "{number}");
+        assert_eq!(send(Action::Delete { from: "".into() }).await.count, 1);
     }
 }

@@ -37,12 +37,15 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         next.map(Instant::from_std)
     }
 
-    /// Moves avoided owners to the end, and quiet ones before those. For a `local` request, a quiet
-    /// owner stays before the other zones.
+    /// Moves avoided owners to the end, quiet ones before those, and full ones before those. For a
+    /// `local` request, a quiet or full owner stays before the other zones.
     pub(super) fn order_by_health(&self, view: &View, owners: &mut [NodeId], is_local: bool) {
-        if self.silences.has_quiet() {
-            let leaves_zone = |node| is_local && !view.shares_zone(node);
-            owners.sort_by_key(|node| (leaves_zone(*node), self.silences.is_quiet(*node)));
+        let is_full = |node: &NodeId| self.membership.is_full(*node);
+        if self.silences.has_quiet() || owners.iter().any(is_full) {
+            owners.sort_by_key(|node| {
+                let leaves_zone = is_local && !view.shares_zone(*node);
+                (leaves_zone, self.silences.is_quiet(*node), is_full(node))
+            });
         }
         owners.sort_by_key(|node| self.membership.is_avoided(*node));
     }

@@ -58,6 +58,7 @@ pub(super) struct ScanRank {
     is_unable: bool,
     is_other_zone: bool,
     is_quiet: bool,
+    is_full: bool,
     /// How far its id follows that of this node. So a node prefers the same owner for many
     /// partitions, which saves requests, and different nodes prefer different owners.
     turn: u64,
@@ -126,6 +127,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             is_unable: self.is_away(view, owner) || self.shared.membership.is_recovering(owner),
             is_other_zone: !view.shares_zone(owner),
             is_quiet: self.shared.silences.is_quiet(owner),
+            is_full: self.shared.membership.is_full(owner),
             turn: owner.0.wrapping_sub(view.me.0),
         }
     }

@@ -28,6 +28,7 @@ use crate::base::view::breakers::SharedBreakers;
 use crate::base::view::notifier::{ViewNotifier, ViewSubscriber};
 use crate::base::view::report_throttle::ReportThrottle;
 use crate::local::config::Quorums;
+use crate::local::problems::gossiped::full_nodes;
 
 /// Interval between gossip exchanges while a request waits for a newer view.
 const CATCH_UP_EVERY: Duration = Duration::from_millis(50);
@@ -47,6 +48,10 @@ pub(crate) struct ViewPublisher {
     cleaned_up: watch::Sender<Option<u64>>,
     /// Whether this node is in [`quarantine`](crate::recovery::quarantine) and serves no requests.
     quarantined: AtomicBool,
+    /// The nodes that report a full disk or memory, as of the last view.
+    full: ArcSwap<BTreeSet<NodeId>>,
+    /// Whether there are any, so that a usual read costs one load.
+    has_full: AtomicBool,
 }
 
 /// What the view depends on beside gossip.
@@ -97,6 +102,8 @@ impl ViewPublisher {
             ),
             gossip,
             view: ArcSwap::from_pointee(view),
+            full: ArcSwap::default(),
+            has_full: AtomicBool::default(),
             inputs: Mutex::new(inputs),
             reports: ReportThrottle::default(),
             breakers: SharedBreakers::default(),
@@ -224,6 +231,10 @@ impl ViewPublisher {
         let _ = self
             .gossip
             .with(|gossip| gossip.set_kv(KEY_RECOVERING, recovering));
+
+        let full = self.gossip.with(|gossip| full_nodes(gossip));
+        self.has_full.store(!full.is_empty(), Ordering::Release);
+        self.full.store(Arc::new(full));
 
         let before = self.names.borrow().clone();
         let names = self.gossip.with(|gossip| names_in(gossip, &before));
@@ -358,6 +369,10 @@ impl Membership for ViewPublisher {
     fn is_recovering(&self, node: NodeId) -> bool {
         self.gossip
             .with(|gossip| gossip.kv(node, KEY_RECOVERING).is_some())
+    }
+
+    fn is_full(&self, node: NodeId) -> bool {
+        self.has_full.load(Ordering::Acquire) && self.full.load().contains(&node)
     }
 
     fn suspect(&self, node: NodeId) {

@@ -124,7 +124,7 @@ kinds! {
         => "replace the certificate files; the node reloads them without a restart"
     DiskFull "disk-full" Degraded after 0:
         "the disk is full: this node refuses writes other than deletes until there is room. If \
-         several nodes are full, reads and deletes can miss the writes that wait on stand-ins"
+         all replicas of a key are full, reads and deletes miss the writes that wait on stand-ins"
         => "add nodes, clear a keyspace, delete large values or snapshots, or enlarge the disk; no \
          restart is needed. Deleting small values frees no space until their tombstones are \
          removed"

@@ -96,11 +96,18 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
         let reasons = health.problems.not_ready();
         let is_refilled = reasons.iter().all(|reason| reason.kind == Kind::Quorum)
             && health.problems.of_kind(Kind::Refill).is_none();
-        health.cluster.gossip().with(|gossip| {
+        let has_changed = health.cluster.gossip().with(|gossip| {
+            let has_changed = gossip.kv(health.me, KEY_PROBLEMS).unwrap_or_default() != own;
             // The value is short, so this cannot fail.
             let _ = gossip.set_kv(KEY_PROBLEMS, own);
             twins::give_opinions(gossip, is_refilled);
+            has_changed
         });
+
+        // Reads go by these problems, and gossip tells only of those of other nodes.
+        if has_changed {
+            health.cluster.refresh();
+        }
         worker.rest(CHECK_EVERY).await;
     }
 }
