@@ -92,7 +92,8 @@ pub struct Attempt {
     /// When the sender gives this attempt up, by the clock of the cluster, in milliseconds since
     /// the Unix epoch. A last-writer keyspace refuses to begin it later, and tells its
     /// [clock](Failure::clock_ms). A sender that does not know the clock yet sends 0. Every
-    /// keyspace does so for a [removal](crate::Operation::deadline_of_removal).
+    /// keyspace does so for a [removal](crate::Operation::deadline_of_removal). An addition or
+    /// an increment is refused in the same way, unless its deadline is 0.
     pub deadline_ms: Option<u64>,
 }
 

@@ -256,10 +256,12 @@ impl Request {
 
 impl Operation {
     /// Returns the [deadline](Attempt::deadline_ms) of an operation that removes what it reads, and
-    /// so needs one in every keyspace. Returns `None` for all others.
+    /// so needs one in every keyspace, or of an addition. Returns `None` for all others.
     pub fn deadline_of_removal(&mut self) -> Option<&mut Option<u64>> {
         match self {
-            Self::Crdt(crdt) if crdt.action.has_deadline() => Some(&mut crdt.attempt.deadline_ms),
+            Self::Crdt(crdt) if crdt.action.method().is_write() => {
+                Some(&mut crdt.attempt.deadline_ms)
+            }
             Self::DeleteRange(range) => Some(&mut range.deadline_ms),
             Self::DeleteKey(delete) => Some(&mut delete.attempt.deadline_ms),
             _ => None,

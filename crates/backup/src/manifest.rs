@@ -12,7 +12,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::{Error, Gaps, Place, Result, file};
 
 /// The latest format that this release reads. It writes the earliest one that a backup allows.
-pub const FORMAT: u64 = 2;
+pub const FORMAT: u64 = 3;
+/// The format of a backup in which no counter has stamps.
+pub(crate) const SECOND_FORMAT: u64 = 2;
 /// The format of a backup in which no counter, set or map expires, no keyspace has added settings,
 /// and there are no [`Gaps`].
 pub(crate) const FIRST_FORMAT: u64 = 1;
@@ -117,9 +119,11 @@ impl Catalog {
 
     /// Returns whether all nodes read the [notes](dynamokv_storage::crdt::records) of records.
     pub(crate) fn reads_notes(&self) -> bool {
-        self.settings
-            .get("format-9")
-            .is_some_and(|value| value == "on")
+        self.is_on("format-9")
+    }
+
+    pub(crate) fn is_on(&self, switch: &str) -> bool {
+        self.settings.get(switch).is_some_and(|value| value == "on")
     }
 
     pub(crate) fn is_linearizable(&self, name: &str) -> bool {
@@ -157,6 +161,9 @@ pub struct Shard {
     /// The keyspaces in which a counter, set or map expires as a whole, or has done so.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) expiring: BTreeSet<String>,
+    /// The keyspaces in which a counter has [stamps](dynamokv_storage::crdt::Stamp).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) stamped: BTreeSet<String>,
     /// The partitions of which too few replicas have answered.
     #[serde(default, skip_serializing_if = "Gaps::is_empty")]
     pub(crate) gaps: Gaps,
@@ -260,17 +267,21 @@ impl Manifest {
     }
 
     /// Returns its format. Releases that read only the first would bring expired keys back, lose
-    /// settings, or take a backup with gaps for complete.
+    /// settings, or take a backup with gaps for complete. Those that read the second would take a
+    /// counter with stamps for a string.
     pub(crate) fn format(&self) -> u64 {
-        if self.has_gaps() {
+        if self.shards.iter().any(|shard| !shard.stamped.is_empty()) {
             return FORMAT;
+        }
+        if self.has_gaps() {
+            return SECOND_FORMAT;
         }
 
         let expiring = self.shards.iter().flat_map(|shard| &shard.expiring);
         let mut names = expiring.chain(self.catalog.keyspaces.keys());
         match names.any(|name| self.has_key_expiry(name) || !self.catalog.added_of(name).is_empty())
         {
-            true => FORMAT,
+            true => SECOND_FORMAT,
             false => FIRST_FORMAT,
         }
     }

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use dynamokv_proto::pb::{ReadRecordsResponse, Record};
-use dynamokv_storage::crdt::records::lifetime_in;
+use dynamokv_storage::crdt::records::{has_stamps, lifetime_in};
 use dynamokv_storage::crdt::{Lifetime, SORT_PREFIX};
 use dynamokv_storage::{decode_state, hide_expired, visible_values};
 use prost::Message;
@@ -37,12 +37,15 @@ impl Progress {
         format!("progress-{shard:02}.json")
     }
 
-    /// Returns its format. A release that reads only the first would resume without the gaps.
+    /// Returns its format. A release that reads only the first would resume without the gaps, and
+    /// one that reads the second without the note of the stamps.
     fn format(&self) -> u64 {
-        if self.shard.gaps.is_empty() {
+        if !self.shard.stamped.is_empty() {
+            manifest::FORMAT
+        } else if self.shard.gaps.is_empty() {
             manifest::FIRST_FORMAT
         } else {
-            manifest::FORMAT
+            manifest::SECOND_FORMAT
         }
     }
 }
@@ -136,6 +139,9 @@ impl<'a> ShardWriter<'a> {
         }
         if lifetime(&record).is_some() {
             self.progress.shard.expiring.insert(record.keyspace.clone());
+        }
+        if is_stamped(&record)? {
+            self.progress.shard.stamped.insert(record.keyspace.clone());
         }
 
         let old = match self.base {
@@ -233,6 +239,11 @@ fn lifetime(record: &Record) -> Option<Lifetime> {
         .first()
         .filter(|_| record.sort.starts_with(SORT_PREFIX))?;
     lifetime_in(note.content_type.as_ref()?)
+}
+
+fn is_stamped(record: &Record) -> Result<bool> {
+    let is_element = record.sort.starts_with(SORT_PREFIX) && !record.state.is_empty();
+    Ok(is_element && has_stamps(&decode_state(&record.state)?))
 }
 
 /// Returns what a record has that a reader gets at a time; `None` if that is nothing.

@@ -118,7 +118,8 @@ impl<T: Transport> Shared<T> {
         // This client may reach both sides of a partition. Its reads then go where its writes do.
         let follows_writes = state
             .degraded_at
-            .is_some_and(|at| now < at + DEGRADED_LASTS);
+            .is_some_and(|at| now < at + DEGRADED_LASTS)
+            || matches!(&prepared.request, Request::Crdt(read) if crdt::takes_turn(read));
         let mut hedge_after = None;
         if kind == Kind::Read {
             state.hedges.earn();
@@ -293,9 +294,13 @@ impl<T: Transport> Shared<T> {
 
         let has_deadline =
             matches!(request, Request::Put(_) | Request::Delete(_)) || request.is_removal();
+        let own_ms = has_deadline.then(|| started.deadlines.next(&self.clock, now, timeout));
+
+        // A node counts at any time if the deadline is 0, as the own one is without a clock.
+        let of_caller = started.deadlines.of_caller().filter(|_| request.counts());
         Stamped {
             request,
-            deadline_ms: has_deadline.then(|| started.deadlines.next(&self.clock, now, timeout)),
+            deadline_ms: of_caller.or(own_ms),
         }
     }
 

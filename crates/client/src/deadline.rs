@@ -93,6 +93,10 @@ impl Deadlines {
         own_ms.min(self.caller_ms.unwrap_or(u64::MAX))
     }
 
+    pub(crate) fn of_caller(&self) -> Option<u64> {
+        self.caller_ms
+    }
+
     /// Records that the latest attempt was too late by this clock.
     pub(crate) fn note_refusal(&mut self, clock_ms: u64) {
         self.refusal_ms = Some(clock_ms);

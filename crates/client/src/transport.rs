@@ -209,6 +209,15 @@ impl Request {
         }
     }
 
+    /// Returns whether it is an addition or an increment.
+    pub(crate) fn counts(&self) -> bool {
+        match self {
+            Self::Crdt(request) => matches!(request.action, Some(pb::crdt_request::Action::Add(_))),
+            Self::Put(put) => put.increment.is_some(),
+            _ => false,
+        }
+    }
+
     /// The approximate size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {

@@ -198,7 +198,9 @@ pub enum Error {
     Interrupted,
     /// The write would take the keyspace above a quota. Nothing was done; delete keys, or raise it.
     #[error(
-        "not applied: the keyspace would exceed its quota `{quota}` of {limit}; delete keys, or raise it with `dynamokv keyspace update`"
+        "not applied: the keyspace would exceed its quota `{quota}` of {limit}; delete keys, or \
+         raise it with `dynamokv keyspace update`. Expired keys count until they are swept: for a \
+         minute, or while a member is down"
     )]
     QuotaReached {
         /// `keys-max` or `bytes-max`.

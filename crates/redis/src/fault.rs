@@ -99,6 +99,8 @@ impl Fault {
             (_, Reason::KeysQuota | Reason::BytesQuota) => "OOM",
             (_, Reason::DiskFull | Reason::MemoryFull) => "OOM",
             (ErrorKind::NotApplied | ErrorKind::Overloaded, _) => "NOTAPPLIED",
+            // Clients such as phpredis turn `ERR` into a result, which hides the refusal.
+            (_, Reason::KeyspaceKind) => "SIBLINGS",
             _ => "ERR",
         };
         let said = [

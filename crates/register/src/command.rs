@@ -30,6 +30,10 @@ pub struct Command {
     /// Whether the caller can make other attempts without saying so.
     #[prost(bool, tag = "7")]
     pub is_repeatable: bool,
+    /// From this time on only a receipt answers the command, in milliseconds since the Unix epoch;
+    /// 0 for never.
+    #[prost(uint64, tag = "8")]
+    pub deadline_ms: u64,
 }
 
 impl Command {
@@ -94,12 +98,17 @@ pub enum Verdict {
     ExpiryInDoubt = 10,
     /// The result would break a rule of the caller's own function. The answer tells which.
     Refused = 11,
+    /// The deadline has passed by the clock of this proposer.
+    TooLate = 12,
 }
 
 impl Verdict {
     /// Returns whether it tells only of this proposer, and nothing of the register.
     pub fn is_of_proposer(self) -> bool {
-        matches!(self, Self::Unsupported | Self::NoTime | Self::ExpiryInDoubt)
+        matches!(
+            self,
+            Self::Unsupported | Self::NoTime | Self::ExpiryInDoubt | Self::TooLate
+        )
     }
 }
 

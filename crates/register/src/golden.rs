@@ -31,7 +31,8 @@ fn the_fields_in_command_are_stable() {
            21 0100000000000000 = id: 1
            28 8080808010       = first_ms: 4294967296
            30 01               = is_repeat: true
-           38 01               = is_repeatable: true"#,
+           38 01               = is_repeatable: true
+           40 8080808010       = deadline_ms: 4294967296"#,
     );
 
     check_fields::<Outcome>(
@@ -213,8 +214,9 @@ fn numbers_of_verdicts() {
         Verdict::NoTime,
         Verdict::ExpiryInDoubt,
         Verdict::Refused,
+        Verdict::TooLate,
     ];
-    assert!(verdicts.map(i32::from).into_iter().eq(0..=11));
+    assert!(verdicts.map(i32::from).into_iter().eq(0..=12));
 }
 
 #[test]

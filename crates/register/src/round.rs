@@ -159,6 +159,11 @@ impl Round {
             return known;
         }
 
+        // A late attempt may have outlasted the receipt of another one.
+        if (1..=self.now.ms).contains(&command.deadline_ms) {
+            return Outcome::new(Verdict::TooLate, 0);
+        }
+
         // Run the function. A refusal needs a receipt only if another attempt may arrive, which
         // could otherwise be applied after the caller was told "not applied". A refusal that is due
         // to this proposer, such as `NoTime`, gets none: another proposer may succeed.

@@ -68,7 +68,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::DeadlineIgnored, [3, 4, 6]),
     (Bug::ForwardedOnce, [1, 2, 5]),
     (Bug::EmptyStandInIgnored, [1, 5, 7]),
-    (Bug::RemovedTotalsDropped, [6, 1, 3]),
+    (Bug::RemovedTotalsDropped, [2, 4, 15]),
     (Bug::TotalsByNode, [21, 36, 38]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
     (Bug::PresentMemberSkipped, [1, 2, 4]),
@@ -97,7 +97,7 @@ const CAUGHT_ELSEWHERE: [Bug; 12] = [
 ];
 
 /// `left_behind.rs`, `aborts.rs`, `carts.rs` and `sites.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 28] = [
+const CAUGHT_BY_SCRIPTS: [Bug; 31] = [
     Bug::ProgressIgnored,
     Bug::FullReceiverAwaited,
     Bug::ReserveNotLent,
@@ -125,6 +125,9 @@ const CAUGHT_BY_SCRIPTS: [Bug; 28] = [
     Bug::LocalQuorumOverlooked,
     Bug::OtherSourcesSkipped,
     Bug::StringKeepsTotal,
+    Bug::SaveOutlivesDelete,
+    Bug::SurvivorEndless,
+    Bug::OwnEndIgnored,
     Bug::AnyHashAccepted,
 ];
 

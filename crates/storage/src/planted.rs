@@ -264,6 +264,12 @@ bugs! {
     SurvivalOverstated = "survival-overstated",
     /// A string of Redis replaces the bytes of a counter, but not its total.
     StringKeepsTotal = "string-keeps-total",
+    /// A delete hides only the strings that it has seen, and not their concurrent saves.
+    SaveOutlivesDelete = "save-outlives-delete",
+    /// A counter that survives a concurrent delete has no end.
+    SurvivorEndless = "survivor-endless",
+    /// A string is shown after its own end if its key has no lifetime.
+    OwnEndIgnored = "own-end-ignored",
     /// A node that is offered a state by its hash declines it if it has any state of the key.
     AnyHashAccepted = "any-hash-accepted",
     /// Background work gives up after a fixed time, although its bytes move.

@@ -135,6 +135,15 @@ pub(super) fn of(
             return Err(Error::refused(reason, UPGRADE));
         }
 
+        let is_stamped = backup.shards.iter().any(|it| it.stamped.contains(&old));
+        if is_stamped && !catalog.is_on("format-10") {
+            let reason = format!(
+                "strings or counters of keyspace {old:?} need a format that this cluster lacks"
+            );
+            let advice = "upgrade all nodes, and wait or run `dynamokv settings format-10=on`";
+            return Err(Error::refused(reason, advice));
+        }
+
         let added = backup.catalog.added_of(&old);
         if !exists && !added.is_empty() && !catalog.reads_notes() {
             let reason = format!("keyspace {old:?} has `{added}`, which this cluster lacks");

@@ -245,11 +245,11 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
     let manifest = folder.join(&full.name).join("manifest.json");
     let later = fs::read_to_string(&manifest)
         .unwrap()
-        .replace("\"format\": 1", "\"format\": 3");
+        .replace("\"format\": 1", "\"format\": 4");
     fs::write(&manifest, later).unwrap();
     let error = restored(folder, None).await.unwrap_err();
     assert!(
-        matches!(error, Error::LaterFormat { format: 3, .. }),
+        matches!(error, Error::LaterFormat { format: 4, .. }),
         "{error}"
     );
     assert_eq!(

@@ -86,6 +86,13 @@ async fn a_backup_has_expiries_and_the_ttl_of_its_keyspace() {
     run(&shell, "counter add -k copy likes").await;
     assert_eq!(export(&shell, "copy").await.matches("expiry").count(), 2);
 
+    // That addition has recorded the end of its key, which readers of format 2 would misread.
+    let (_later_folder, later) = crate::backups::place();
+    run(&shell, &format!("backup create --to {later}")).await;
+    let folder = fs::read_dir(&later).unwrap().next().unwrap().unwrap();
+    let manifest = fs::read_to_string(folder.path().join("manifest.json")).unwrap();
+    assert!(manifest.contains(r#""format": 3"#));
+
     run(&shell, "keyspace create cache --last-writer").await;
     for mode in ["", " --merge", " --overwrite"] {
         let (code, said) = fails(&shell, &format!("{restore}=cache{mode}")).await;

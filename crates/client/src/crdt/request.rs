@@ -69,6 +69,15 @@ pub(crate) fn needs_long_attempts(request: &pb::CrdtRequest) -> bool {
     }
 }
 
+/// Returns whether the request reads several elements. It sees a write of several as a whole only
+/// at the node of that write.
+pub(crate) fn takes_turn(request: &pb::CrdtRequest) -> bool {
+    match &request.action {
+        Some(Action::Get(listed)) => listed.names.len() > 1,
+        other => matches!(other, Some(Action::List(_))),
+    }
+}
+
 /// Returns the approximate size of a request in bytes.
 pub(crate) fn bytes_of(request: &pb::CrdtRequest) -> usize {
     let of_entry = |entry: &pb::CrdtEntry| entry.name.len() + entry.value.len();

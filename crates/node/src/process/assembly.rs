@@ -170,6 +170,8 @@ pub(super) fn assemble(
         pauses,
         self_test: Default::default(),
         witnesses: Default::default(),
+        key_locks: Default::default(),
+        open_batches: Default::default(),
     });
     Ok(Services {
         gate: Arc::new(Gate::new(Arc::clone(&core), refusals)),

@@ -136,7 +136,10 @@ pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<
     };
     registers.store.check_value(&value)?;
 
-    let command = command(call(&write)?, write.repeated, write.age, &now);
+    let mut command = command(call(&write)?, write.repeated, write.age, &now);
+    if increment_of(&write).is_some() {
+        command.deadline_ms = write.deadline_ms.unwrap_or(0);
+    }
     let id = |key: &Bytes| write_id(key, &write);
     let slot = request.idempotency_key.clone();
     let decided = decide(registers, &request.key, command, slot, id, deadline).await;
@@ -145,6 +148,10 @@ pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<
         true => decided?,
         false => decided.map_err(lost::refusal)?,
     };
+    if decided.outcome.verdict() == Verdict::TooLate {
+        let clock_ms = registers.now().ms;
+        return Err(Error::DeadlinePassed { clock_ms });
+    }
     let outcome = applied(decided.outcome, increment_of(&write))?;
 
     // The answer of a function, such as the new number, is returned as the value.

@@ -11,6 +11,8 @@ use dynamokv_coordinator::{
 use dynamokv_storage::{ItemRange, ObjectKey, RecordKind, ScannedRecord};
 use tokio::time::timeout;
 
+use super::crdt::additions::OpenBatches;
+use super::crdt::locks::KeyLocks;
 use super::crdt::witnesses::Witnesses;
 use super::items;
 use super::time_left::TimeLeft;
@@ -28,6 +30,8 @@ pub(crate) struct DataPath {
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) self_test: SelfTest,
     pub(crate) witnesses: Witnesses,
+    pub(crate) key_locks: KeyLocks,
+    pub(crate) open_batches: OpenBatches,
 }
 deref_to_base!(DataPath);
 

@@ -32,6 +32,8 @@ pub(super) struct Search {
     pub(super) lifetime: Lifetime,
     /// Whether the key has expired, and no write has begun the next lifetime.
     pub(super) has_ended: bool,
+    /// Whether the lifetime is unknown, so that it may override the stamps of a counter.
+    pub(super) ignores_stamps: bool,
     pub(super) types: BTreeSet<DataType>,
     /// An item of the type that was found last.
     pub(super) example: Option<(ObjectKey, State)>,
@@ -95,6 +97,10 @@ impl Search {
             self.lifetime = expiry::current(&core.clock, stored)?;
             self.has_ended = self.lifetime != stored;
             return Ok(());
+        }
+
+        if !self.ignores_stamps {
+            self.lifetime = expiry::with_item(&core.clock, self.lifetime, &item, &state)?;
         }
 
         let element = item.sort().and_then(element_of);

@@ -1,5 +1,6 @@
 //! The rules that a well-formed request must pass, and the access to the data that they grant.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +27,7 @@ use crate::requests::data_path::DataPath;
 
 /// A request that has passed the rules, completed by the settings of its keyspace.
 pub(super) struct Admitted<'a> {
-    core: &'a DataPath,
+    core: &'a Arc<DataPath>,
     keyspace: KeyspaceSettings,
     call: Call,
     /// R or W of the request itself. It holds for the read before a write too.
@@ -97,7 +98,7 @@ impl Gate {
         }
 
         Ok(Admitted {
-            core,
+            core: &self.core,
             keyspace,
             call,
             asked_quorum,

@@ -17,7 +17,7 @@ use dynamokv_coordinator::{
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
 use dynamokv_rpc::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
-use dynamokv_storage::crdt::{Lifetime, is_element, is_lifetime};
+use dynamokv_storage::crdt::{Lifetime, is_counter, is_element, is_lifetime};
 use dynamokv_storage::{
     ItemRange, Keyspace, ObjectKey, ScannedRecord, State, StateHash, Value, visible_values,
 };
@@ -280,6 +280,10 @@ fn key_state(
             lifetime = Lifetime::of(&record.state).at(now_ms);
             lifetime_hash = record.hash.0;
             return false;
+        }
+
+        if is_counter(&record.key) {
+            lifetime = lifetime.with_counter(&record.state, now_ms);
         }
 
         let is_hidden = |value: &Value| is_element(&record.key) && lifetime.hides(value);

@@ -11,6 +11,12 @@ use crate::requests::data_path::DataPath;
 /// One timeout for several steps.
 pub(super) struct TimeLeft<'a> {
     pauses: &'a PauseDetector,
+    limit: TimeLimit,
+}
+
+/// A [`TimeLeft`] that borrows nothing.
+#[derive(Clone, Copy)]
+pub(super) struct TimeLimit {
     period: RunPeriod,
     began: Instant,
     timeout: Duration,
@@ -18,24 +24,53 @@ pub(super) struct TimeLeft<'a> {
     lag: Duration,
 }
 
+impl TimeLimit {
+    pub(super) fn at(self, core: &DataPath) -> TimeLeft<'_> {
+        TimeLeft {
+            pauses: &core.pauses,
+            limit: self,
+        }
+    }
+
+    pub(super) fn end(&self) -> Instant {
+        self.began + self.length()
+    }
+
+    fn length(&self) -> Duration {
+        self.timeout.saturating_sub(self.lag)
+    }
+}
+
 impl<'a> TimeLeft<'a> {
     pub(super) fn of(core: &'a DataPath, options: &Options) -> Self {
-        Self {
-            pauses: &core.pauses,
+        let limit = TimeLimit {
             period: core.pauses.period(),
             began: Instant::now(),
             timeout: core.timeout(options),
             lag: core.pauses.lag(),
-        }
+        };
+        limit.at(core)
+    }
+
+    pub(super) fn detached(&self) -> TimeLimit {
+        self.limit
     }
 
     /// Returns the time of another request that has arrived with this one.
     pub(super) fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { timeout, ..*self }
+        let limit = TimeLimit {
+            timeout,
+            ..self.limit
+        };
+        Self { limit, ..*self }
+    }
+
+    pub(super) fn until_half(&self) -> Duration {
+        (self.limit.length() / 2).saturating_sub(self.limit.began.elapsed())
     }
 
     pub(super) fn is_half_over(&self) -> bool {
-        self.began.elapsed() >= self.timeout.saturating_sub(self.lag) / 2
+        self.until_half().is_zero()
     }
 
     /// Returns the options with the timeout of the next step.
@@ -43,8 +78,8 @@ impl<'a> TimeLeft<'a> {
     /// # Errors
     /// [`Error::TooLate`] if none is left: no write may begin after its client has given up.
     pub(super) fn limit(&self, options: Options) -> Result<Options, Error> {
-        let left = self.timeout.saturating_sub(self.lag + self.began.elapsed());
-        if left.is_zero() || !self.pauses.is_current(self.period) {
+        let left = self.limit.end().saturating_duration_since(Instant::now());
+        if left.is_zero() || !self.pauses.is_current(self.limit.period) {
             return Err(Error::TooLate);
         }
         Ok(Options {

@@ -570,7 +570,7 @@ fn data_format(disk: &Arc<dyn Engine>) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
+async fn formats_9_and_10_wait_for_earlier_switches_and_raise_the_data_format() {
     let disks = [upgraded(memory()), memory(), memory()];
     let mut nodes = cluster_with(3, |number, _| Arc::clone(&disks[number - 1])).await;
     let first = &nodes[0];
@@ -583,6 +583,7 @@ async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
         tokio::time::sleep(Duration::from_secs(10)).await;
         let refused = set(first, "format-9", "on").await.unwrap_err();
         assert!(refused.message().contains(earlier), "{refused}");
+        set(first, "format-10", "on").await.unwrap_err();
         assert_eq!(value(first, "format-9").await.unwrap(), "off");
         assert!(disks.iter().all(|disk| data_format(disk) < 9));
         for word in ["crdt-ttl-s=9", "write-quorum=local", "non-exclusive-nx"] {
@@ -593,11 +594,13 @@ async fn format_9_waits_for_earlier_switches_and_raises_the_data_format() {
         set(first, earlier, "on").await.unwrap();
     }
 
-    eventually("all stores have format 9", async || {
-        disks.iter().all(|disk| data_format(disk) == 9)
+    eventually("all stores have format 10", async || {
+        disks.iter().all(|disk| data_format(disk) == 10)
     })
     .await;
-    set(first, "format-9", "off").await.unwrap_err();
+    for switch in ["format-9", "format-10"] {
+        set(first, switch, "off").await.unwrap_err();
+    }
     nodes[1].kill().await;
     nodes[1].restart().await.unwrap();
 }

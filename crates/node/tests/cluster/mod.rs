@@ -2,6 +2,7 @@
 
 mod amendments;
 mod anti_entropy;
+mod arguments;
 mod bad_input;
 mod catalog;
 mod deletes;

@@ -92,7 +92,7 @@ async fn a_usual_database_with_siblings_is_refused_and_keeps_its_keys() {
     redis
         .check(
             "SELECT default; APPEND a 1; SELECT 0; GET mine; SET a 1",
-            "+OK; -ERR…default, which keeps siblings; +OK; -ERR…siblings; -ERR…siblings",
+            "+OK; -SIBLINGS…default, which keeps siblings; +OK; -SIBLINGS…; -SIBLINGS…",
         )
         .await;
     eventually("the keyspace serves again", async || {

@@ -23,6 +23,7 @@ const FORMS: &str = "INCR k;DECR k;INCRBY k v;DECRBY k v;GET k;MGET k k;SADD k n
     EXPIRE k 900;EXPIRE k 800 NX;PEXPIRE k 700000 XX;EXPIRE k 0;EXPIREAT k 1;EXPIRE k 9 n;PERSIST k;\
     SET k v;SET k v;SET k v EX 900;SET k v PX 800000 NX;SET k v XX;SET k v KEEPTTL;SET k v PXAT 1;\
     SET k v XX KEEPTTL;SET k v EX 0;SET k v NX XX;SET k v n;SETEX k 900 v;PSETEX k n v;SETNX k v;\
+    GETEX k;GETEX k EX 900;GETEX k PERSIST;GETEX k PXAT 1;GETEX k EX 0;GETEX k n;\
     MSET k v k v;MSET k v k;STRLEN k;GETRANGE k 1 -1;GET k;PERSIST k;SET k \"\\x00\\xff\"";
 const VALUES: &str = "0 1 7 -3 007 text '' 9223372036854775807 -9223372036854775808";
 
@@ -211,7 +212,7 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
         ("DBSIZE; KEYS k23*; RANDOMKEY", ":240; *10…; $4 k…"),
         (
             "GET k000; TYPE k000; GET k001",
-            "$5 plain; +string; -ERR…siblings",
+            "$5 plain; +string; -SIBLINGS…several",
         ),
         ("INCR k000; SADD k000 m", "-WRONGTYPE…; -WRONGTYPE…"),
         (
@@ -254,22 +255,23 @@ async fn what_needs_agreement_is_refused_and_each_remedy_works() {
         "RENAME k l",
         "WATCH k",
     ] {
-        redis.check(sent, "-ERR…--kind linearizable").await;
+        redis.check(sent, "-SIBLINGS…--kind linearizable").await;
     }
 
     redis
-        .check("SET k 1 XX", "-ERR…create carts --non-exclusive-nx")
+        .check("SET k 1 XX", "-SIBLINGS…create carts --non-exclusive-nx")
         .await;
 
     let transaction = "UNWATCH; MULTI; INCR k; SADD s m; EXEC";
-    let expected = "+OK; +OK; -ERR…transaction=False; -ERR…create carts --non-atomic; -EXECABORT…";
+    let expected =
+        "+OK; +OK; -SIBLINGS…transaction=False; -SIBLINGS…create carts --non-atomic; -EXECABORT…";
     redis.check(transaction, expected).await;
 
     set_keyspace(&nodes, "carts", "non-atomic").await;
     redis
         .check(transaction, "+OK; +OK; +QUEUED; +QUEUED; *2 :1 :1")
         .await;
-    let expected = "+OK; +QUEUED; -ERR…agreement; -EXECABORT…; $1 1";
+    let expected = "+OK; +QUEUED; -SIBLINGS…agreement; -EXECABORT…; $1 1";
     redis
         .check("MULTI; INCR k; SPOP s; EXEC; GET k", expected)
         .await;

@@ -31,7 +31,7 @@ const EXCUSED: &[(&str, &str)] = &[
     ("cli/src/view/change.rs", "subject"),
     ("http/src/schemas.rs", "with_schemas"),
     ("node/src/local/error.rs", "in_folder"),
-    ("node/src/requests/crdt/write.rs", "failure_of_addition"),
+    ("node/src/requests/crdt/additions.rs", "without_advice"),
     ("rpc/src/operator.rs", "worker_title"),
 ];
 

@@ -16,18 +16,22 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cluster::{Network, Node, ROUND_TRIP, members, order, site_of, until};
 use super::site_backups::{back_up, restore};
 
-const SETTINGS: &str = "read-quorum=local write-quorum=local non-exclusive-nx non-atomic";
+pub(super) const SETTINGS: &str =
+    "read-quorum=local write-quorum=local non-exclusive-nx non-atomic";
 
-struct Sites {
-    network: Network,
-    nodes: [Node; 6],
-    west: Redis,
-    east: Redis,
+pub(super) struct Sites {
+    pub(super) network: Network,
+    pub(super) nodes: [Node; 6],
+    pub(super) west: Redis,
+    pub(super) east: Redis,
 }
 
 impl Sites {
-    async fn open(further_settings: &str) -> Self {
-        let network = Network::of_two_sites();
+    pub(super) async fn open(further_settings: &str) -> Self {
+        Self::on(Network::of_two_sites(), further_settings).await
+    }
+
+    pub(super) async fn on(network: Network, further_settings: &str) -> Self {
         let nodes = members(4, &network).await;
         let settings = format!("{SETTINGS} {further_settings}");
         until(async || order(&nodes[0], "redis", settings.trim()).await.is_ok()).await;
@@ -41,7 +45,7 @@ impl Sites {
     }
 
     /// Creates a further keyspace, and returns a connection to it.
-    async fn create(&self, keyspace: &str, settings: &str) -> Redis {
+    pub(super) async fn create(&self, keyspace: &str, settings: &str) -> Redis {
         until(async || order(&self.nodes[0], keyspace, settings).await.is_ok()).await;
 
         let mut redis = self.network.redis(&self.nodes[0]).await;
@@ -50,13 +54,13 @@ impl Sites {
     }
 
     /// Restores a backup of the keyspace `redis` into another one.
-    async fn copy_to(&self, keyspace: &str, mode: RestoreMode) {
+    pub(super) async fn copy_to(&self, keyspace: &str, mode: RestoreMode) {
         let backup = back_up(&self.nodes[0], "redis", None).await.unwrap();
         assert_eq!(restore(&self.nodes[0], &backup, keyspace, mode).await, 0);
     }
 
     /// Lets calls between the sites get no answer, once those in flight have arrived.
-    async fn cut(&self) {
+    pub(super) async fn cut(&self) {
         sleep(ROUND_TRIP * 2).await;
 
         let ids = || self.nodes.iter().map(|node| node.id());
@@ -66,7 +70,7 @@ impl Sites {
     }
 
     /// Heals the link, and waits until both sites give these replies.
-    async fn agree(&mut self, commands: &str, expected: &str) {
+    pub(super) async fn agree(&mut self, commands: &str, expected: &str) {
         self.network.mute_links.lock().clear();
         until(async || self.east.say(commands).await == self.west.say(commands).await).await;
         self.east.check(commands, expected).await;
@@ -168,7 +172,7 @@ async fn a_write_replaces_only_what_it_has_seen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_addition_beside_a_delete_stays_without_an_expiry() {
+async fn an_addition_beside_a_delete_stays_with_its_expiry() {
     let mut sites = Sites::open("").await;
     let sent = "SET string 5 EX 900; INCRBY counter 5; EXPIRE counter 900; SET later 5";
     sites.west.say(sent).await;
@@ -183,7 +187,7 @@ async fn an_addition_beside_a_delete_stays_without_an_expiry() {
     sites.east.check(sent, "+OK; :3").await;
 
     let sent = "MGET string counter later; TTL string; TTL counter";
-    sites.agree(sent, "*3 $1 1 $1 1 $-1; :-1; :-1").await;
+    sites.agree(sent, "*3 $1 1 $1 1 $-1; :8…; :8…").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,16 +12,22 @@ use super::Run;
 use crate::fault::Fault;
 
 impl Run<'_> {
-    pub(super) async fn expiry(&mut self, command: &Command) -> Result<Reply, Fault> {
+    /// `string` is what the placeholder shows to a command that also reads it.
+    pub(super) async fn expiry(
+        &mut self,
+        command: &Command,
+        string: Bytes,
+    ) -> Result<Reply, Fault> {
         let found = self.keyspace.describe(self.key).await?;
         let now_ms = found.clock_ms.ok_or_else(|| {
             Fault::new("ERR counters, sets and hashes cannot expire yet; upgrade all nodes")
         })?;
         let kind = found.kinds.first().copied();
-        let entry = match kind {
-            Some(_) => Some(placeholder(found.expires_ms)),
-            None => self.plain_placeholder().await?,
+        let end_ms = match kind {
+            Some(_) => Some(found.expires_ms),
+            None => self.end_of_plain().await?,
         };
+        let entry = end_ms.map(|end_ms| Entry::new(string, None, end_ms));
 
         let mut key = Key::new(self.key.clone(), entry, Context::at(now_ms));
         let reply = key.run(command);
@@ -42,20 +48,23 @@ impl Run<'_> {
             }
             _ => return Ok(reply),
         };
-        Ok(Reply::Integer(exists.into()))
+        Ok(match reply {
+            Reply::Integer(_) => Reply::Integer(exists.into()),
+            // The key has ended since it was read, and so was not renewed.
+            _ if !exists => Reply::Null,
+            string => string,
+        })
     }
 
-    /// A key with siblings exists until the last one expires.
-    async fn plain_placeholder(&self) -> Result<Option<Entry>, Fault> {
+    /// Returns when the last plain value expires, if it does; `None` if the key has none.
+    async fn end_of_plain(&self) -> Result<Option<Option<u64>>, Fault> {
         let ends = self
             .plain()
             .await?
             .values
             .into_iter()
             .map(|value| value.expires_ms);
-        Ok(ends
-            .max_by_key(|end| end.unwrap_or(u64::MAX))
-            .map(placeholder))
+        Ok(ends.max_by_key(|end| end.unwrap_or(u64::MAX)))
     }
 
     /// Returns whether the key still exists.
@@ -87,8 +96,4 @@ pub(super) fn requested(expiry: Expiry) -> crdt::Expiry {
         Expiry::At(ms) => crdt::Expiry::At(ms),
         _ => crdt::Expiry::Never,
     }
-}
-
-pub(super) fn placeholder(expires_ms: Option<u64>) -> Entry {
-    Entry::new(Bytes::new(), None, expires_ms)
 }

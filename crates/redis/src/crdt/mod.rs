@@ -26,10 +26,10 @@ use crate::inquiry::NEEDS_AGREEMENT;
 use crate::keyspace::Keyspace;
 
 /// The commands on keys that such a keyspace serves.
-pub(crate) const COMMANDS: &str = "decr decrby del exists expire expireat expiretime get getrange \
-    hdel hexists hget hgetall hincrby hkeys hlen hmget hmset hscan hset hstrlen hvals incr incrby \
-    mget mset persist pexpire pexpireat pexpiretime psetex pttl sadd scard set setex setnx \
-    sismember smembers smismember srem sscan strlen substr touch ttl type unlink";
+pub(crate) const COMMANDS: &str = "decr decrby del exists expire expireat expiretime get getex \
+    getrange hdel hexists hget hgetall hincrby hkeys hlen hmget hmset hscan hset hstrlen hvals \
+    incr incrby mget mset persist pexpire pexpireat pexpiretime psetex pttl sadd scard set setex \
+    setnx sismember smembers smismember srem sscan strlen substr touch ttl type unlink";
 
 /// Limits of the arguments in one request, which must end within one timeout.
 const BATCH_ELEMENTS_MAX: usize = 256;
@@ -182,6 +182,7 @@ impl Run<'_> {
 
             ("set" | "setex" | "psetex" | "setnx" | "mset", _) => self.set(command).await?,
             ("get" | "strlen" | "getrange" | "substr", _) => self.read_string(command).await?,
+            ("getex", _) => self.read_and_expire(command).await?,
             ("mget", _) => return self.strings(1 + arguments.len()).await,
             ("type", _) => Reply::status(self.type_name().await?.unwrap_or("none")),
             ("exists" | "touch", _) => {
@@ -190,7 +191,9 @@ impl Run<'_> {
             }
             ("del" | "unlink", _) => self.delete().await?,
             ("expire" | "pexpire" | "expireat" | "pexpireat" | "persist", _)
-            | ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => self.expiry(command).await?,
+            | ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => {
+                self.expiry(command, Bytes::new()).await?
+            }
             _ => Reply::wrong_arity(name),
         };
         Ok(reply.encoded(self.keyspace.protocol))

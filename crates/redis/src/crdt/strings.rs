@@ -7,7 +7,7 @@ use dynamokv_api::crdt::{self, Action, Kind};
 use dynamokv_redis_core::{Change, Command, Context, Entry, Expiry, Key, Reply};
 
 use super::Run;
-use super::expiry::{placeholder, requested};
+use super::expiry::requested;
 use super::read::Parts;
 use crate::fault::Fault;
 use crate::inquiry::NEEDS_AGREEMENT;
@@ -35,8 +35,8 @@ impl Run<'_> {
             [] => Ok(None),
             [value] if !plain.more => Ok(Some(value.bytes.clone())),
             _ => Err(Fault::new(
-                "ERR the key has siblings, which one string cannot show; merge them in the \
-                 console, or by `dynamokv get` and `dynamokv put`",
+                "SIBLINGS the key has several values, which one string cannot show; merge them in \
+                 the console, or by `dynamokv get` and `dynamokv put`",
             )),
         }
     }
@@ -45,6 +45,17 @@ impl Run<'_> {
     pub(super) async fn read_string(&mut self, command: &Command) -> Result<Reply, Fault> {
         let found = self.string().await?.map(|it| Entry::new(it, None, None));
         Ok(self.rehearse(command, found).0)
+    }
+
+    /// Runs a `GETEX`, as a read and then a change of the expiry.
+    pub(super) async fn read_and_expire(&mut self, command: &Command) -> Result<Reply, Fault> {
+        match self.string().await? {
+            Some(string) => self.expiry(command, string).await,
+            None => {
+                self.keyspace.authorize_write(self.key).await?;
+                Ok(self.rehearse(command, None).0)
+            }
+        }
     }
 
     /// Runs an `MGET` that names the key so many times.
@@ -94,7 +105,8 @@ impl Run<'_> {
     /// Reads a command by its effects on a key that exists and on one that does not. So its options
     /// and errors are those of all other keyspaces.
     fn assignment(&self, command: &Command) -> Result<Assignment, Fault> {
-        let if_present = self.rehearse(command, Some(placeholder(None)));
+        let placeholder = Entry::new(Bytes::new(), None, None);
+        let if_present = self.rehearse(command, Some(placeholder));
         let if_missing = self.rehearse(command, None);
         if matches!(if_present.0, Reply::Bulk(_)) {
             return Err(self.keyspace.lacks_agreement("set ... get"));

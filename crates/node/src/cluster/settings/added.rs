@@ -14,6 +14,10 @@ pub(crate) const CRDTS: &str = "crdts";
 /// membership change. It needs `write-order`, which that format implies, and [`ABSENT_MEMBERS`].
 pub(crate) const FORMAT_9: &str = "format-9";
 
+/// The switch for all that release 0.1.0 would misread: the stamps of strings and additions. It
+/// needs [`FORMAT_9`].
+pub(crate) const FORMAT_10: &str = "format-10";
+
 /// The feature of removing a zone together with a new number of replicas. It needs no switch, since
 /// the command checks that all remaining members have it.
 pub(crate) const JOINT_REMOVAL: &str = "joint-removal";
@@ -40,6 +44,11 @@ pub(crate) const ADDED: &[AddedSetting] = &[
         "on: membership changes can be cancelled, and earlier releases refuse the data \
          directories; cannot be switched off",
     ),
+    AddedSetting::switch(
+        FORMAT_10,
+        "on: with siblings, DEL wins over SET XX and expired strings are freed in minutes; earlier \
+         releases refuse the data directories; cannot be switched off",
+    ),
     AddedSetting::value(
         WITHHOLD_DEGRADED,
         ON,
@@ -50,12 +59,15 @@ pub(crate) const ADDED: &[AddedSetting] = &[
 
 /// Returns a switch that must be on before the switch `name`, and is not.
 pub(super) fn missing_before(name: &str, record: &ClusterSettings) -> Option<&'static str> {
-    if name != FORMAT_9 {
-        return None;
-    }
+    let needed = [Feature::WriteOrder.name(), ABSENT_MEMBERS, FORMAT_9];
+    let count = match name {
+        FORMAT_9 => 2,
+        FORMAT_10 => 3,
+        _ => 0,
+    };
 
-    let needed = [Feature::WriteOrder.name(), ABSENT_MEMBERS];
     needed
         .into_iter()
+        .take(count)
         .find(|switch| record.get(switch) != Some(ON))
 }

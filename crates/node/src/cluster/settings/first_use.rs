@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynamokv_api::added_settings::AddedSettings;
-use dynamokv_api::{Failure, NodeId};
+use dynamokv_api::{Failure, NodeId, Reason};
 use dynamokv_coordinator::{Error, ErrorKind};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_redis::database_number;
@@ -47,7 +47,8 @@ pub(crate) fn has_keys(node: NodeId, keyspace: &str) -> Error {
     let message = format!(
         "keyspace: `{keyspace}` has keys with siblings, so it cannot become linearizable; drop it, or name another one in `redis-databases`"
     );
-    reported(node, Failure::malformed(message))
+    let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
+    reported(node, failure)
 }
 
 /// Returns whether this is the keyspace of a database, and it is not created yet.

@@ -16,7 +16,7 @@ use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, WITHHOLD_DEGRADED, missing_before};
+use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, FORMAT_10, WITHHOLD_DEGRADED, missing_before};
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{Name, OFF, ON};
 use super::restores::Restores;
@@ -36,6 +36,7 @@ pub(crate) struct InForce {
     absent_members: AtomicBool,
     crdts: AtomicBool,
     format_9: AtomicBool,
+    format_10: AtomicBool,
     withholds_degraded: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
@@ -86,6 +87,7 @@ impl InForce {
             absent_members: AtomicBool::default(),
             crdts: AtomicBool::default(),
             format_9: AtomicBool::default(),
+            format_10: AtomicBool::default(),
             withholds_degraded: AtomicBool::new(true),
             store,
             keyspaces,
@@ -118,6 +120,11 @@ impl InForce {
     /// Returns whether the switch [`FORMAT_9`] is on.
     pub(crate) fn has_format_9(&self) -> bool {
         self.format_9.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the switch [`FORMAT_10`] is on.
+    pub(crate) fn has_format_10(&self) -> bool {
+        self.format_10.load(Ordering::Acquire)
     }
 
     /// Returns whether the setting [`WITHHOLD_DEGRADED`] is on.
@@ -280,11 +287,17 @@ impl InForce {
         );
 
         // The entries of the switches may arrive in any order.
-        let has_format_9 =
-            record.get(FORMAT_9) == Some(ON) && missing_before(FORMAT_9, record).is_none();
-        if has_format_9 && let Err(error) = self.store.begin_format_9() {
+        let [has_format_9, has_format_10] = [FORMAT_9, FORMAT_10]
+            .map(|name| record.get(name) == Some(ON) && missing_before(name, record).is_none());
+        let raised = match (has_format_9, has_format_10) {
+            (_, true) => self.store.begin_format_10(),
+            (true, false) => self.store.begin_format_9(),
+            (false, false) => Ok(()),
+        };
+        if let Err(error) = raised {
             tracing::warn!(%error, "data format not raised");
         }
+        self.format_10.store(has_format_10, Ordering::Release);
         if self.format_9.swap(has_format_9, Ordering::AcqRel) != has_format_9 {
             self.cluster.wake();
         }

@@ -7,9 +7,9 @@ pub(crate) mod deletion;
 
 use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_gossip::Feature;
-use dynamokv_storage::crdt::Lifetime;
+use dynamokv_storage::crdt::{Lifetime, is_counter};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{State, Value, hide_expired, next_expiry};
+use dynamokv_storage::{ObjectKey, State, Value, hide_expired, next_expiry};
 
 use crate::cluster::settings::Metadata;
 use crate::local::clock::{Basis, Clock};
@@ -67,6 +67,23 @@ pub(crate) fn current(clock: &Clock, stored: Lifetime) -> Result<Lifetime, Error
         Some(_) => Ok(stored.at(hidden_until_ms(clock)?)),
         None => Ok(stored),
     }
+}
+
+/// Completes the [`current`] lifetime by the stamps of an item of its key, if that is the counter.
+///
+/// # Errors
+/// As for [`visible`].
+pub(crate) fn with_item(
+    clock: &Clock,
+    current: Lifetime,
+    key: &ObjectKey,
+    state: &State,
+) -> Result<Lifetime, Error> {
+    // Usually no stamp matters at any time, and the clock need not be right.
+    if !is_counter(key) || current.with_counter(state, u64::MAX) == current {
+        return Ok(current);
+    }
+    Ok(current.with_counter(state, hidden_until_ms(clock)?))
 }
 
 /// Returns whether a client gets this value: it is no tombstone, and has not expired.

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, State, TombstoneConfirmation};
+use dynamokv_storage::{ObjectKey, State, TombstoneConfirmation, crdt, lives_until};
 
 use super::obsolete::{expired_by_ms, hides_unseen};
 use crate::NodeConfig;
@@ -107,6 +107,11 @@ impl Schedule<'_> {
 
     /// Returns the time until a record is obsolete, or `None` if it may never be.
     fn obsolete_in(&self, key: &ObjectKey, state: &State) -> Option<Duration> {
+        // The own end of a string proves nothing while it is there: its lifetime may override that.
+        if crdt::is_element(key) && lives_until(state) == u64::MAX {
+            return None;
+        }
+
         let at_ms = expired_by_ms(state, &self.keyspaces.get(key.keyspace()))?;
         let is_decidable = self.allows_absence && self.keyspaces.is_known();
         is_decidable.then(|| self.harmless_in(at_ms))

@@ -8,6 +8,7 @@ use dynamokv_api::crdt::Kind;
 use dynamokv_api::{DataType, ErrorKind, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest};
 use dynamokv_objects::crdt::{all_elements, element_of, lifetime_and_elements, range_of};
+use dynamokv_storage::crdt::{Content, is_counter, parse_number};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 use futures_util::future::join;
 
@@ -96,6 +97,7 @@ impl Run<'_> {
         };
         let found = self.note_kinds(&survey.search);
         let other = match found.first() {
+            Some(Kind::Counter) if !found.contains(&kind) && has_text(&survey.search) => "string",
             Some(other) if !found.contains(&kind) => other.name(),
             // Its writer would expect a counter to go on from the plain number.
             None if survey.has_plain_value => "plain value",
@@ -233,7 +235,9 @@ impl Run<'_> {
         wanted: Option<Kind>,
         shares: u32,
     ) -> Result<Search, Error> {
+        let has_lifetime = range == lifetime_and_elements() || self.knows_lifetime();
         let search = Search {
+            ignores_stamps: !has_lifetime,
             wanted: wanted.map(DataType::Crdt),
             lifetime: self.lifetime.current,
             has_ended: self.lifetime.has_ended,
@@ -255,4 +259,11 @@ impl Run<'_> {
         let is_found = |kind: &Kind| found.types.contains(&DataType::Crdt(*kind));
         Kind::ALL.iter().copied().filter(is_found).collect()
     }
+}
+
+/// Returns whether a search has found a string that is no number.
+fn has_text(search: &Search) -> bool {
+    let counter = search.example.as_ref().filter(|(key, _)| is_counter(key));
+    let bytes = counter.and_then(|(_, state)| Content::of(state).ok()?.bytes);
+    bytes.is_some_and(|bytes| parse_number(&bytes).is_none())
 }

@@ -4,6 +4,7 @@
 //! So its elements expire with the key, and never by an earlier expiry.
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::crdt::Expiry;
@@ -14,7 +15,7 @@ use dynamokv_coordinator::{
     ReplicaRead, ReplicaTransport, Terms,
 };
 use dynamokv_objects::crdt::{all_elements, check_ttl};
-use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime, siblings};
+use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime, Stamp, siblings};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State, Value, join_states};
 use futures_util::future::join_all;
@@ -118,6 +119,46 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Completes the lifetime by the stamps of an element, if that is the counter.
+    pub(super) fn hear_stamps(
+        &mut self,
+        element: &ObjectKey,
+        state: &State,
+        purpose: Purpose,
+    ) -> Result<(), Error> {
+        // A write removes what has expired, so it must have read the lifetime, and know the time.
+        let clock = &self.core.clock;
+        if purpose != Purpose::Answer && self.response.degraded {
+            return Ok(());
+        }
+
+        let completed = expiry::with_item(clock, self.lifetime.current, element, state)?;
+        if completed != self.lifetime.current
+            && (purpose == Purpose::Answer || clock.read().basis != Basis::Unheard)
+        {
+            self.lifetime.current = completed;
+        }
+        Ok(())
+    }
+
+    /// Returns the content type of an addition to the counter that a read has found.
+    pub(super) fn stamp_of_addition(&self, counter: &State) -> Result<Option<Arc<str>>, Error> {
+        // Only where a delete may have removed an end can the coordinator have an outdated one.
+        let end = self.lifetime.current.end;
+        let read = self.lifetime.state.as_ref();
+        let may_follow_delete = end == End::Unset && read.is_some_and(|state| !state.is_empty());
+
+        // After a degraded read, the ends of the additions that it has seen were not heeded.
+        let is_heeded = |sibling: &&Value| !self.response.degraded || sibling.is_tombstone();
+        let seen = siblings(counter).filter(|sibling| may_follow_delete && is_heeded(sibling));
+        Ok(Stamp::of_addition(end, seen)?)
+    }
+
+    /// Returns whether the lifetime was read, so that a stamp holds unless that overrides it.
+    pub(super) fn knows_lifetime(&self) -> bool {
+        self.lifetime.state.is_some() && !self.response.degraded
+    }
+
     /// Asks the live nodes for their copies. Just after a partition has healed, only a stand-in or
     /// the third replica may know that the key is in use.
     async fn join_extensions(&self, state: &mut State) -> Result<(), Error> {
@@ -175,12 +216,19 @@ impl Run<'_> {
 
         let end = self.renewed_end()?;
         self.lifetime.is_vacant = false;
-        if end == self.lifetime.current.end && !self.lifetime.has_ended {
+        let mut renewed = self.lifetime.current.ending(end);
+
+        // Without a grace time, an old copy of the lifetime could come back and end what must stay.
+        let read = self.lifetime.state.as_ref();
+        let lacks_grace = renewed.expires_ms().is_none()
+            && read.is_some_and(|state| state.context().expires_by_ms().is_some());
+        renewed.is_brief &= !lacks_grace;
+
+        if end == self.lifetime.current.end && !self.lifetime.has_ended && !lacks_grace {
             return Ok(());
         }
 
-        let stored =
-            Box::pin(self.store(self.lifetime.current.ending(end), Attempt::default())).await;
+        let stored = Box::pin(self.store(renewed, Attempt::default())).await;
         stored.map_err(|error| self.before_the_write(error))?;
 
         self.remove_expired().await;
@@ -210,23 +258,55 @@ impl Run<'_> {
         }
     }
 
-    /// Lets a key whose elements were all removed begin without its old end.
-    pub(super) async fn vacate(&mut self) -> Result<(), Error> {
-        // A concurrent addition has found the expiry, so its caller will set no new one.
-        let current = self.lifetime.current;
-        if current.end == End::Unset && !current.has_string()
-            || !self.find_kinds(all_elements(), None, 2).await?.is_empty()
-        {
+    /// Ends a delete: lets a key whose elements were all removed begin without its old end.
+    /// `string_ms` is the time of the string that it has seen, or 0, if it has taken the counter.
+    pub(super) async fn vacate(&mut self, string_ms: Option<u64>) -> Result<(), Error> {
+        let has_stamps = self.core.metadata.has_format_10();
+        let before = self.lifetime.current;
+        let after = match string_ms.filter(|_| has_stamps) {
+            Some(string_ms) => before.without_strings_until(string_ms),
+            None => before,
+        };
+
+        let hides_saves = after != before;
+        if after.end == End::Unset && !after.has_string() && !hides_saves {
             return Ok(());
         }
 
-        // An element that is written meanwhile must still expire where all keys do.
-        let end = self
-            .sliding_ttl()
-            .map(|ttl| self.end_after(ttl))
-            .transpose()?;
-        let lifetime = current.without_string().ending(end.unwrap_or_default());
-        unless_full(self.store(lifetime, Attempt::default()).await)
+        // A concurrent addition has found the expiry, so its caller will set no new one.
+        self.lifetime.current = after;
+        let stored = if self.find_kinds(all_elements(), None, 2).await?.is_empty() {
+            let emptied = match has_stamps {
+                true => after.without_strings_until(0).emptied(),
+                false => after.without_string().ending(End::Unset),
+            };
+
+            // An element that is written meanwhile must still expire where all keys do.
+            let end = self.sliding_ttl().map(|ttl| self.end_after(ttl));
+            let end = end.transpose()?.unwrap_or_default();
+            self.store(emptied.ending(end), Attempt::default()).await
+        } else if hides_saves {
+            self.note_delete(after, false).await
+        } else {
+            Ok(())
+        };
+
+        match stored {
+            Err(error) if hides_saves && is_full(&error) => self.note_delete(after, true).await,
+            stored => unless_full(stored),
+        }
+    }
+
+    /// Adds a sibling that hides the deleted strings and their saves, and changes no end. A full
+    /// node takes it only as a tombstone.
+    async fn note_delete(&self, after: Lifetime, is_tombstone: bool) -> Result<(), Error> {
+        let options = self.time.limit(self.options)?;
+        let mut write = lifetime_write(&self.key, after.ending(End::Unset), options)?;
+        if is_tombstone {
+            write.value = None;
+            write.context = lost::context(self.core.me);
+        }
+        self.core.write(write, Terms::default()).await.map(drop)
     }
 
     /// Removes the elements of a key that was found expired. The new start hides what is left, until
@@ -370,8 +450,10 @@ impl Run<'_> {
 
 /// Lets a removal succeed without its change of the lifetime, since a full node must take removals.
 pub(super) fn unless_full(changed: Result<(), Error>) -> Result<(), Error> {
-    changed.or_else(|error| match Failure::from(&error).reason {
-        Reason::DiskFull | Reason::MemoryFull => Ok(()),
-        _ => Err(error),
-    })
+    changed.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
+}
+
+fn is_full(error: &Error) -> bool {
+    let reason = Failure::from(error).reason;
+    matches!(reason, Reason::DiskFull | Reason::MemoryFull)
 }

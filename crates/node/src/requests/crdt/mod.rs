@@ -3,31 +3,37 @@
 //!
 //! Each write [reads](read) its elements first, and [replaces](write) what it has seen. No record
 //! names the type of a key: the key has the [`kinds`] of which it has elements. Its [`lifetime`]
-//! hides the [`expired`] ones, which the next write or the [`sweep`] removes.
+//! hides the [`expired`] ones, which the next write or the [`sweep`] removes. At one node the
+//! requests for a key take turns by [`locks`], and the [`additions`] that wait share a write.
 
+pub(super) mod additions;
 pub(super) mod expired;
 mod kinds;
 mod lifetime;
+pub(super) mod locks;
 mod read;
 mod string;
 pub(crate) mod sweep;
 pub(super) mod witnesses;
 mod write;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
 use dynamokv_api::{Attempt, Deleted, ErrorKind, Failure, Reason};
-use dynamokv_coordinator::{Error, Options};
+use dynamokv_coordinator::{Error, Options, QuorumMode};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::DeleteKeyCall;
 use dynamokv_objects::crdt::{CrdtCall, sort_key};
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, State};
 
+use self::locks::{Claim, KeyLock};
 use super::data_path::DataPath;
 use super::items::Filling;
 use super::time_left::{TimeLeft, check_after_read};
 use crate::base::relayed::reported;
-use crate::cluster::settings::added::{CRDTS, FORMAT_9};
+use crate::cluster::settings::added::{CRDTS, FORMAT_9, FORMAT_10};
 use crate::cluster::settings::first_use;
 
 /// Elements that are read or written at the same time. They share messages and syncs.
@@ -79,14 +85,24 @@ pub(super) fn admit_strings(core: &DataPath) -> Result<(), Error> {
     require_format_9(core, "a keyspace with siblings cannot keep strings")
 }
 
+/// Checks that the cluster can keep the [stamps](dynamokv_storage::crdt::Stamp) of a backup.
+pub(super) fn admit_stamps(core: &DataPath) -> Result<(), Error> {
+    let obstacle = "the strings and counters of this backup cannot be stored";
+    require(core, core.metadata.has_format_10(), FORMAT_10, obstacle)
+}
+
 fn require_format_9(core: &DataPath, obstacle: &str) -> Result<(), Error> {
-    if core.metadata.has_format_9() {
+    require(core, core.metadata.has_format_9(), FORMAT_9, obstacle)
+}
+
+fn require(core: &DataPath, is_on: bool, switch: &str, obstacle: &str) -> Result<(), Error> {
+    if is_on {
         return Ok(());
     }
 
     let message = format!(
         "{obstacle} until all members know how; upgrade all nodes, and wait or run \
-         `dynamokv settings {FORMAT_9}=on`"
+         `dynamokv settings {switch}=on`"
     );
     let failure = Failure::new(Error::ExpiryOff.kind(), Reason::FeatureOff, message);
     Err(reported(core.me, failure))
@@ -101,7 +117,7 @@ pub(super) struct Ran {
 
 /// Runs a call in a keyspace that was [admitted](admit). `r` is the quorum that the request names.
 pub(super) async fn run(
-    core: &DataPath,
+    core: &Arc<DataPath>,
     keyspace: &KeyspaceSettings,
     call: CrdtCall,
     r: Option<usize>,
@@ -119,6 +135,23 @@ pub(super) async fn run(
         accepts_string,
         ..
     } = call.crdt;
+    if let (Some(kind), Action::Add { name, amount }) = (kind, &action) {
+        let target = additions::Target {
+            key: call.key,
+            kind,
+            name: name.clone(),
+            r,
+            w: call.options.quorum,
+            is_strict: call.options.mode == QuorumMode::Strict,
+        };
+        let deadline_ms = attempt.deadline_ms;
+        let added = additions::add(core, *keyspace, target, *amount, deadline_ms, call.options);
+        return Ok(Ran {
+            response: added.await?,
+            only_state: None,
+        });
+    }
+
     attempt.deadline_ms = attempt.deadline_ms.filter(|_| action.has_deadline());
     // Programs compare responses, so only a request that needs the clock gets it.
     let needs_clock = attempt.deadline_ms.is_some() || action == Action::Kinds;
@@ -129,21 +162,12 @@ pub(super) async fn run(
     run.filling = filling;
 
     // An addition must not pay for moving the futures of the other actions.
-    let ran = match (kind, action) {
-        (Some(kind), Action::Add { name, amount }) => run.add(kind, name, amount).await,
-        (_, action) => Box::pin(run.other(action)).await,
-    };
+    let ran = Box::pin(run.serve(action)).await;
     ran.map_err(|error| run.failure(error))?;
 
-    let mut response = run.response;
-    response.expires_ms = run
-        .lifetime
-        .current
-        .expires_ms()
-        .filter(|_| !run.lifetime.is_vacant);
-    if needs_clock || response.expires_ms.is_some() {
-        response.clock_ms = Some(core.clock.now_ms());
-    }
+    let elements = std::mem::take(&mut run.response.elements);
+    let mut response = run.respond(needs_clock);
+    response.elements = elements;
     Ok(Ran {
         response,
         only_state: run.only_state,
@@ -160,6 +184,7 @@ pub(super) async fn delete_all(
 ) -> Result<Deleted, Error> {
     let attempt = call.delete.attempt.clone();
     let mut run = Run::new(core, keyspace, call.key.clone(), attempt, call.options, r);
+    let _lock = run.lock(Claim::WHOLE_KEY).await;
     let rest = run
         .delete_within(range)
         .await
@@ -227,8 +252,30 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Runs any action but an addition.
-    async fn other(&mut self, action: Action) -> Result<(), Error> {
+    /// Waits for the turn of this request, for at most half of its time. It then goes on without
+    /// one, since a key must stay writable.
+    async fn lock(&self, claim: Claim) -> KeyLock<'a> {
+        let locks = &self.core.key_locks;
+        let patience = self.time.until_half();
+        locks.lock(self.key.token(), claim, patience).await
+    }
+
+    /// Runs any action but an addition, in its turn.
+    async fn serve(&mut self, action: Action) -> Result<(), Error> {
+        let lock = match Claim::of(self.kind, &action) {
+            Some(claim) => Some(self.lock(claim).await),
+            None => None,
+        };
+
+        // Out of turn, the reply to a condition could be wrong.
+        let has_condition =
+            matches!(action, Action::Set { must_exist, .. } if must_exist.is_some());
+        if has_condition && lock.as_ref().is_some_and(|lock| !lock.is_granted) {
+            let message = "not applied: earlier writes of the key have taken half of the timeout; \
+                           back off and retry";
+            return Err(self.refusal(ErrorKind::Overloaded, Reason::Overloaded, message));
+        }
+
         match (self.kind, action) {
             (_, Action::Kinds) => self.kinds().await,
             (_, Action::Expire(expiry)) => self.expire(expiry).await,
@@ -244,6 +291,9 @@ impl<'a> Run<'a> {
             (Some(kind), Action::List { from, limit }) => self.list(kind, from, limit).await,
             (Some(kind), Action::Size { from }) => self.size(kind, from).await,
             (Some(kind), Action::Put { entries, .. }) => self.put(kind, entries).await,
+            (Some(Kind::Counter), Action::Remove(_)) => {
+                self.delete(Kind::Counter, Bytes::new()).await
+            }
             (Some(kind), Action::Remove(names)) => self.remove(kind, names).await,
             (Some(kind), Action::Delete { from }) => self.delete(kind, from).await,
             _ => Err(Error::Malformed {
@@ -251,6 +301,18 @@ impl<'a> Run<'a> {
                 rule: "unknown to this node",
             }),
         }
+    }
+
+    /// Returns the response so far, with the end of the key.
+    fn respond(&self, needs_clock: bool) -> Elements {
+        let end_ms = self.lifetime.current.expires_ms();
+
+        let mut response = self.response.clone();
+        response.expires_ms = end_ms.filter(|_| !self.lifetime.is_vacant);
+        if needs_clock || response.expires_ms.is_some() {
+            response.clock_ms = Some(self.core.clock.now_ms());
+        }
+        response
     }
 
     fn failure(&self, error: Error) -> Error {

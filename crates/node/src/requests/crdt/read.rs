@@ -41,7 +41,7 @@ pub(super) struct Seen {
     pub(super) content: Content,
     /// Whether no replica has a readable copy.
     pub(super) is_lost: bool,
-    /// An owner that has answered.
+    /// An owner that has answered, and if possible has room.
     pub(super) owner: Option<NodeId>,
 }
 
@@ -185,6 +185,9 @@ impl Run<'_> {
             }
         }
         self.response.degraded |= read.is_degraded;
+        if let Some((first, state)) = read.page.items.first() {
+            self.hear_stamps(first, state, purpose)?;
+        }
 
         if let Some(kind) = self.kind.filter(|kind| range == range_of(*kind, b"")) {
             self.check_kind(kind, purpose, !read.page.items.is_empty())
@@ -326,6 +329,7 @@ impl Run<'_> {
             Err(error) => return Err(error),
         };
         self.response.degraded |= reply.is_degraded();
+        self.hear_stamps(&key, &reply.state, purpose)?;
 
         // A write replaces expired values too, so it does not depend on the clock.
         let state = match purpose {
@@ -334,13 +338,14 @@ impl Run<'_> {
                 expiry::visible_after_write(&core.clock, reply.state)
             }
         };
-        let mut owners = reply
+        let owners = reply
             .answers
             .iter()
             .filter(|answer| answer.kind == AnswerKind::Replica);
+        let owners = owners.map(|answer| answer.node);
         Ok(Seen {
-            owner: owners.next().map(|answer| answer.node),
-            ..Seen::of(key, state, lifetime)?
+            owner: owners.min_by_key(|owner| core.cluster.is_full(*owner)),
+            ..Seen::of(key, state, self.lifetime.current)?
         })
     }
 

@@ -1,6 +1,7 @@
 //! Sets the string of a Redis client: the bytes of a counter, and the lifetime of its key.
 //!
-//! These are two writes with one time, so the string that wins a merge has its own expiry.
+//! These are two writes with one time, so the string that wins a merge has its own expiry. From
+//! format 10 on, the string also has a [`Stamp`].
 //!
 //! Invariant: no string that should expire is left without an end, whichever write fails. An end is
 //! stored before the new string, and removed only after the old one is replaced.
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use dynamokv_api::crdt::{Expiry, Kind};
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, PutRequest};
-use dynamokv_storage::crdt::End;
+use dynamokv_storage::crdt::{End, Stamp, siblings};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_vclock::HybridTime;
 
@@ -46,7 +47,9 @@ impl Run<'_> {
             }
 
             self.await_string(&seen);
-            self.replace_string(&seen, bytes.clone(), expiry).await?;
+            let is_save = must_exist == Some(true);
+            self.replace_string(&seen, bytes.clone(), expiry, is_save)
+                .await?;
             self.response.count = 1;
         }
         Ok(())
@@ -92,20 +95,27 @@ impl Run<'_> {
         seen: &Seen,
         bytes: Bytes,
         expiry: Option<Expiry>,
+        is_save: bool,
     ) -> Result<(), Error> {
         let end = self.end_of_string(expiry)?;
         if matches!(expiry, Some(Expiry::At(_))) && end <= self.end_after(Duration::ZERO)? {
             self.check_deadline()?;
-            self.remove_seen(slice::from_ref(seen)).await?;
-            return self.vacate().await;
+            return self.delete_counter(slice::from_ref(seen)).await;
+        }
+
+        let mut stamp = Stamp::default();
+        if self.core.metadata.has_format_10() {
+            stamp.end = if end == End::Never { End::Unset } else { end };
+            if is_save {
+                stamp.origin_ms = Stamp::origin_of_save(&seen.state);
+            }
         }
 
         // A mark of the caller's attempt could disarm one of the two writes without the other.
         let mut string = self.replacement(seen, Some(bytes))?;
         string.idempotency_key = None;
-        if planted::is(Bug::StringKeepsTotal) {
-            string.content_type = None;
-        }
+        let replaced = siblings(&seen.state).filter(|_| !planted::is(Bug::StringKeepsTotal));
+        string.content_type = stamp.of_string(replaced)?;
 
         // The time lies within the lifetime that holds when the string is stored.
         let before = self.lifetime.current;
@@ -116,7 +126,8 @@ impl Run<'_> {
         let time = within
             .time_of_write(now_ms)
             .unwrap_or(HybridTime::new(now_ms, 0));
-        after.string_ms = time.millis();
+        after = after.with_string(time.millis(), stamp.origin_ms);
+        after.is_brief = stamp.end != End::Unset;
 
         // An end that was not read must be kept too, so nothing overrides it.
         if expiry.is_none() && !has_end {

@@ -5,7 +5,8 @@
 //! 1. All other members that are no owners confirm that they hold nothing of the key.
 //! 2. The [`Lifetime`] is read from all owners. They have what a stand-in delivered before step 1.
 //! 3. The elements that it hides are removed from all owners.
-//! 4. The lifetime is deleted, or marked as swept if the key is in use again.
+//! 4. The lifetime is deleted, or marked as swept if the key is in use again. Before it is deleted,
+//!    a string whose own end it overrides is written again without that end.
 //!
 //! Invariant: nothing is removed while any member may have an extension that was not read.
 
@@ -13,10 +14,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Error, GetRequest, Membership, Options, QuorumMode, View};
-use dynamokv_objects::crdt::all_elements;
-use dynamokv_storage::crdt::{End, Lifetime};
-use dynamokv_storage::{Cursor, ObjectKey};
+use dynamokv_api::crdt::Kind;
+use dynamokv_coordinator::{
+    Error, GetRequest, Membership, Options, PutRequest, QuorumMode, Terms, View,
+};
+use dynamokv_objects::crdt::{all_elements, sort_key};
+use dynamokv_storage::crdt::records::is_string;
+use dynamokv_storage::crdt::{End, Lifetime, Stamp, siblings};
+use dynamokv_storage::{Cursor, ObjectKey, State};
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
@@ -118,16 +123,23 @@ impl Sweeper<'_> {
             ..Options::default()
         };
 
-        let read = GetRequest {
-            key: key.clone(),
-            options,
-        };
-        let state = core.coordinator.get(read).await?.state;
+        let read = |key| core.coordinator.get(GetRequest { key, options });
+        let state = read(key.clone()).await?.state;
         if Lifetime::due_ms(&state).is_none_or(|due_ms| due_ms > ripe_ms) {
             return Ok(false);
         }
 
-        let lifetime = Lifetime::of(&state).at(ripe_ms);
+        // Stamps matter only where the lifetime would otherwise be deleted.
+        let stored = Lifetime::of(&state).at(ripe_ms);
+        let counter = key.with_sort(sort_key(Kind::Counter, b""))?;
+        let may_have_stamps =
+            stored.expires_ms().is_none() && (stored.follows_delete || stored.has_string());
+        let stamped = match may_have_stamps {
+            true => read(counter.clone()).await?.state,
+            false => State::new(),
+        };
+
+        let lifetime = stored.with_counter(&stamped, ripe_ms);
         let is_deleted_string = lifetime.start_ms.checked_sub(lifetime.string_ms) == Some(1);
         let has_expired = lifetime.start_ms > 0 && !lifetime.is_swept && !is_deleted_string;
         let removal = Removal {
@@ -145,17 +157,55 @@ impl Sweeper<'_> {
             rest = removal.page(range).await?;
         }
 
-        // The mark repeats no end, which would win over a caller that shortens it meanwhile.
-        let mut mark = lifetime.ending(End::Unset);
-        mark.is_swept = true;
+        // An end that only a stamp has known becomes that of the key. It keeps the time of the
+        // lifetime that was read, so that a string which is set meanwhile overrides it.
+        let mut mark = lifetime.swept();
+        let mut terms = Terms::default();
+        if stored.expires_ms().is_none() && lifetime.expires_ms().is_some() {
+            mark = mark.ending(lifetime.end);
+            terms.time = siblings(&state).map(|sibling| sibling.time).max();
+        }
+
         let mut write = lifetime_write(&key, mark, options)?;
         if lifetime.expires_ms().is_none() {
+            self.remove_own_end(counter, &stamped, lifetime, options)
+                .await?;
             write.value = None;
             write.context = state.context().clone();
         }
-        core.coordinator.put(write).await?;
+        core.coordinator.write(write, terms).await?;
 
         self.expired.fetch_add(has_expired.into(), Relaxed);
         Ok(true)
+    }
+
+    /// Writes a persisted string again in its place, so that it outlasts its lifetime.
+    async fn remove_own_end(
+        &self,
+        key: ObjectKey,
+        counter: &State,
+        lifetime: Lifetime,
+        options: Options,
+    ) -> Result<(), Error> {
+        let Some(string) = lifetime.ending_string(counter) else {
+            return Ok(());
+        };
+
+        let mut stamp = Stamp::of(string);
+        stamp.end = End::Unset;
+        let strings = || counter.values().filter(|(_, value)| is_string(value));
+        let write = PutRequest {
+            key,
+            value: string.body.clone(),
+            content_type: stamp.of_string(strings().map(|(_, value)| value))?,
+            context: counter.context().only(strings().map(|(dot, _)| *dot)),
+            return_values: false,
+            idempotency_key: None,
+            options,
+        };
+
+        let mut terms = Terms::default();
+        terms.time = Some(string.time);
+        self.core.coordinator.write(write, terms).await.map(drop)
     }
 }

@@ -1,24 +1,22 @@
 //! Changes elements. Each write replaces what the read before it has seen, and no more.
 
 use std::collections::BTreeMap;
-use std::slice;
-use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::ErrorKind;
 use dynamokv_api::crdt::{Entry, Kind};
-use dynamokv_api::{ErrorKind, Failure, Reason};
-use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
-use dynamokv_objects::crdt::range_of;
-use dynamokv_storage::crdt::{self, ADDITION, Lifetime};
+use dynamokv_coordinator::{Error, PutRequest, Terms};
+use dynamokv_objects::crdt::{range_of, sort_key};
+use dynamokv_storage::crdt::records::string_time;
+use dynamokv_storage::crdt::{self, Lifetime};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ItemRange, Usage};
-use dynamokv_vclock::CausalContext;
+use dynamokv_vclock::HybridTime;
 use futures_util::StreamExt;
 
 use super::lifetime::unless_full;
 use super::read::{Purpose, Seen, count_present};
 use super::{AT_ONCE, Run};
-use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 use crate::requests::room;
@@ -76,8 +74,7 @@ impl Run<'_> {
     pub(super) async fn delete(&mut self, kind: Kind, from: Bytes) -> Result<(), Error> {
         if kind == Kind::Counter {
             let seen = self.read(kind, &[Bytes::new()], Purpose::Remove).await?;
-            self.remove_seen(&seen).await?;
-            return self.vacate().await;
+            return self.delete_counter(&seen).await;
         }
 
         let rest = self.delete_within(range_of(kind, &from)).await?;
@@ -85,123 +82,29 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Removes the counter that a read has found, and with it the end of its key.
+    pub(super) async fn delete_counter(&mut self, seen: &[Seen]) -> Result<(), Error> {
+        self.remove_seen(seen).await?;
+        self.vacate(Some(last_string_ms(seen))).await
+    }
+
     /// Removes the elements in a range. Returns its rest once half of the time has passed.
     pub(super) async fn delete_within(
         &mut self,
         mut range: ItemRange,
     ) -> Result<Option<ItemRange>, Error> {
+        let mut string_ms = range.contains(&sort_key(Kind::Counter, b"")).then_some(0);
         loop {
             let page = self.page(range, AT_ONCE, Purpose::Remove).await?;
             self.remove_seen(&page.seen).await?;
+            string_ms = string_ms.map(|ms| ms.max(last_string_ms(&page.seen)));
 
             match page.rest {
-                None => return self.vacate().await.map(|()| None),
+                None => return self.vacate(string_ms).await.map(|()| None),
                 Some(rest) if self.time.is_half_over() => return Ok(Some(rest)),
                 Some(rest) => range = rest,
             }
         }
-    }
-
-    /// The read only checks the addition and gives its answer. The coordinator counts it.
-    pub(super) async fn add(&mut self, kind: Kind, name: Bytes, amount: i64) -> Result<(), Error> {
-        let ttl = keyspaces::ttl_or_default(self.keyspace, None);
-        if ttl.unwrap_or_default() > Duration::ZERO {
-            let message = "keyspace: its ttl is for single members and fields, but numbers expire \
-                           only with their key; use a keyspace with `--crdt-ttl` instead";
-            return Err(self.refusal(ErrorKind::Invalid, Reason::KeyspaceKind, message));
-        }
-
-        let names = [name];
-        let body = Bytes::from(amount.to_string());
-        self.check_room(kind, &names, slice::from_ref(&body))
-            .await?;
-
-        for mut seen in self.read(kind, &names, Purpose::Write).await? {
-            self.foresee(&mut seen, amount)?;
-            if kind == Kind::Counter {
-                // A string hides the number of concurrent additions from its readers.
-                if seen.content.bytes.is_some() {
-                    return Err(Error::NotANumber);
-                }
-                self.await_string(&seen);
-            }
-
-            // The coordinator would count on from the totals that have expired.
-            if let Some(stored) = seen.expired.take() {
-                let expired = vec![(seen.key.clone(), *stored)];
-                let removed = Box::pin(self.removal(2)?.remove(expired)).await;
-                removed.map_err(|error| self.before_the_write(error))?;
-            }
-            self.renew().await?;
-
-            let write = PutRequest {
-                key: seen.key.clone(),
-                value: Some(body.clone()),
-                content_type: Some(ADDITION.into()),
-                context: CausalContext::new(),
-                return_values: false,
-                idempotency_key: None,
-                options: self.time.limit(self.options)?,
-            };
-
-            // A silent owner would leave the outcome unknown, so only one that has answered is asked.
-            let mut terms = self.terms(&write);
-            let view = self.core.cluster.view();
-            if !view.takes_writes(view.me, self.key.token()) {
-                terms.coordinator = Some(seen.owner.unwrap_or(view.me));
-            }
-
-            let written = self.core.write(write, terms).await;
-            written.map_err(|error| self.failure_of_addition(error))?;
-            self.response.elements.extend(seen.element());
-        }
-        Ok(())
-    }
-
-    /// Replaces the advice to repeat an unknown write, by which an addition could count twice.
-    fn failure_of_addition(&self, error: Error) -> Error {
-        if error.kind() != ErrorKind::Unknown {
-            return error;
-        }
-
-        let mut failure = Failure::from(error);
-        if let Some(advice) = failure.message.rfind("; repeat it") {
-            failure.message.truncate(advice);
-        }
-        failure.message += "; sending the addition again could count it twice";
-        reported(self.core.me, failure)
-    }
-
-    /// Checks that an element can take an amount, and adds that to what was seen.
-    fn foresee(&self, seen: &mut Seen, amount: i64) -> Result<(), Error> {
-        if seen.is_lost {
-            let message = "not applied: all copies of the counter are damaged; remove it first";
-            return Err(self.refusal(ErrorKind::Precondition, Reason::Other, message));
-        }
-
-        let content = &mut seen.content;
-        if content.number.is_none()
-            && let Some(bytes) = content.bytes.take()
-        {
-            content.number = Some(crdt::parse_number(&bytes).ok_or(Error::NotANumber)?.into());
-            if content.expires_ms.is_some() {
-                let message = "not applied: the field has a ttl, but numbers expire only with \
-                               their key; set it without one first";
-                return Err(self.refusal(ErrorKind::Precondition, Reason::Ttl, message));
-            }
-        }
-
-        let sum = content.number.unwrap_or(0).saturating_add(amount.into());
-        if i64::try_from(sum).is_err() && sum.signum() == amount.signum().into() {
-            return Err(Error::OutOfBounds {
-                present: content.clamped_number().unwrap_or(0),
-                by: amount,
-                bound: if amount < 0 { i64::MIN } else { i64::MAX },
-            });
-        }
-
-        content.number = Some(sum);
-        Ok(())
     }
 
     /// A tombstone that was read is written again, since it may be on fewer than W nodes.
@@ -307,4 +210,11 @@ impl Run<'_> {
         }
         outcome
     }
+}
+
+/// Returns the time of the last string among these elements; 0 if there is none.
+fn last_string_ms(seen: &[Seen]) -> u64 {
+    let counter = seen.iter().find(|seen| crdt::is_counter(&seen.key));
+    let time = counter.and_then(|counter| string_time(&counter.state));
+    time.map_or(0, HybridTime::millis)
 }

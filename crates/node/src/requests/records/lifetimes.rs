@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use dynamokv_api::Failure;
 use dynamokv_coordinator::{Error, GetRequest, PutRequest, Terms};
-use dynamokv_rpc::pb::RecordValue;
+use dynamokv_rpc::pb::{Record, RecordValue};
 use dynamokv_storage::crdt::records::{lifetime_in, string_time};
 use dynamokv_storage::crdt::{self, End, LIFETIME_SORT, Lifetime};
 use dynamokv_storage::{ObjectKey, State, join_states, lives_until};
@@ -63,6 +63,20 @@ impl Dated {
     }
 }
 
+/// Returns the record by which an export states when the key of `other` expires, if it does.
+pub(super) fn end_of(other: &Record, lifetime: Lifetime) -> Option<Record> {
+    let end = RecordValue {
+        expires_ms: Some(lifetime.expires_ms()?),
+        ..RecordValue::default()
+    };
+
+    Some(Record {
+        sort: LIFETIME_SORT.into(),
+        values: vec![end],
+        ..other.clone()
+    })
+}
+
 /// The lifetime of one key of a batch.
 pub(super) struct Change {
     key: ObjectKey,
@@ -79,6 +93,8 @@ pub(super) struct Change {
     /// Whether it is written after the elements, since it would leave the string that they replace
     /// without an end, or bring it back.
     pub(super) comes_last: bool,
+    /// The time of a joined string whose own end the lifetime must override; otherwise 0.
+    overridden_ms: u64,
 }
 
 /// What becomes of the string of a record, whose key has another string or a number.
@@ -180,7 +196,7 @@ impl Gate {
                     before
                 };
                 after = kept.ending(end_ms.map_or(End::Unset, End::At));
-                after.string_ms = string_ms.max(before.string_ms);
+                after = after.with_string(string_ms.max(before.string_ms), 0);
 
                 let changed_ms = stated.unwrap_or_default().changed_ms.max(string_ms);
                 time = Some(HybridTime::new(changed_ms, 0));
@@ -195,6 +211,7 @@ impl Gate {
                 end_if_written: after.end,
                 time,
                 comes_last: after.end == End::Unset || after.start_ms < before.start_ms,
+                overridden_ms: overridden_ms(record, mode),
             });
         }
 
@@ -255,6 +272,7 @@ impl Gate {
             end_if_written,
             time: is_merged.then(|| HybridTime::new(saved.changed_ms, 0)),
             comes_last: false,
+            overridden_ms: overridden_ms(record, mode),
         })
     }
 
@@ -336,14 +354,18 @@ impl Change {
         };
         let has = |done| live().any(|step| step.outcome == Ok(done));
 
-        let lifetime = if has(Done::Written) || has(Done::Replaced) {
+        let mut lifetime = if has(Done::Written) || has(Done::Replaced) {
             self.after.ending(self.end_if_written)
         } else {
             has(Done::Unchanged).then_some(self.after)?
         };
         let effect = |it: Lifetime| (it.start_ms, it.expires_ms());
-        if effect(lifetime) == effect(self.before) {
+        let must_override = self.before.string_ms < self.overridden_ms;
+        if effect(lifetime) == effect(self.before) && !must_override {
             return None;
+        }
+        if lifetime.string_ms < self.overridden_ms {
+            lifetime = lifetime.with_string(self.overridden_ms, 0);
         }
 
         let settings = &live().next()?.record.settings;
@@ -352,7 +374,18 @@ impl Change {
         write.context = self.context.clone();
 
         let mut terms = Terms::default();
-        terms.time = self.time;
+        // With an old time and no end, the sweep could take it before its string has arrived.
+        let must_wait = must_override && lifetime.expires_ms().is_none();
+        terms.time = self.time.filter(|_| !must_wait);
         Some((write, terms))
     }
+}
+
+/// Returns the time of the string of a record if it is joined with its stamp; otherwise 0.
+fn overridden_ms(record: &Checked, mode: Mode) -> u64 {
+    let saved = record.state.as_ref().zip(record.stated);
+    let string = saved.and_then(|(state, stated)| stated.lifetime.ending_string(state));
+    string
+        .filter(|_| mode.joins())
+        .map_or(0, |string| string.time.millis())
 }

@@ -20,7 +20,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::gather::gather;
-use super::lifetimes::Dated;
+use super::lifetimes::{Dated, end_of};
 use super::quorums::ScanQuorums;
 use super::registers::{Found, RegisterReader};
 use super::scan::{Filter, Scan};
@@ -386,8 +386,14 @@ impl Reading<'_> {
             [only] if self.with_states => record.state = only.clone(),
             _ if self.with_states => record.state = encode_state(&joined()?).into(),
             _ => {
-                let noted = Dated::take(&mut record.values).unwrap_or_default();
-                record.values = shown(self.core, key, settings, noted.lifetime.hide(joined()?)?)?;
+                let noted = Dated::take(&mut record.values).unwrap_or_default().lifetime;
+                let state = joined()?;
+                let lifetime = expiry::with_item(&self.core.clock, noted, key, &state)?;
+                if noted.expires_ms().is_none() {
+                    self.page.records.extend(end_of(&record, lifetime));
+                }
+
+                record.values = shown(self.core, key, settings, lifetime.hide(state)?)?;
                 record.sort = super::elements::exported_sort(record.sort, &record.values);
             }
         }
@@ -402,13 +408,7 @@ impl Reading<'_> {
         if !self.with_states {
             // The clock is read once for a key, so that no export has only a part of it.
             dated.lifetime = expiry::current(&self.core.clock, dated.lifetime)?;
-            if let expires_ms @ Some(_) = dated.lifetime.expires_ms() {
-                record.values = vec![pb::RecordValue {
-                    expires_ms,
-                    ..pb::RecordValue::default()
-                }];
-                self.page.records.push(record.clone());
-            }
+            self.page.records.extend(end_of(&record, dated.lifetime));
         }
 
         record.values = vec![dated.note()];

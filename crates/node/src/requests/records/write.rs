@@ -258,10 +258,12 @@ impl Gate {
         let Some(mut stated) = Dated::take(&mut record.values) else {
             return Ok(());
         };
-        stated.lifetime = expiry::current(&self.core.clock, stated.lifetime)?;
+        let clock = &self.core.clock;
+        stated.lifetime = expiry::current(clock, stated.lifetime)?;
 
         match record.state.take() {
             Some(saved) if lives_until(&saved) > 0 => {
+                stated.lifetime = expiry::with_item(clock, stated.lifetime, &record.key, &saved)?;
                 let visible = stated.lifetime.hide(State::clone(&saved))?;
                 record.state = (lives_until(&visible) > 0).then(|| visible.into());
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::api::crdt::{Action, Crdt, Elements, Kind};
+use dynamokv::api::crdt::{Action, Crdt, Elements, Expiry, Kind};
 use dynamokv::api::{Request, Store, Trusted};
 use dynamokv::coordinator::quorum::survival::{Quorum, Rule, Survival};
 use dynamokv::coordinator::quorum::zones::ZoneQuorum;
@@ -11,6 +11,7 @@ use dynamokv::coordinator::{GetRequest, Options, QuorumMode};
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::Zone;
 use dynamokv::rpc::KvService;
+use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv::storage::{Batch, Family, ObjectKey};
 use dynamokv_sim::Sites;
 use tokio::time::sleep;
@@ -40,6 +41,36 @@ impl Cluster {
         let request = Request::new("app", "visits", Crdt::new(Kind::Counter, action));
         let service = self.node(place).service();
         service.send(&Trusted, request).await.unwrap()
+    }
+
+    /// Starts two sites with a string, and cuts their link for a write beside a delete.
+    async fn after_delete_beside(write: Action) -> Self {
+        let cluster = Self::with_string().await;
+        cluster.world.network(|network| network.cut_link(0, 2));
+        cluster.use_counter(0, write).await;
+        let from = Bytes::new();
+        cluster.use_counter(2, Action::Delete { from }).await;
+
+        cluster.world.network(|network| network.mend_links());
+        cluster.rest().await;
+        cluster
+    }
+
+    /// Starts two sites with a string that ends after 5 s.
+    async fn with_string() -> Self {
+        let (cluster, _) = Self::in_sites(&[2, 2], 4).await;
+        let settings = format!("{LOCAL} non-exclusive-nx");
+        cluster
+            .set(&KeyspaceSettings::name_of("app"), &settings)
+            .await;
+        cluster.use_counter(0, string(5, None)).await;
+        sleep(Duration::from_millis(500)).await;
+        cluster
+    }
+
+    async fn has_counter(&self) -> bool {
+        let read = self.use_counter(0, Action::Get(vec![Bytes::new()])).await;
+        !read.elements.is_empty()
     }
 
     /// Checks that a node serves all that the loss of a zone is said not to stop.
@@ -196,4 +227,51 @@ fn a_string_replaces_the_additions_that_its_site_has_seen_and_no_others() {
         read.elements[0].number == Some(110)
     }
     check!(scenario, StringKeepsTotal);
+}
+
+fn string(ttl_s: u64, must_exist: Option<bool>) -> Action {
+    Action::Set {
+        bytes: "1".into(),
+        expiry: Some(Expiry::After(Duration::from_secs(ttl_s))),
+        must_exist,
+    }
+}
+
+#[test]
+fn a_delete_takes_the_save_of_the_other_site() {
+    async fn scenario() -> bool {
+        let cluster = Cluster::after_delete_beside(string(900, Some(true))).await;
+        !cluster.has_counter().await
+    }
+    check!(scenario, SaveOutlivesDelete);
+}
+
+#[test]
+fn an_addition_that_survives_a_delete_ends() {
+    async fn scenario() -> bool {
+        let name = Bytes::new();
+        let cluster = Cluster::after_delete_beside(Action::Add { name, amount: 1 }).await;
+        sleep(Duration::from_secs(6)).await;
+        !cluster.has_counter().await
+    }
+    check!(scenario, SurvivorEndless);
+}
+
+#[test]
+fn a_string_ends_without_its_lifetime() {
+    async fn scenario() -> bool {
+        let cluster = Cluster::with_string().await;
+        let key = ObjectKey::new("app", "visits").unwrap();
+        let lifetime = key.with_sort(LIFETIME_SORT).unwrap();
+        for place in 0..4 {
+            let node = cluster.node(place);
+            let collected = node
+                .store()
+                .update_locked(&lifetime, |_, it| it.drop_record());
+            collected.unwrap();
+        }
+        sleep(Duration::from_secs(6)).await;
+        !cluster.has_counter().await
+    }
+    check!(scenario, OwnEndIgnored);
 }

@@ -6,9 +6,11 @@
 //!
 //! Each sibling of the item has an empty body, and the content type
 //! `crdt/lifetime;START;END;SWEPT`: a time, then a time, `unset` or `never`, then `true` or `false`.
-//! Once the key has had a string, `;` and the time of that follow.
+//! Once the key has had a string, `;` and the time of that follow. Format 10 may add
+//! `;ORIGIN;DELETED;FOLLOWS_DELETE;BRIEF`: two times, and twice `true` or `false`.
 //! A tombstone has it too, and so hides old copies until it is collected.
 
+use std::fmt;
 use std::sync::Arc;
 
 use dynamokv_vclock::HybridTime;
@@ -47,6 +49,26 @@ pub enum End {
     Never,
 }
 
+impl End {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        Some(match text {
+            "unset" => Self::Unset,
+            "never" => Self::Never,
+            end_ms => Self::At(end_ms.parse().ok()?),
+        })
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unset => f.write_str("unset"),
+            Self::At(end_ms) => end_ms.fmt(f),
+            Self::Never => f.write_str("never"),
+        }
+    }
+}
+
 /// The span of time whose writes a key shows. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -60,6 +82,17 @@ pub struct Lifetime {
     /// When the key was last set to a string; 0 if it was not. The last string wins, so this
     /// overrides the lifetimes that were written earlier.
     pub string_ms: u64,
+    /// The [origin](super::Stamp) of that string if it is a save; otherwise 0.
+    pub origin_ms: u64,
+    /// The time of the last string that a delete has seen; 0 if there is none. It hides the saves
+    /// whose origin is not later.
+    pub deleted_ms: u64,
+    /// Whether a delete has removed the end, which the additions that it has not seen keep.
+    pub follows_delete: bool,
+    /// Whether the key has only strings that end, so that its tombstones need no grace time.
+    pub is_brief: bool,
+    /// The time that the own ends of strings are compared with; 0 if none has ended. Not stored.
+    pub(super) as_of_ms: u64,
 }
 
 impl Lifetime {
@@ -73,14 +106,24 @@ impl Lifetime {
     /// Merges the siblings of the item. A state without any gives a lifetime that hides nothing.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let dated = || siblings(state).filter_map(|it| Some((Self::decode(it)?, it.time)));
-        let string_ms = dated().map(|(it, _)| it.string_ms).max().unwrap_or(0);
+        let stored = || siblings(state).filter_map(|it| Some((Self::decode(it)?, it.time)));
+        let deleted_ms = stored().map(|(it, _)| it.deleted_ms).max().unwrap_or(0);
+        let dated = || stored().map(|(it, written)| (it.without_saves(deleted_ms), written));
+
+        let last = dated().map(|(it, _)| it);
+        let last = last.max_by_key(|it| (it.string_ms, it.first_string_ms()));
+        let Self {
+            string_ms,
+            origin_ms,
+            ..
+        } = last.unwrap_or_default();
         let remains = dated().filter_map(|(it, written)| it.overridden(written, string_ms));
 
         // An extension takes back an expiry, but not the delete of the last string.
         let deletes = dated().map(|(it, _)| it.start_ms);
         let deletes =
             deletes.filter(|start_ms| string_ms > 0 && start_ms.checked_sub(1) == Some(string_ms));
+        let deletes = deletes.chain((deleted_ms > 0).then(|| deleted_ms.saturating_add(1)));
         let least_start_ms = remains.chain(deletes).max().unwrap_or(0);
 
         let standing = || {
@@ -99,9 +142,34 @@ impl Lifetime {
             it
         };
 
+        let longest = Self::longest(|| standing().map(corrected), least_start_ms);
         Self {
             string_ms,
-            ..Self::longest(|| standing().map(corrected), least_start_ms)
+            origin_ms,
+            deleted_ms,
+            follows_delete: longest.end == End::Unset && standing().any(|it| it.follows_delete),
+            is_brief: last.is_some() && standing().all(|it| it.is_brief),
+            ..longest
+        }
+    }
+
+    /// Takes back the string and the end of a save whose origin was deleted.
+    fn without_saves(mut self, deleted_ms: u64) -> Self {
+        if (1..=deleted_ms).contains(&self.origin_ms) && self.string_ms > deleted_ms {
+            if self.has_string() {
+                self.end = End::Unset;
+            }
+            self.string_ms = deleted_ms;
+            self.origin_ms = 0;
+        }
+        self
+    }
+
+    /// Returns the time of the plain string from which the last string descends.
+    fn first_string_ms(self) -> u64 {
+        match self.origin_ms {
+            0 => self.string_ms,
+            origin_ms => origin_ms,
         }
     }
 
@@ -125,7 +193,7 @@ impl Lifetime {
             start_ms,
             end: end.unwrap_or_default(),
             is_swept: all().any(|it| it.is_swept && it.start_ms >= start_ms),
-            string_ms: 0,
+            ..Self::default()
         }
     }
 
@@ -142,8 +210,10 @@ impl Lifetime {
         match self.end {
             End::At(end_ms) if end_ms <= now_ms => Self {
                 start_ms: end_ms.max(self.start_ms),
-                string_ms: self.string_ms,
-                ..Self::default()
+                end: End::Unset,
+                is_swept: false,
+                is_brief: false,
+                ..self
             },
             _ => self,
         }
@@ -152,7 +222,63 @@ impl Lifetime {
     /// Returns the lifetime with another end.
     #[must_use]
     pub fn ending(self, end: End) -> Self {
-        Self { end, ..self }
+        if end == self.end {
+            return self;
+        }
+
+        Self {
+            end,
+            follows_delete: false,
+            is_brief: self.is_brief && matches!(end, End::At(_)),
+            ..self
+        }
+    }
+
+    /// Returns the lifetime of a string with this time and origin.
+    #[must_use]
+    pub fn with_string(self, string_ms: u64, origin_ms: u64) -> Self {
+        Self {
+            string_ms,
+            origin_ms,
+            follows_delete: false,
+            ..self
+        }
+    }
+
+    /// Returns the lifetime after a delete that has seen the last string, and one of this time.
+    /// That hides these strings and all their saves, for as long as the lifetime is stored.
+    #[must_use]
+    pub fn without_strings_until(mut self, seen_ms: u64) -> Self {
+        let string_ms = self.string_ms.max(seen_ms);
+        if string_ms > self.deleted_ms {
+            self = self.with_string(string_ms, 0).without_string();
+            self.deleted_ms = string_ms;
+            self.is_swept = false;
+        }
+        self
+    }
+
+    /// Returns the lifetime of a key that a delete has emptied.
+    #[must_use]
+    pub fn emptied(self) -> Self {
+        Self {
+            end: End::Unset,
+            follows_delete: true,
+            is_brief: true,
+            ..self
+        }
+    }
+
+    /// Returns the sibling by which a sweep says that it is done. It repeats no end, which would
+    /// win over a caller that shortens it meanwhile.
+    #[must_use]
+    pub fn swept(self) -> Self {
+        Self {
+            end: End::Unset,
+            is_swept: true,
+            follows_delete: false,
+            ..self
+        }
     }
 
     /// Returns the lifetime after a delete. It hides the last string, which may still be on its way
@@ -181,11 +307,13 @@ impl Lifetime {
         }
     }
 
-    /// Returns whether a sibling of an element is a value from before the start.
+    /// Returns whether a sibling of an element is a value from before the start, or one that its
+    /// [stamp](super::Stamp) ends.
     #[must_use]
     pub fn hides(self, sibling: &Value) -> bool {
         let hides_all = self.start_ms > 0 && planted::is(Bug::LaterWriteExpired);
-        !sibling.is_tombstone() && (sibling.time.millis() < self.start_ms || hides_all)
+        !sibling.is_tombstone()
+            && (sibling.time.millis() < self.start_ms || hides_all || self.hides_by_stamp(sibling))
     }
 
     /// Returns the state of an element with a tombstone in place of each sibling that is
@@ -221,20 +349,26 @@ impl Lifetime {
     /// Returns the content type of a sibling with this lifetime.
     #[must_use]
     pub fn content_type(self) -> Arc<str> {
-        let end = match self.end {
-            End::Unset => "unset".to_owned(),
-            End::At(end_ms) => end_ms.to_string(),
-            End::Never => "never".to_owned(),
+        let Self {
+            start_ms,
+            end,
+            is_swept,
+            string_ms,
+            origin_ms,
+            deleted_ms,
+            follows_delete,
+            is_brief,
+            as_of_ms: _,
+        } = self;
+
+        let rest = if origin_ms > 0 || deleted_ms > 0 || follows_delete || is_brief {
+            format!(";{string_ms};{origin_ms};{deleted_ms};{follows_delete};{is_brief}")
+        } else if string_ms > 0 {
+            format!(";{string_ms}")
+        } else {
+            String::new()
         };
-        let string = match self.string_ms {
-            0 => String::new(),
-            string_ms => format!(";{string_ms}"),
-        };
-        format!(
-            "{LIFETIME}{};{end};{}{string}",
-            self.start_ms, self.is_swept
-        )
-        .into()
+        format!("{LIFETIME}{start_ms};{end};{is_swept}{rest}").into()
     }
 
     /// Returns from when on the item has something to remove: elements, or else itself. Returns
@@ -255,6 +389,10 @@ impl Lifetime {
 
     /// Returns whether a sibling adds nothing to a merge that has this one.
     pub(super) fn includes(self, other: Self, written: HybridTime) -> bool {
+        // A delete may yet take this string back, and leave the other.
+        if self.deleted_ms < other.deleted_ms || self.first_string_ms() < other.first_string_ms() {
+            return false;
+        }
         if let Some(start_ms) = other.overridden(written, self.string_ms) {
             return start_ms <= self.start_ms;
         }
@@ -263,6 +401,7 @@ impl Lifetime {
             && self.end >= other.end
             && self.is_swept >= other.is_swept
             && self.string_ms >= other.string_ms
+            && self.follows_delete >= other.follows_delete
     }
 
     pub(super) fn decode(sibling: &Value) -> Option<Self> {
@@ -271,13 +410,14 @@ impl Lifetime {
 
         Some(Self {
             start_ms: fields.next()?.parse().ok()?,
-            end: match fields.next()? {
-                "unset" => End::Unset,
-                "never" => End::Never,
-                end_ms => End::At(end_ms.parse().ok()?),
-            },
+            end: End::parse(fields.next()?)?,
             is_swept: fields.next()?.parse().ok()?,
             string_ms: fields.next().unwrap_or("0").parse().ok()?,
+            origin_ms: fields.next().unwrap_or("0").parse().ok()?,
+            deleted_ms: fields.next().unwrap_or("0").parse().ok()?,
+            follows_delete: fields.next() == Some("true"),
+            is_brief: fields.next() == Some("true"),
+            as_of_ms: 0,
         })
     }
 }
@@ -314,7 +454,7 @@ mod tests {
                 start_ms,
                 end,
                 is_swept,
-                string_ms: 0,
+                ..Lifetime::default()
             }
         })
     }
@@ -331,6 +471,16 @@ mod tests {
                 "crdt/lifetime;0;never;false"
             ]
         );
+
+        let deleted = Lifetime::default().without_strings_until(4).emptied();
+        let saved = Lifetime::default().with_string(6, 3);
+        for (lifetime, text) in [
+            (deleted, "crdt/lifetime;5;unset;false;4;0;4;true;true"),
+            (saved, "crdt/lifetime;0;unset;false;6;3;0;false;false"),
+        ] {
+            assert_eq!(&*lifetime.content_type(), text);
+            assert_eq!(merged(&[lifetime]), lifetime);
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod lifetime;
 #[doc(hidden)]
 pub mod records;
 mod sibling;
+mod stamp;
 #[cfg(test)]
 mod tests;
 mod totals;
@@ -26,7 +27,9 @@ use dynamokv_vclock::{ActorId, CausalContext};
 pub use self::lifetime::{End, LIFETIME_SORT, Lifetime, is_lifetime};
 pub(crate) use self::sibling::tombstone_of;
 pub use self::sibling::{ADDITION, NUMBER, parse_number, replacing};
-use self::sibling::{Form, TOTALS, totals_of};
+use self::sibling::{Form, removed_in, totals_of, without_parameters};
+pub use self::stamp::Stamp;
+pub(crate) use self::stamp::ends_by_ms;
 use crate::planted::{self, Bug};
 use crate::{Error, ObjectKey, Result, State, Value, WriteOrder};
 
@@ -45,12 +48,19 @@ pub fn is_element(key: &ObjectKey) -> bool {
     key.sort().is_some_and(|sort| sort.starts_with(SORT_PREFIX))
 }
 
+/// Returns whether the key is that of a counter, which may have a string.
+#[inline]
+#[must_use]
+pub fn is_counter(key: &ObjectKey) -> bool {
+    key.sort().and_then(|sort| sort.strip_prefix(SORT_PREFIX)) == Some(b"c")
+}
+
 /// Returns whether a write with this key and content type is an addition, which counts once for
 /// each node that coordinates it.
 #[inline]
 #[must_use]
 pub fn is_addition(key: &ObjectKey, content_type: Option<&str>) -> bool {
-    is_element(key) && content_type == Some(ADDITION)
+    is_element(key) && content_type.map(without_parameters) == Some(ADDITION)
 }
 
 /// What an element holds. It has both bytes and a number only after concurrent writes.
@@ -130,7 +140,7 @@ pub(crate) fn widen(
 ) -> CausalContext {
     let is_repeat = order.attempt.is_some_and(|attempt| attempt.is_repeat);
     let is_replaced = |sibling: &Value| {
-        if write.content_type.as_deref() == Some(ADDITION) {
+        if write.content_type.as_deref().map(without_parameters) == Some(ADDITION) {
             return matches!(Form::of(sibling), Form::Totals | Form::Tombstone);
         }
         if let Some(lifetime) = Lifetime::decode(write) {
@@ -147,10 +157,7 @@ pub(crate) fn widen(
             return false;
         }
 
-        // An equal content type has the same removed totals.
-        let is_alike =
-            Form::of(sibling) == Form::of(write) && sibling.content_type == write.content_type;
-        is_alike && record.len() >= CROWDED && !is_repeat
+        record.len() >= CROWDED && !is_repeat && are_alike(sibling, write)
     };
 
     let mut context = read.clone();
@@ -162,6 +169,15 @@ pub(crate) fn widen(
         context.merge(&record.context().only(replaced.map(|(dot, _)| *dot)));
     }
     context
+}
+
+/// Returns whether two siblings have the same form, origin and removed totals.
+fn are_alike(one: &Value, other: &Value) -> bool {
+    let [one, other] = [one, other].map(|sibling| {
+        let removed = sibling.content_type.as_deref().and_then(removed_in);
+        (Form::of(sibling), Stamp::of(sibling).origin_ms, removed)
+    });
+    one == other
 }
 
 /// What the actor of this node has added to a record, before that changes.
@@ -210,6 +226,6 @@ pub(crate) fn count(record: &State, actor: ActorId, addition: &mut Value) -> Res
     let carried = siblings(record).filter(|sibling| Form::of(sibling) == Form::Totals);
     addition.time = carried.fold(addition.time, |time, sibling| time.max(sibling.time));
     addition.body = Some(totals.encode().into());
-    addition.content_type = Some(TOTALS.into());
+    addition.content_type = Some(Stamp::of_totals(addition, record)?.into());
     Ok(())
 }

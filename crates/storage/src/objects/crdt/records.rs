@@ -12,7 +12,7 @@
 use dynamokv_vclock::HybridTime;
 
 use super::sibling::{Form, totals_of};
-use super::{Lifetime, parse_number, siblings};
+use super::{Lifetime, Stamp, parse_number, siblings};
 use crate::{Result, State, Value};
 
 /// The note with the least sort key of a span.
@@ -37,11 +37,23 @@ pub fn has_additions(element: &State) -> bool {
     siblings(element).any(|sibling| Form::of(sibling) == Form::Totals)
 }
 
+/// Returns whether a sibling of a counter is a string.
+#[must_use]
+pub fn is_string(sibling: &Value) -> bool {
+    Form::of(sibling) == Form::Bytes
+}
+
 /// Returns when the string of a counter was set; `None` if it has none.
 #[must_use]
 pub fn string_time(counter: &State) -> Option<HybridTime> {
-    let strings = siblings(counter).filter(|sibling| Form::of(sibling) == Form::Bytes);
+    let strings = siblings(counter).filter(|sibling| is_string(sibling));
     strings.map(|string| string.time).max()
+}
+
+/// Returns whether a sibling of an element has a stamp, which needs format 10.
+#[must_use]
+pub fn has_stamps(element: &State) -> bool {
+    siblings(element).any(|sibling| Stamp::of(sibling) != Stamp::default())
 }
 
 /// Returns when `element` was set to a number that may contain additions of `other`, which a join

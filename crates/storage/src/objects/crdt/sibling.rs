@@ -6,8 +6,9 @@
 //! | `crdt/number` | the decimal number that an import has given a counter |
 //! | `crdt/totals` | [`Totals`] |
 //!
-//! Where the first two replace totals, their content type goes on with `;removed=` and those totals
-//! in hexadecimal. That is the only place in which a tombstone can keep them.
+//! A string or totals may go on with a [`Stamp`]. Where the first two replace totals, their content
+//! type ends with `;removed=` and those totals in hexadecimal. That is the only place in which a
+//! tombstone can keep them.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::totals::Totals;
 use crate::planted::{self, Bug};
 use crate::{Error, Result, Value};
 
-const BYTES: &str = "crdt/bytes";
+pub(super) const BYTES: &str = "crdt/bytes";
 /// The content type of a value that sets a counter to a decimal number.
 pub const NUMBER: &str = "crdt/number";
 pub(super) const TOTALS: &str = "crdt/totals";
@@ -35,13 +36,20 @@ pub(super) enum Form {
 
 impl Form {
     pub(super) fn of(value: &Value) -> Self {
-        match value.content_type.as_deref() {
+        match value.content_type.as_deref().map(without_parameters) {
             _ if value.is_tombstone() => Self::Tombstone,
             Some(TOTALS) => Self::Totals,
-            Some(text) if text.starts_with(NUMBER) => Self::Number,
+            Some(NUMBER) => Self::Number,
             _ => Self::Bytes,
         }
     }
+}
+
+/// Returns a content type up to its first semicolon.
+pub(super) fn without_parameters(content_type: &str) -> &str {
+    content_type
+        .split_once(';')
+        .map_or(content_type, |(own, _)| own)
 }
 
 /// Returns the content type of a value or tombstone that replaces these siblings: `own`, with all
@@ -76,9 +84,10 @@ pub(crate) fn tombstone_of(value: Value) -> Value {
 }
 
 /// Returns the removed totals in a content type, in hexadecimal.
-fn removed_in(content_type: &str) -> Option<&str> {
+pub(super) fn removed_in(content_type: &str) -> Option<&str> {
     let (own, removed) = content_type.split_once(REMOVED)?;
-    [BYTES, NUMBER].contains(&own).then_some(removed)
+    let is_of_element = [BYTES, NUMBER, ADDITION].contains(&without_parameters(own));
+    is_of_element.then_some(removed)
 }
 
 /// Merges the totals that the siblings have.

@@ -308,3 +308,56 @@ fn the_format_is_stable() {
     );
     assert!(Totals::decode(&first[..10]).is_err());
 }
+
+#[test]
+fn the_format_of_stamps_is_stable() {
+    let stamp = Stamp {
+        origin_ms: 3,
+        end: End::At(9),
+    };
+    let mut addition = Value {
+        content_type: Stamp::of_addition(End::Never, []).unwrap(),
+        ..Value::new(HybridTime(0), "1")
+    };
+    count(&State::new(), ActorId::new(5, Epoch(1)), &mut addition).unwrap();
+    let string = Value {
+        content_type: stamp.of_string([&addition]).unwrap(),
+        ..Value::new(HybridTime(0), "")
+    };
+
+    assert_eq!(Stamp::of(&string), stamp);
+    assert_eq!(
+        [addition, string].map(|value| value.content_type.unwrap().to_string()),
+        [
+            "crdt/totals;end=never",
+            "crdt/bytes;origin=3;end=9;removed=05010100000001000000"
+        ]
+    );
+}
+
+#[test]
+fn an_addition_passes_on_the_end_only_of_those_that_its_read_has_missed() {
+    let add = |node, end, seen: &State, record: &State| {
+        let mut addition = Value {
+            content_type: Stamp::of_addition(end, siblings(seen)).unwrap(),
+            ..Value::new(HybridTime::new(5, 0), "1")
+        };
+        let actor = ActorId::new(node, Epoch(1));
+        count(record, actor, &mut addition).unwrap();
+        State::delta(Dot::new(actor, 1), addition, &CausalContext::new())
+    };
+    let end_of = |state: State| Stamp::of(siblings(&state).next().unwrap()).end;
+
+    let nothing = State::new();
+    for (end, passed_on) in [(End::At(9), End::At(9)), (End::At(5), End::Unset)] {
+        // The coordinator has missed the delete that the second read has found.
+        let record = add(1, end, &nothing, &nothing);
+        let deleted = record.clone().map(|_, totals| Value {
+            content_type: replacing(None, [&totals]).unwrap(),
+            ..Value::tombstone(totals.time)
+        });
+
+        assert_eq!(end_of(add(2, End::Unset, &nothing, &record)), passed_on);
+        assert_eq!(end_of(add(2, End::Unset, &deleted, &record)), End::Unset);
+    }
+}

@@ -53,6 +53,11 @@ impl Totals {
         began_ms.min()
     }
 
+    /// Returns whether there are live additions that `known` lacks.
+    pub(super) fn exceeds(&self, known: &Self) -> bool {
+        self.first_ms_beyond(known).is_some()
+    }
+
     pub(super) fn add(&mut self, actor: ActorId, amount: i64) {
         // Zero raises both sums by one, so that it creates the counter like any other amount.
         let step = u128::from(amount.unsigned_abs().max(1));

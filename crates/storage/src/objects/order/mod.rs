@@ -99,6 +99,13 @@ impl WriteOrder {
 }
 
 impl Placed<'_> {
+    /// Marks a value without a ttl as one that readers do not get after this time.
+    pub(crate) fn end_by(&mut self, end_ms: Option<u64>) {
+        if let Some(mark) = &mut self.mark {
+            mark.expires_ms = mark.expires_ms.or(end_ms);
+        }
+    }
+
     pub(crate) fn into_delta(self, dot: Dot) -> State {
         match &self.mark {
             Some(mark) => State::marked_delta(dot, self.value, &self.seen, mark),

@@ -21,9 +21,11 @@ pub(super) const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
 pub(super) const MARKS_FORMAT: u64 = 6;
 /// Format of a store whose registers may have receipts.
 pub(super) const RECEIPTS_FORMAT: u64 = 7;
-/// Format of a store whose cluster can abort membership changes. The newest that this release can
-/// read. Number 8 belongs to the files of the engine `log`.
+/// Format of a store whose cluster can abort membership changes. Number 8 belongs to the files of
+/// the engine `log`.
 pub(super) const ABORTS_FORMAT: u64 = 9;
+/// Format of a store whose counters may have stamps. The newest that this release can read.
+pub(super) const STAMPS_FORMAT: u64 = 10;
 
 const FORMAT_ENTRY: &str = "format";
 const NODE_ENTRY: &str = "node";
@@ -103,10 +105,10 @@ pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
 /// clean-stop mark. The batch must be durable before the store is used.
 pub(super) fn advance(engine: &dyn Engine, node: u64, batch: &mut Batch) -> Result<Identity> {
     let format = meta::read_number(engine, FORMAT_ENTRY)?;
-    if let Some(found) = format.filter(|format| *format > ABORTS_FORMAT) {
+    if let Some(found) = format.filter(|format| *format > STAMPS_FORMAT) {
         return Err(Error::NewerFormat {
             found,
-            supported: ABORTS_FORMAT,
+            supported: STAMPS_FORMAT,
         });
     }
     if let Some(found) = owner(engine)?.filter(|owner| *owner != node) {

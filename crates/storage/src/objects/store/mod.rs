@@ -416,6 +416,16 @@ impl ObjectStore {
         self.format.raise(identity::ABORTS_FORMAT, &self.sync)
     }
 
+    /// As [`begin_format_9`](Self::begin_format_9), for format 10.
+    ///
+    /// # Errors
+    /// The failure of the engine.
+    #[doc(hidden)]
+    pub fn begin_format_10(&self) -> Result<()> {
+        self.refuse_if_closed()?;
+        self.format.raise(identity::STAMPS_FORMAT, &self.sync)
+    }
+
     /// Returns whether writes have marks: see [`begin_marks`](Self::begin_marks).
     pub fn has_marks(&self) -> bool {
         self.format.has_reached(identity::MARKS_FORMAT)

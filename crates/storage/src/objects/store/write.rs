@@ -195,6 +195,9 @@ impl ObjectStore {
         } else {
             crdt::OwnTotals::of(key, &stored.state, dot.actor)
         };
+        if is_element {
+            placed.end_by(crdt::ends_by_ms(&placed.value));
+        }
 
         // Join the write into the state, and check the limits of the result.
         let mut delta = placed.into_delta(dot);
