@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::api::crdt::ELEMENTS_MAX;
+use dynamokv::api::crdt::{Action, Crdt, ELEMENTS_MAX, Elements};
+use dynamokv::api::{Failure, QuorumMode, Request, Store, Trusted};
 use dynamokv_client::{Client, CrdtKind, Element, ElementPage};
 use futures_util::future::{BoxFuture, FutureExt};
 
@@ -11,10 +12,10 @@ use super::client::{client, with_ttl};
 use super::data::write_raw;
 use super::failure::{failed, hint_for_refusal};
 use super::printed;
-use crate::args::KeyBytes;
 use crate::args::crdt::{
     Command, CounterCommand, ExpiryCommand, ListArgs, MapCommand, SetCommand, Target,
 };
+use crate::args::{KeyBytes, Quorum};
 use crate::content::{Content, read_value};
 use crate::error::{Error, Result};
 use crate::output::{Format, Screen, note};
@@ -46,21 +47,61 @@ pub(super) async fn run(command: &Command, screen: &Screen) -> Result<()> {
     }
 }
 
-/// Returns the type of a key that is known to be a counter, set or map, and the commands for it.
-pub(super) async fn advice(client: &Client, key: &KeyBytes) -> Option<(CrdtKind, String)> {
+/// The name of the type of a counter that a Redis client has set.
+pub(super) const STRING: &str = "string";
+
+/// Returns the type of a key that is known to be a counter, string, set or map, and the commands
+/// for it.
+pub(super) async fn advice(client: &Client, key: &KeyBytes) -> Option<(&'static str, String)> {
     let kind = *client.types(key.clone()).await.ok()?.first()?;
-    Some((kind, commands_for(kind)))
+    Some(match kind {
+        CrdtKind::Counter if has_string(client, key).await => (STRING, commands_for(kind, "get")),
+        CrdtKind::Set => (kind.name(), commands_for(kind, "set members")),
+        CrdtKind::Map => (kind.name(), commands_for(kind, "map fields")),
+        _ => (kind.name(), commands_for(kind, "counter get")),
+    })
 }
 
-fn commands_for(kind: CrdtKind) -> String {
-    let read = match kind {
-        CrdtKind::Set => "members",
-        CrdtKind::Map => "fields",
-        _ => "get",
-    };
+pub(super) async fn has_string(client: &Client, key: &KeyBytes) -> bool {
+    matches!(string(client, key, None).await, Ok(Some(_)))
+}
 
+/// The bytes of a counter, which a Redis client has set.
+pub(super) struct RedisString {
+    pub(super) bytes: Bytes,
+    pub(super) expires_ms: Option<u64>,
+}
+
+/// Reads the string of a key, by the given quorum or else by that of the keyspace.
+pub(super) async fn string(
+    client: &Client,
+    key: &KeyBytes,
+    quorum: Option<&Quorum>,
+) -> std::result::Result<Option<RedisString>, Failure> {
+    let mut get = Crdt::new(CrdtKind::Counter, Action::Get(vec![Bytes::new()]));
+    get.accepts_string = true;
+
+    let mut request = Request::new(client.keyspace(), Bytes::from(key.clone()), get);
+    if let Some(quorum) = quorum {
+        request.quorum = quorum.quorum;
+        request.mode = if quorum.strict {
+            QuorumMode::Strict
+        } else {
+            QuorumMode::Sloppy
+        };
+    }
+
+    let mut found: Elements = client.send(&Trusted, request).await?;
+    let bytes = found.elements.pop().and_then(|counter| counter.bytes);
+    Ok(bytes.map(|bytes| RedisString {
+        bytes,
+        expires_ms: found.expires_ms,
+    }))
+}
+
+fn commands_for(kind: CrdtKind, read: &str) -> String {
     format!(
-        "`dynamokv {kind} {read} KEY` shows it, `dynamokv {kind} expire KEY --ttl TIME` sets its \
+        "`dynamokv {read} KEY` shows it, `dynamokv {kind} expire KEY --ttl TIME` sets its \
          TTL, `dynamokv {kind} delete KEY` deletes it"
     )
 }
@@ -68,7 +109,13 @@ fn commands_for(kind: CrdtKind) -> String {
 /// Tells of a counter, set or map that a command for values or items has left out.
 pub(super) async fn mention(client: &Client, key: &KeyBytes) {
     if let Some((kind, commands)) = advice(client, key).await {
-        note(&format!("the key has a {kind}: {commands}"));
+        note(&match kind {
+            // `get` shows a plain value in place of the string.
+            STRING => "the key has a string, which Redis clients get in place of a plain value: \
+                       `dynamokv counter delete KEY` deletes it"
+                .to_owned(),
+            _ => format!("the key has a {kind}: {commands}"),
+        });
     }
 }
 

@@ -23,7 +23,22 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     let (client, key) = object(&args.connect, &args.quorum, &args.key).await?;
     let versions = client.get_after(key.to_owned(), &after).await;
     let versions = versions.map_err(|error| failed(&client, &args.quorum, key, &error))?;
-    if versions.is_empty() && versions.degraded {
+
+    // The string of a Redis client is no plain value. Without one, the refusals below say why.
+    let may_be_string = versions.is_empty()
+        && versions.version.is_none()
+        && args.key.sort.is_none()
+        && args.after.is_none();
+    let string = match may_be_string {
+        true => crdt::string(&client, key, Some(&args.quorum))
+            .await
+            .ok()
+            .flatten(),
+        false => None,
+    };
+    let is_missing = versions.is_empty() && string.is_none();
+
+    if is_missing && versions.degraded {
         if screen.format == Format::Table && args.key.sort.is_none() {
             crdt::mention(&client, key).await;
         }
@@ -35,7 +50,7 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
         let message = format!("key {key:?} has no value beyond those that --after skips");
         return Err(Error::NotFound(message).with_hint("leave out --after to read all values"));
     }
-    if versions.is_empty() {
+    if is_missing {
         return Err(not_found(&client, &args.key).await);
     }
 
@@ -44,14 +59,21 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
         note(DEGRADED_READ);
     }
     if is_raw {
-        return write_raw(screen, &selected(args, &versions)?);
+        let string = string.filter(|_| args.sibling.is_none_or(|number| number == 1));
+        let bytes = string.map_or_else(|| selected(args, &versions), |string| Ok(string.bytes));
+        return write_raw(screen, &bytes?);
     }
-    let read = Read::new(
+
+    let mut read = Read::new(
         &args.quorum.keyspace.name,
         &args.key,
         versions,
         names(&client),
     );
+    if let Some(string) = string {
+        read.add_string(&string.bytes, string.expires_ms);
+    }
+
     let destination = Destination::of_output();
     if screen.format == Format::Table && destination != Destination::Terminal {
         // Scripts get the value with its control characters.
@@ -276,6 +298,11 @@ fn show_write(
 }
 
 async fn nothing_to_delete(client: &Client, key: &Key) -> Error {
+    if key.sort.is_none() && crdt::has_string(client, &key.key).await {
+        let message = format!("key {:?} is a string, and has no plain value", key.key);
+        return Error::NotFound(message).with_hint("`dynamokv delete KEY --all` deletes it");
+    }
+
     match whole_key::advice(&whole_key::remains(client, &key.key).await) {
         Some(advice) => {
             Error::NotFound(format!("key {:?} has no plain value", key.key)).with_hint(advice)

@@ -80,7 +80,10 @@ pub(super) fn hint_for_refusal(reason: Reason) -> &'static str {
         Reason::WrongType => {
             "use the command of that type: `dynamokv counter`, `set`, `map` or `get`"
         }
-        Reason::NotANumber => "`dynamokv map get` shows the field, `dynamokv map set` replaces it",
+        Reason::NotANumber => {
+            "`dynamokv get` shows a string; `dynamokv map get` shows a field, and \
+             `dynamokv map set` replaces it"
+        }
         Reason::OutOfBounds => "use an amount that keeps the number within 64 bits",
         Reason::FeatureOff => "`dynamokv status --all` shows the release of each node",
         Reason::KeysQuota | Reason::BytesQuota => OVER_QUOTA,

@@ -28,6 +28,7 @@ pub(super) async fn watch(args: &WatchArgs, screen: &Screen) -> Result<()> {
     if args.kind == WatchType::Key
         && args.key.sort.is_none()
         && let Some((kind, _)) = crdt::advice(&client, key).await
+        && kind != crdt::STRING
     {
         note(&format!("the key has a {kind}: `--type {kind}` watches it"));
     }

@@ -84,6 +84,17 @@ impl Read {
         }
     }
 
+    /// Shows the string of a Redis client as the value. Its time and its clock are not known.
+    pub(crate) fn add_string(&mut self, bytes: &[u8], expires_ms: Option<u64>) {
+        self.values.push(Shown {
+            value: Content::of(bytes),
+            content_type: None,
+            time_ms: 0,
+            clock: String::new(),
+            expires_ms,
+        });
+    }
+
     /// Says which version the value has and when it expires, as far as it does, and how its text
     /// differs from its bytes.
     pub(crate) fn notes(&self, destination: Destination) -> impl Iterator<Item = String> {

@@ -213,3 +213,29 @@ async fn locate_shows_the_copies_of_a_counter_and_of_an_element() {
         "{text}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_string_of_redis_is_shown_and_named_as_a_string() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    node.client().await_setting("format-9", Some("on")).await;
+    let row = r#"{"key":"greeting","type":"counter","value":"hello"}"#;
+    import(&shell, &[], row).await;
+
+    let steps = [("get greeting", "hello"), ("get greeting --raw", "hello")];
+    expect(&shell, &steps).await;
+    let read = run(&shell, "get greeting").await;
+    assert_eq!(read["values"][0]["value"]["text"], "hello");
+
+    for (line, code) in [
+        ("counter get greeting", 6),
+        ("counter add greeting", 6),
+        ("set add greeting a", 6),
+        ("touch greeting --ttl 1h", 3),
+        ("delete greeting", 3),
+    ] {
+        let (exit, said) = fails(&shell, line).await;
+        assert!(exit == code && said.contains("string"), "{line}: {said}");
+        assert!(!said.contains("is a counter"), "{line}: {said}");
+    }
+}
