@@ -300,7 +300,7 @@ fn show_write(
 async fn nothing_to_delete(client: &Client, key: &Key) -> Error {
     if key.sort.is_none() && crdt::has_string(client, &key.key).await {
         let message = format!("key {:?} is a string, and has no plain value", key.key);
-        return Error::NotFound(message).with_hint("`dynamokv delete KEY --all` deletes it");
+        return Error::NotFound(message).with_hint("`dynamokv counter delete KEY` deletes it");
     }
 
     match whole_key::advice(&whole_key::remains(client, &key.key).await) {

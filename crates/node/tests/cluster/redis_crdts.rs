@@ -212,7 +212,7 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
         ("DBSIZE; KEYS k23*; RANDOMKEY", ":240; *10…; $4 k…"),
         (
             "GET k000; TYPE k000; GET k001",
-            "$5 plain; +string; -SIBLINGS…several",
+            "$5 plain; +string; -SIBLINGS…siblings",
         ),
         ("INCR k000; SADD k000 m", "-WRONGTYPE…; -WRONGTYPE…"),
         (

@@ -35,7 +35,7 @@ impl Run<'_> {
             [] => Ok(None),
             [value] if !plain.more => Ok(Some(value.bytes.clone())),
             _ => Err(Fault::new(
-                "SIBLINGS the key has several values, which one string cannot show; merge them in \
+                "SIBLINGS the key has siblings, which one string cannot show; merge them in \
                  the console, or by `dynamokv get` and `dynamokv put`",
             )),
         }
@@ -49,11 +49,16 @@ impl Run<'_> {
 
     /// Runs a `GETEX`, as a read and then a change of the expiry.
     pub(super) async fn read_and_expire(&mut self, command: &Command) -> Result<Reply, Fault> {
+        // A wrong option is reported before a wrong type.
+        if let (error @ Reply::Error(_), _) = self.rehearse(command, None) {
+            return Ok(error);
+        }
+
         match self.string().await? {
             Some(string) => self.expiry(command, string).await,
             None => {
                 self.keyspace.authorize_write(self.key).await?;
-                Ok(self.rehearse(command, None).0)
+                Ok(Reply::Null)
             }
         }
     }

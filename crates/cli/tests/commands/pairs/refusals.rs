@@ -98,7 +98,7 @@ const ONLY_REDIS: Refusal = Refusal {
 };
 const STRING_OF_REDIS: Refusal = Refusal {
     words: &[NO_CALL, "string"],
-    reason: "Only Redis commands set a string. Other interfaces read it only if it is a number.",
+    reason: "Only Redis commands set a string. `dynamokv get` shows it; other calls only a number.",
 };
 const RETRY_IN_REDIS: Refusal = Refusal {
     words: &[NO_CALL],
