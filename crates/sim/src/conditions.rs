@@ -98,8 +98,11 @@ impl Conditions {
         let is_behind = parts
             .as_ref()
             .is_some_and(|parts| world.last_views.lock().is_left_behind(&parts.view()));
+        // A node that has moved may serve alone, until a member that knows its old address refuses it.
+        let is_refused = parts.as_ref().is_some_and(|parts| parts.has_id_in_use());
         let is_ready = is_trusted
             && !is_behind
+            && !is_refused
             && world.host(place, |host| is_sound(host))
             && match node.ready {
                 Some(ready) => ready == start,

@@ -55,6 +55,11 @@ limits! {
         "provided that the cluster's membership does not change and no node starts from an old \
          copy of its disk";
 
+    /// A write with a stand-in, while a zone has more nodes than either ring gives it.
+    TwoRingsInZone: "reference/cli.md",
+        "While one member of the zone replaces another, both count as its members, and one may \
+         stand in beside the other.";
+
     /// A degraded read of a range, counter, set or map.
     DegradedRead: "reference/data-model.md",
         "It may miss an acknowledged write or include a deleted value.";

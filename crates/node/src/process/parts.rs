@@ -177,6 +177,12 @@ impl<T: Transport> Parts<T> {
         health::not_ready(&self.service.services.health).is_empty()
     }
 
+    /// Returns whether the node has the problem `id-in-use`, as after a move to another address.
+    #[doc(hidden)]
+    pub fn has_id_in_use(&self) -> bool {
+        self.service.services.health.quarantine.is_conflict()
+    }
+
     /// Returns whether the probe `/rolloutz` succeeds: the node is ready, a full member and refilled,
     /// and no former self of it is in the ring.
     pub fn next_may_go(&self) -> bool {

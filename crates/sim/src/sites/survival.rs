@@ -1,5 +1,8 @@
 //! What the cluster says about the loss of a zone is true.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use dynamokv::coordinator::QuorumMode;
 use dynamokv::coordinator::quorum::survival::{Loss, Quorum, Rule, Survival};
 use dynamokv::coordinator::quorum::zones::ZoneQuorum;
@@ -24,13 +27,24 @@ fn safe_writes_are_elsewhere(case: &Case<'_>) {
         let mut claims = case.rings.values().map(|ring| claim(case, &**ring, &zone));
         if claims.all(|loss| !loss.loses_writes && !loss.loses_hinted_writes) {
             let is_elsewhere = copies.iter().any(|other| *other != zone);
-            case.demand(
-                "safe_writes_are_elsewhere",
-                case.excuse_for_copies(),
-                is_elsewhere,
-            );
+            let has_stand_ins = !case.request.strict && exchanges_members(case, &zone);
+            let excuse = case
+                .excuse_for_copies()
+                .or(Limit::TwoRingsInZone.when(has_stand_ins));
+            case.demand("safe_writes_are_elsewhere", excuse, is_elsewhere);
         }
     }
+}
+
+/// Returns whether the rings together have more members in a zone than any one of them.
+fn exchanges_members(case: &Case<'_>, zone: &Zone) -> bool {
+    let inside = |ring: &Arc<dyn Placement>| -> Vec<NodeId> {
+        let members = ring.members().iter().filter(|member| member.zone == *zone);
+        members.map(|member| member.id).collect()
+    };
+
+    let all: BTreeSet<NodeId> = case.rings.values().flat_map(inside).collect();
+    case.rings.values().all(|it| inside(it).len() < all.len())
 }
 
 /// A request that the loss of a zone is said not to stop succeeds, whatever happens in that zone.
