@@ -9,7 +9,7 @@
 //! | `run PATH` | only does what is counted |
 
 mod paths;
-mod pipelined;
+mod requests;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -67,7 +67,7 @@ fn main() -> Result<ExitCode> {
 /// Every path with its number of rounds. No test calls this, so that tests compile no node here.
 fn all() -> impl Iterator<Item = (Path, usize)> {
     let parts = paths::PATHS.map(|path| (path, paths::ROUNDS));
-    let requests = pipelined::PATHS.map(|path| (path, pipelined::ROUNDS));
+    let requests = requests::PATHS.map(|path| (path, requests::ROUNDS));
     parts.into_iter().chain(requests)
 }
 

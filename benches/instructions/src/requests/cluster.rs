@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
-use super::{ADDRESSES, idle, paused_runtime};
+use super::{HOSTS, grpc, idle, paused_runtime, redis};
 use crate::Result;
 
 /// Paused time in which the nodes join and finish the work of their start.
@@ -33,8 +33,8 @@ impl Cluster {
     /// Starts the nodes, and runs them until all are members.
     pub(super) fn start(pipes: &Pipes) -> Result<Self> {
         let runtime = paused_runtime()?;
-        let members = (1..).zip(ADDRESSES);
-        let members = members.map(|(id, address)| runtime.block_on(start(id, address, pipes)));
+        let members = (1..).zip(HOSTS);
+        let members = members.map(|(id, host)| runtime.block_on(start(id, host, pipes)));
         let members = members.collect::<Result<_>>()?;
         let cluster = Self { members, runtime };
         for _ in 0..START.as_millis() / START_STEP.as_millis() {
@@ -69,14 +69,17 @@ impl Cluster {
 
 impl Member {
     fn has_joined(&self) -> bool {
-        self.node.running().parts().is_ready() && self.node.sees_members(ADDRESSES.len())
+        self.node.running().parts().is_ready() && self.node.sees_members(HOSTS.len())
     }
 }
 
-async fn start(id: u64, address: &str, pipes: &Pipes) -> Result<Member> {
-    let mut config = loopback("", (id > 1).then_some(ADDRESSES[0]));
+async fn start(id: u64, host: &str, pipes: &Pipes) -> Result<Member> {
+    let seed = format!("{}:{}", HOSTS[0], grpc::PORT);
+    let mut config = loopback("", (id > 1).then_some(seed.as_str()));
     config.id = Some(NodeId(id).to_string());
-    config.listen = address.to_owned();
+    config.listen = format!("{host}:{}", grpc::PORT);
+    config.redis_listen = Some(format!("{host}:{}", redis::PORT));
+    config.redis_databases = vec![redis::DATABASE_WITH_SIBLINGS.to_owned()];
     config.replicas = 3;
     config.read_quorum = 2;
     config.write_quorum = 2;
@@ -92,7 +95,7 @@ async fn start(id: u64, address: &str, pipes: &Pipes) -> Result<Member> {
 
     let pipes = pipes.clone();
     let mut node = TestNode::new(config, Some(Arc::clone(&engine) as _))
-        .started_by(move |node| node.random_seed(id).start_over(pipes.clone()));
+        .started_by(move |node| node.random_seed(id).start_on(pipes.clone()));
     // Only `Cluster::run` syncs.
     node.sync_every(Duration::MAX);
     node.restart().await?;

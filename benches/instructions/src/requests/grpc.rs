@@ -1,4 +1,5 @@
-//! A client with one `Kv/Pipeline` to each node, which runs only when it is called.
+//! A client with one `Kv/Pipeline` to each node. A put has an idempotency key, and overwrites with
+//! the context of the put before it.
 
 use bytes::Bytes;
 use dynamokv_rpc::api::{Slots, Ticket};
@@ -14,15 +15,15 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{ADDRESSES, BATCH, KEYS, Kind, idle, paused_runtime};
+use super::{Access, BATCH, HOSTS, KEYS, Load, VALUE, idle, key_name, paused_runtime};
 use crate::Result;
 
-static VALUE: [u8; 1_024] = [0x5a; 1_024];
+pub(super) const PORT: u16 = 7070;
 /// These two are what the client sends by default.
 const KEYSPACE: &str = "default";
 const TIMEOUT_MS: u32 = 1_000;
 
-pub(super) struct Load {
+pub(super) struct Pipelines {
     runtime: Runtime,
     streams: Vec<UnboundedSender<PipelineRequest>>,
     responses: UnboundedReceiver<Result<PipelineResponse, Status>>,
@@ -35,14 +36,14 @@ pub(super) struct Load {
     answered: usize,
 }
 
-impl Load {
-    pub(super) fn connect(pipes: &Pipes) -> Result<Self> {
+impl Pipelines {
+    pub(super) fn open(pipes: &Pipes) -> Result<Self> {
         let runtime = paused_runtime()?;
         let (respond, responses) = unbounded_channel();
         let mut streams = Vec::new();
-        for address in ADDRESSES {
+        for host in HOSTS {
             let _inside = runtime.enter();
-            let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+            let endpoint = Endpoint::from_shared(format!("http://{host}:{PORT}"))?;
             let channel = channel_over(&endpoint, pipes.clone());
             let (stream, requests) = unbounded_channel();
             let respond = respond.clone();
@@ -64,46 +65,21 @@ impl Load {
         })
     }
 
-    /// Sends the next batch, as one message to each node.
-    pub(super) fn send(&mut self, kind: Kind) -> Result {
-        for ticket in self.tickets.drain(..) {
-            self.slots.give_back(ticket);
-        }
-        let mut messages = ADDRESSES.map(|_| PipelineRequest::default());
-        for id in self.sent..self.sent + BATCH {
-            let pass = id / KEYS;
-            let key = id % KEYS;
-            let operation = Some(self.operation(kind, key));
-            // Each pass takes a key to another coordinator, as the client's random choice does.
-            let message = &mut messages[(key + pass) % ADDRESSES.len()];
-            message.operations.push(pb::NumberedOperation {
-                id: id as u64,
-                operation: Some(pb::Operation { operation }),
-            });
-        }
-        self.sent += BATCH;
-        for (stream, message) in self.streams.iter().zip(messages) {
-            stream.send(message)?;
-        }
-        self.runtime.block_on(idle());
-        Ok(())
-    }
-
-    fn operation(&mut self, kind: Kind, key: usize) -> Operation {
+    fn operation(&mut self, access: Access, key: usize) -> Operation {
         let context = &self.contexts[key];
         let keyspace = KEYSPACE.to_owned();
-        let key = format!("user{key:016}").into();
+        let key = key_name(key).into();
         let mode = pb::QuorumMode::Sloppy.into();
         let timeout_ms = Some(TIMEOUT_MS);
-        match kind {
-            Kind::Get => Operation::Get(pb::GetRequest {
+        match access {
+            Access::Read => Operation::Get(pb::GetRequest {
                 keyspace,
                 key,
                 mode,
                 timeout_ms,
                 ..pb::GetRequest::default()
             }),
-            Kind::Put => {
+            Access::Write => {
                 let ticket = self.slots.take();
                 let idempotency_key = ticket.key();
                 self.tickets.push(ticket);
@@ -120,10 +96,34 @@ impl Load {
             }
         }
     }
+}
 
-    /// Takes the results that have arrived. Returns whether the batch is complete, and an error if
-    /// a request has failed or a get has found anything but the one value.
-    pub(super) fn receive(&mut self) -> Result<bool> {
+impl Load for Pipelines {
+    fn send(&mut self, access: Access) -> Result {
+        for ticket in self.tickets.drain(..) {
+            self.slots.give_back(ticket);
+        }
+        let mut messages = HOSTS.map(|_| PipelineRequest::default());
+        for id in self.sent..self.sent + BATCH {
+            let pass = id / KEYS;
+            let key = id % KEYS;
+            let operation = Some(self.operation(access, key));
+            // Each pass takes a key to another coordinator, as the client's random choice does.
+            let message = &mut messages[(key + pass) % HOSTS.len()];
+            message.operations.push(pb::NumberedOperation {
+                id: id as u64,
+                operation: Some(pb::Operation { operation }),
+            });
+        }
+        self.sent += BATCH;
+        for (stream, message) in self.streams.iter().zip(messages) {
+            stream.send(message)?;
+        }
+        self.runtime.block_on(idle());
+        Ok(())
+    }
+
+    fn receive(&mut self) -> Result<bool> {
         self.runtime.block_on(idle());
         while let Ok(response) = self.responses.try_recv() {
             for pb::NumberedResult { id, result } in response?.results {
