@@ -5,7 +5,7 @@ use dynamokv_coordinator::{GetRequest, Options};
 use dynamokv_storage::{Keyspace, ObjectKey};
 
 use crate::crdt::CrdtCall;
-use crate::{ItemsRequest, Listing, Run, WriteCall};
+use crate::{ItemsRequest, Listing, ProgramCall, WriteCall};
 
 /// A request that is well-formed.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub enum Call {
         deadline_ms: Option<u64>,
     },
     /// Runs commands of Redis on a key.
-    Run(Run),
+    Program(ProgramCall),
     /// Reads or changes a counter, set or map.
     Crdt(Box<CrdtCall>),
     /// Deletes all data of a key.
@@ -57,8 +57,8 @@ impl Call {
             Self::Range(_) => Method::Range,
             Self::List(_) => Method::ListKeys,
             Self::DeleteRange { .. } | Self::DeleteKey(_) => Method::DeleteRange,
-            Self::Run(run) if run.write.is_some() => Method::Put,
-            Self::Run(_) => Method::Get,
+            Self::Program(run) if run.write.is_some() => Method::Put,
+            Self::Program(_) => Method::Get,
             Self::Crdt(call) => call.crdt.action.method(),
         }
     }
@@ -68,7 +68,7 @@ impl Call {
         match self {
             Self::Get(get) => Some(&get.key),
             Self::Write(write) => Some(&write.request.key),
-            Self::Run(run) => Some(&run.key),
+            Self::Program(run) => Some(&run.key),
             Self::Crdt(call) => Some(&call.key),
             Self::DeleteKey(call) => Some(&call.key),
             Self::Range(read) | Self::DeleteRange { read, .. } => Some(&read.key),
@@ -81,7 +81,7 @@ impl Call {
         match self {
             Self::Get(get) => get.key.keyspace(),
             Self::Write(write) => write.request.key.keyspace(),
-            Self::Run(run) => run.key.keyspace(),
+            Self::Program(run) => run.key.keyspace(),
             Self::Crdt(call) => call.key.keyspace(),
             Self::DeleteKey(call) => call.key.keyspace(),
             Self::Range(read) | Self::DeleteRange { read, .. } => read.key.keyspace(),
@@ -94,7 +94,7 @@ impl Call {
         let key = match self {
             Self::Get(get) => &mut get.key,
             Self::Write(write) => &mut write.request.key,
-            Self::Run(run) => &mut run.key,
+            Self::Program(run) => &mut run.key,
             Self::Crdt(call) => &mut call.key,
             Self::DeleteKey(call) => &mut call.key,
             Self::Range(read) | Self::DeleteRange { read, .. } => &mut read.key,
@@ -115,7 +115,7 @@ impl Call {
     pub fn deadline_ms(&self) -> Option<u64> {
         match self {
             Self::Write(write) => write.deadline_ms,
-            Self::Run(run) => run.write.as_ref()?.deadline_ms,
+            Self::Program(run) => run.write.as_ref()?.deadline_ms,
             Self::Crdt(call) => call.crdt.attempt.deadline_ms,
             Self::DeleteRange { deadline_ms, .. } => *deadline_ms,
             Self::DeleteKey(call) => call.delete.attempt.deadline_ms,
@@ -137,7 +137,7 @@ impl Call {
         match self {
             Self::Get(get) => &mut get.options,
             Self::Write(write) => &mut write.request.options,
-            Self::Run(run) => &mut run.options,
+            Self::Program(run) => &mut run.options,
             Self::Crdt(call) => &mut call.options,
             Self::DeleteKey(call) => &mut call.options,
             Self::Range(read) => &mut read.options,

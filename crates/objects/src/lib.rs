@@ -7,9 +7,9 @@ mod cursor;
 mod listing;
 mod pages;
 mod parse;
+mod program;
 mod register;
 mod reply;
-mod run;
 mod visible;
 mod write;
 
@@ -21,9 +21,9 @@ pub use {
     cursor::resume_after,
     listing::Listing,
     parse::{TTL_MS_MAX, parse},
+    program::{ProgramCall, ProgramReply},
     register::{RegisterReply, Versioned},
     reply::{Reply, Responder},
-    run::{Ran, Run},
     visible::{seal, shown_values},
     write::{WriteCall, WriteKind},
 };

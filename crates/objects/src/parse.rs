@@ -14,7 +14,8 @@ use dynamokv_vclock::{CausalContext, ContextToken};
 
 use crate::crdt::CrdtCall;
 use crate::{
-    Call, DeleteKeyCall, ItemsRequest, Listing, Responder, Run, WriteCall, WriteKind, cursor,
+    Call, DeleteKeyCall, ItemsRequest, Listing, ProgramCall, Responder, WriteCall, WriteKind,
+    cursor,
 };
 
 /// Returns the call of a request, and what turns its reply into the response.
@@ -228,7 +229,7 @@ fn run(
     limit: usize,
 ) -> Result<Call, Failure> {
     Write::check_program(&program, limit)?;
-    Ok(Call::Run(Run {
+    Ok(Call::Program(ProgramCall {
         key,
         program,
         options,

@@ -7,7 +7,7 @@ use dynamokv_coordinator::{GetReply, PutReply};
 use dynamokv_storage::{ItemRange, ObjectKey, Part, State};
 use dynamokv_vclock::CausalContext;
 
-use crate::{ItemPage, KeyPage, Ran, RegisterReply, seal, shown_values};
+use crate::{ItemPage, KeyPage, ProgramReply, RegisterReply, seal, shown_values};
 
 /// The reply to a [`Call`](crate::Call).
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub enum Reply {
     /// How far the delete has come.
     DeleteRange(Deleted),
     /// The replies to the commands.
-    Run(Ran),
+    Program(ProgramReply),
     /// What a counter, set or map has answered.
     Crdt(Elements),
     /// A write or a range that rests on a degraded read. The reply to a get tells that itself.
@@ -86,7 +86,7 @@ impl Responder {
             }
             Reply::DeleteRange(deleted) => deleted.into(),
             Reply::Degraded(reply) => as_degraded(self.respond(*reply)),
-            Reply::Run(ran) => ran.into(),
+            Reply::Program(ran) => ran.into(),
             Reply::Crdt(elements) => elements.into(),
             Reply::List(page) => listed(page, Vec::new()),
             Reply::TypedList(page, types) => listed(page, types),

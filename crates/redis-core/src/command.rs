@@ -8,7 +8,7 @@ use crate::options::Keyword;
 use crate::{Key, Reply, commands, integer};
 
 /// The meaning of a command. It gets all words, in a number that fits the arity.
-type Run = fn(&mut Key, &[Bytes]) -> Result<Reply, Reply>;
+type Handler = fn(&mut Key, &[Bytes]) -> Result<Reply, Reply>;
 
 /// The chapter of a command in a manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ pub enum Group {
 
 impl Group {
     /// Creates the row of a command that reads the key in its second word.
-    pub(crate) const fn read(self, name: &'static str, arity: i32, run: Run) -> Spec {
+    pub(crate) const fn read(self, name: &'static str, arity: i32, run: Handler) -> Spec {
         Spec {
             name,
             group: self,
@@ -46,7 +46,7 @@ impl Group {
     }
 
     /// Creates the row of a command that can change the key in its second word.
-    pub(crate) const fn write(self, name: &'static str, arity: i32, run: Run) -> Spec {
+    pub(crate) const fn write(self, name: &'static str, arity: i32, run: Handler) -> Spec {
         Spec {
             is_write: true,
             ..self.read(name, arity, run)
@@ -72,7 +72,7 @@ pub struct Spec {
     /// from the end. All are 0 if a word tells the number of keys.
     pub keys: (i32, i32, i32),
     key_count_at: Option<usize>,
-    pub(crate) run: Run,
+    pub(crate) run: Handler,
 }
 
 impl Spec {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dynamokv_redis_core::{Command, Context, Reply, Spec, matches};
 use dynamokv_serve::Budget;
 
-use crate::order::{VERBS, lower, unknown_subcommand};
+use crate::parsed_command::{VERBS, lower, unknown_subcommand};
 
 /// The release of Redis whose meanings the commands have.
 pub(crate) const VERSION: &str = "7.0.15";

@@ -16,7 +16,7 @@ use crate::width::ROUND_BYTES;
 const KEPT_BYTES_MAX: usize = 2 * ROUND_BYTES;
 
 /// An encoded program for a key.
-pub(crate) struct Call<'a> {
+pub(crate) struct KeyProgram<'a> {
     pub(crate) key: &'a Bytes,
     pub(crate) program: Bytes,
     pub(crate) commands: usize,
@@ -27,7 +27,10 @@ pub(crate) struct Call<'a> {
 impl Keyspace<'_> {
     /// Runs programs in any order. A result is `None` if its program had no effect, and may succeed
     /// alone.
-    pub(crate) async fn run_all(&self, calls: Vec<Call<'_>>) -> Vec<Option<Result<Answer, Fault>>> {
+    pub(crate) async fn run_all(
+        &self,
+        calls: Vec<KeyProgram<'_>>,
+    ) -> Vec<Option<Result<Answer, Fault>>> {
         let began = Instant::now();
         let outcomes = self.attempt_all(&calls).await;
 
@@ -57,7 +60,7 @@ impl Keyspace<'_> {
     }
 
     /// Makes the first attempts. Each write that was sent has an outcome.
-    async fn attempt_all(&self, calls: &[Call<'_>]) -> Vec<Option<Outcome>> {
+    async fn attempt_all(&self, calls: &[KeyProgram<'_>]) -> Vec<Option<Outcome>> {
         let mut outcomes: Vec<_> = calls.iter().map(|_| None).collect();
         let has_writes = calls.iter().any(|call| call.ticket.is_some());
         let requests = calls.iter().map(|call| self.request(call)).collect();
@@ -90,14 +93,14 @@ impl Keyspace<'_> {
         outcomes
     }
 
-    fn request(&self, call: &Call<'_>) -> Request {
+    fn request(&self, call: &KeyProgram<'_>) -> Request {
         let operation = operation(call.program.clone(), call.ticket.as_ref());
         Request::new(self.name, call.key.clone(), operation)
     }
 
     fn conclude(
         &self,
-        call: Call<'_>,
+        call: KeyProgram<'_>,
         sent: Result<Response, Fault>,
     ) -> Option<Result<Answer, Fault>> {
         self.release(call.ticket, sent.as_ref().err());

@@ -15,7 +15,7 @@ use crate::fault::Fault;
 use crate::info::info;
 use crate::keyspace::Keyspace;
 use crate::listing::check_flush;
-use crate::order::{Order, Verb, lower};
+use crate::parsed_command::{ParsedCommand, Verb, lower};
 use crate::stall::Arrival;
 use crate::transaction::{Transaction, Watch};
 use crate::{FrontEnd, about};
@@ -121,32 +121,39 @@ impl<'a> Client<'a> {
     }
 
     /// Runs an order, or adds it to the open transaction. Returns its encoded reply.
-    pub(crate) async fn take(&mut self, order: Result<Order, Reply>) -> Result<Bytes, Fault> {
-        let reply = match order {
-            Ok(Order::Own(Verb::Quit, _)) => Reply::OK,
-            Ok(Order::Own(Verb::Reset, _)) => {
+    pub(crate) async fn take(
+        &mut self,
+        parsed: Result<ParsedCommand, Reply>,
+    ) -> Result<Bytes, Fault> {
+        let reply = match parsed {
+            Ok(ParsedCommand::Own(Verb::Quit, _)) => Reply::OK,
+            Ok(ParsedCommand::Own(Verb::Reset, _)) => {
                 self.reset();
                 Reply::status("RESET")
             }
-            order if self.transaction.is_some() => return self.continue_transaction(order).await,
-            Ok(Order::Own(Verb::Auth, words)) => self.authenticate(&words[1..]).await?,
-            Ok(Order::Own(Verb::Hello, words)) => self.hello(&words[1..]).await?,
-            order => {
-                let order = order?;
+            parsed if self.transaction.is_some() => return self.continue_transaction(parsed).await,
+            Ok(ParsedCommand::Own(Verb::Auth, words)) => self.authenticate(&words[1..]).await?,
+            Ok(ParsedCommand::Own(Verb::Hello, words)) => self.hello(&words[1..]).await?,
+            parsed => {
+                let parsed = parsed?;
                 let access = self.access().await?;
-                return self.run(order, &access).await;
+                return self.run(parsed, &access).await;
             }
         };
         Ok(reply.encoded(self.protocol))
     }
 
     /// Runs an order, and returns its encoded reply.
-    pub(crate) async fn run(&mut self, order: Order, access: &Access) -> Result<Bytes, Fault> {
+    pub(crate) async fn run(
+        &mut self,
+        parsed: ParsedCommand,
+        access: &Access,
+    ) -> Result<Bytes, Fault> {
         let keyspace = self.keyspace(access);
-        let (verb, words) = match keyspace.resolve(order).await? {
-            Order::Keys(command) => return keyspace.command(command).await,
-            Order::Own(verb, words) => (verb, words),
-            Order::Unsupported(name, error) => {
+        let (verb, words) = match keyspace.resolve(parsed).await? {
+            ParsedCommand::Keys(command) => return keyspace.command(command).await,
+            ParsedCommand::Own(verb, words) => (verb, words),
+            ParsedCommand::Unsupported(name, error) => {
                 keyspace.report(name).await;
                 return Err(error.into());
             }

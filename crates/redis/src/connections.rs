@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::fault::Fault;
-use crate::order::{lower, unknown_subcommand};
+use crate::parsed_command::{lower, unknown_subcommand};
 
 const NAME_BYTES_MAX: usize = 16 << 10;
 /// A list shows only so much of each name.

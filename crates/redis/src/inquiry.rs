@@ -134,7 +134,7 @@ fn non_atomic_command(keyspace: &str, is_unused: bool) -> String {
 /// Returns why the front end refuses a command, and what helps.
 pub fn explain(command: &str, keyspace: &str, is_unused: bool) -> String {
     let name = command.to_uppercase();
-    if let Some(reason) = crate::order::why_unsupported(command) {
+    if let Some(reason) = crate::parsed_command::why_unsupported(command) {
         return format!("{name} is not supported ({reason}); use a Redis for that part");
     }
 

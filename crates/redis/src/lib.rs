@@ -20,9 +20,9 @@ mod link;
 mod listing;
 #[doc(hidden)]
 pub mod older_peers;
-mod order;
 mod output;
 mod pages;
+mod parsed_command;
 mod ping;
 mod pipeline;
 mod reply_size;
@@ -38,6 +38,6 @@ mod window;
 
 pub use about::stopwatch;
 pub use config::{Config, DEFAULT_KEYSPACE, Error, database_keyspace, database_number};
-pub use order::command_table;
+pub use parsed_command::command_table;
 pub use reply_size::reply_bounds;
 pub use server::{FrontEnd, Server};

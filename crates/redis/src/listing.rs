@@ -8,8 +8,8 @@ use dynamokv_ring::Token;
 use crate::fault::Fault;
 use crate::gathered::Gathered;
 use crate::keyspace::Keyspace;
-use crate::order::lower;
 use crate::pages::Pages;
+use crate::parsed_command::lower;
 
 /// A cursor is a token without these bits, so that JavaScript can hold it as a number.
 pub(crate) const HIDDEN_BITS: u32 = 11;

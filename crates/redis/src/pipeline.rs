@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::client::Client;
 use crate::fault::Fault;
 use crate::link::Link;
-use crate::order::{Order, Verb};
+use crate::parsed_command::{ParsedCommand, Verb};
 use crate::several::Named;
 use crate::stall::{Arrival, Backlog};
 use crate::step::{State, Step, length};
@@ -38,7 +38,7 @@ struct Pipeline<'a, S> {
     link: Link<S>,
     window: Window,
     /// A request that was read, and did not belong to the commands before it.
-    ahead: Option<Result<Order, Reply>>,
+    ahead: Option<Result<ParsedCommand, Reply>>,
     /// Whether no further request is read.
     has_ended: bool,
     /// Whether requests are refused, since one before them may still take effect.
@@ -92,12 +92,12 @@ pub(crate) async fn serve(client: Client<'_>, link: Link<impl Connection>) -> io
 }
 
 impl<S: Connection> Pipeline<'_, S> {
-    fn next(&mut self) -> Option<Result<Order, Reply>> {
+    fn next(&mut self) -> Option<Result<ParsedCommand, Reply>> {
         if self.ahead.is_some() || self.has_ended {
             return self.ahead.take();
         }
         let received = self.link.next(self.client.request_bytes_max())?;
-        let order = match received {
+        let parsed = match received {
             // A page in a browser can send lines to any port of its machine.
             Received::Words(words) if is_http(&words[0]) => {
                 self.has_ended = true;
@@ -105,7 +105,7 @@ impl<S: Connection> Pipeline<'_, S> {
                     "ERR this port speaks the Redis protocol, not HTTP",
                 ))
             }
-            Received::Words(words) => Order::parse(words),
+            Received::Words(words) => ParsedCommand::parse(words),
             Received::TooLong(error) => Err(error),
             Received::Malformed(error) => {
                 self.has_ended = true;
@@ -113,8 +113,8 @@ impl<S: Connection> Pipeline<'_, S> {
             }
         };
         self.client.listed.count_command();
-        self.has_ended |= matches!(order, Ok(Order::Own(Verb::Quit, _)));
-        Some(order)
+        self.has_ended |= matches!(parsed, Ok(ParsedCommand::Own(Verb::Quit, _)));
+        Some(parsed)
     }
 
     async fn run_arrived(&mut self) -> io::Result<()> {
@@ -123,8 +123,8 @@ impl<S: Connection> Pipeline<'_, S> {
             self.fill_window();
             if !self.window.steps.is_empty() {
                 self.advance_window().await;
-            } else if let Some(order) = self.ahead.take() {
-                self.run(order).await;
+            } else if let Some(parsed) = self.ahead.take() {
+                self.run(parsed).await;
             } else {
                 break;
             }
@@ -158,20 +158,22 @@ impl<S: Connection> Pipeline<'_, S> {
         }
     }
 
-    async fn run(&mut self, order: Result<Order, Reply>) {
-        let order = match order {
+    async fn run(&mut self, parsed: Result<ParsedCommand, Reply>) {
+        let parsed = match parsed {
             // A transaction must still begin and end, or its rest could run outside of one.
-            Ok(Order::Own(Verb::Multi | Verb::Discard | Verb::Quit | Verb::Reset, _)) => order,
-            Ok(Order::Own(Verb::Exec, _)) if self.is_in_doubt => {
+            Ok(ParsedCommand::Own(Verb::Multi | Verb::Discard | Verb::Quit | Verb::Reset, _)) => {
+                parsed
+            }
+            Ok(ParsedCommand::Own(Verb::Exec, _)) if self.is_in_doubt => {
                 self.client.transaction = None;
                 self.client.watch = None;
                 Err(behind_unknown())
             }
             _ if self.is_in_doubt => Err(behind_unknown()),
-            _ => order,
+            _ => parsed,
         };
         let result = {
-            let taken = pin!(self.client.take(order));
+            let taken = pin!(self.client.take(parsed));
             self.link.send_during(taken, !self.is_in_doubt).await
         };
         self.reply(result.as_ref());
@@ -192,7 +194,7 @@ impl<S: Connection> Pipeline<'_, S> {
         let closed = self.window.steps.len();
         loop {
             let command = match self.next() {
-                Some(Ok(Order::Keys(command))) if self.can_share(&command) => command,
+                Some(Ok(ParsedCommand::Keys(command))) if self.can_share(&command) => command,
                 other => {
                     self.ahead = other;
                     return;
@@ -206,7 +208,7 @@ impl<S: Connection> Pipeline<'_, S> {
             } else if steps.len() < self.window.width.steps() {
                 steps.push_back(Step::new(command, self.client.protocol));
             } else {
-                self.ahead = Some(Ok(Order::Keys(command)));
+                self.ahead = Some(Ok(ParsedCommand::Keys(command)));
                 return;
             }
         }
@@ -276,7 +278,7 @@ impl<S: Connection> Pipeline<'_, S> {
 
     async fn run_each(&mut self, commands: Vec<Command>) {
         for command in commands {
-            Box::pin(self.run(Ok(Order::Keys(command)))).await;
+            Box::pin(self.run(Ok(ParsedCommand::Keys(command)))).await;
         }
     }
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::fault::Fault;
 use crate::keyspace::Keyspace;
 use crate::listing::check_flush;
-use crate::order::{Order, Verb, lower, unknown_subcommand};
+use crate::parsed_command::{ParsedCommand, Verb, lower, unknown_subcommand};
 
 /// Beyond it, the keyspace with the most forgets its oldest. Clients send a script again after
 /// `NOSCRIPT`.
@@ -95,18 +95,18 @@ impl Cache {
 impl Keyspace<'_> {
     /// Turns `EVALSHA` into `EVAL`, and remembers the script of that. Returns other orders as they
     /// are. A caller without a role neither reaches the compiler nor learns what is loaded.
-    pub(crate) async fn resolve(&self, order: Order) -> Result<Order, Fault> {
+    pub(crate) async fn resolve(&self, parsed: ParsedCommand) -> Result<ParsedCommand, Fault> {
         let scripts = &self.front.scripts;
-        match order {
-            Order::Keys(command) if command.spec().group == Group::Scripts => {
+        match parsed {
+            ParsedCommand::Keys(command) if command.spec().group == Group::Scripts => {
                 let source = &command.words()[1];
                 if scripts.digest(self.name, source).is_none() {
                     self.admit(1).await?;
                     self.load(source).await?;
                 }
-                Ok(Order::Keys(command))
+                Ok(ParsedCommand::Keys(command))
             }
-            Order::Own(verb @ (Verb::EvalSha | Verb::EvalShaRo), mut words) => {
+            ParsedCommand::Own(verb @ (Verb::EvalSha | Verb::EvalShaRo), mut words) => {
                 self.check_scripts_on()?;
                 let Some(source) = scripts.source(self.name, &words[1]) else {
                     self.admit(1).await?;
@@ -114,7 +114,7 @@ impl Keyspace<'_> {
                 };
                 words[0] = ["eval", "eval_ro"][usize::from(verb == Verb::EvalShaRo)].into();
                 words[1] = source;
-                Ok(Order::Keys(Command::parse(words)?))
+                Ok(ParsedCommand::Keys(Command::parse(words)?))
             }
             other => Ok(other),
         }

@@ -11,7 +11,7 @@ use crate::fault::Fault;
 use crate::gathered::Gathered;
 use crate::inquiry::NEED_NON_ATOMIC;
 use crate::keyspace::Keyspace;
-use crate::order::lower;
+use crate::parsed_command::lower;
 
 /// Keys of one command that are written, or read, at the same time.
 const WRITES_MAX: usize = 128;

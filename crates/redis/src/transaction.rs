@@ -13,7 +13,7 @@ use crate::client::{Client, REQUEST_BYTES_MAX};
 use crate::fault::Fault;
 use crate::gathered::check_length;
 use crate::keyspace::Keyspace;
-use crate::order::{Order, Verb};
+use crate::parsed_command::{ParsedCommand, Verb};
 use crate::several::{Named, can_run};
 use crate::{crdt, heavy, snapshot};
 
@@ -21,7 +21,7 @@ use crate::{crdt, heavy, snapshot};
 #[derive(Default)]
 pub(crate) struct Transaction {
     /// An error is that of a script, which Redis reports only at `EXEC`.
-    orders: Vec<Result<Order, Reply>>,
+    commands: Vec<Result<ParsedCommand, Reply>>,
     bytes: usize,
     has_failed: bool,
     /// The error for all further orders, after one that Redis would have queued. A library may raise
@@ -90,37 +90,37 @@ impl Transaction {
         };
     }
 
-    async fn add(&mut self, order: Order, keyspace: Keyspace<'_>) -> Result<(), Fault> {
-        let words = match &order {
-            Order::Own(Verb::Auth | Verb::Hello | Verb::Select, _) => {
+    async fn add(&mut self, parsed: ParsedCommand, keyspace: Keyspace<'_>) -> Result<(), Fault> {
+        let words = match &parsed {
+            ParsedCommand::Own(Verb::Auth | Verb::Hello | Verb::Select, _) => {
                 return Err(Fault::new("ERR Command not allowed inside a transaction"));
             }
-            Order::Unsupported(name, error) => {
+            ParsedCommand::Unsupported(name, error) => {
                 keyspace.report(name).await;
                 return Err(error.clone().into());
             }
             _ if self.has_failed => return Ok(()),
-            Order::Own(_, words) => words,
-            Order::Keys(command) => command.words(),
+            ParsedCommand::Own(_, words) => words,
+            ParsedCommand::Keys(command) => command.words(),
         };
         let bytes = words.iter().map(|word| word.len() + size_of::<Bytes>());
-        self.bytes += bytes.sum::<usize>() + size_of::<Order>();
+        self.bytes += bytes.sum::<usize>() + size_of::<ParsedCommand>();
         if self.bytes > REQUEST_BYTES_MAX {
             return Err(Fault::new("ERR the transaction exceeds 65 MiB; split it"));
         }
 
-        match keyspace.resolve(order).await {
-            Ok(Order::Keys(command)) if !can_run(&command) => {
+        match keyspace.resolve(parsed).await {
+            Ok(ParsedCommand::Keys(command)) if !can_run(&command) => {
                 return Err(keyspace.refuse_several(command.spec().name).await);
             }
-            Ok(order) => {
-                if let Order::Keys(command) = &order {
+            Ok(parsed) => {
+                if let ParsedCommand::Keys(command) = &parsed {
                     self.check_siblings(command, keyspace).await?;
                 }
-                self.note_keys(&order);
-                self.orders.push(Ok(order));
+                self.note_keys(&parsed);
+                self.commands.push(Ok(parsed));
             }
-            Err(Fault::Reply(error)) => self.orders.push(Err(error)),
+            Err(Fault::Reply(error)) => self.commands.push(Err(error)),
             Err(fault) => return Err(fault),
         }
         Ok(())
@@ -147,10 +147,10 @@ impl Transaction {
         Ok(())
     }
 
-    fn note_keys(&mut self, order: &Order) {
+    fn note_keys(&mut self, parsed: &ParsedCommand) {
         use Verb::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
-        match order {
-            Order::Keys(command) => {
+        match parsed {
+            ParsedCommand::Keys(command) => {
                 self.needs_steps |= !snapshot::can_read(command);
                 for key in command.keys() {
                     let known = self.key.get_or_insert_with(|| key.clone());
@@ -160,7 +160,7 @@ impl Transaction {
                     }
                 }
             }
-            Order::Own(DbSize | FlushAll | FlushDb | Keys | RandomKey | Scan, _) => {
+            ParsedCommand::Own(DbSize | FlushAll | FlushDb | Keys | RandomKey | Scan, _) => {
                 self.has_other_keys = true;
                 self.needs_steps = true;
             }
@@ -205,7 +205,7 @@ impl Transaction {
         keyspace: Keyspace<'_>,
         watched: Option<Stamp>,
     ) -> Result<Option<Vec<Bytes>>, Fault> {
-        let commands: Vec<_> = self.orders.iter().filter_map(with_keys).collect();
+        let commands: Vec<_> = self.commands.iter().filter_map(with_keys).collect();
         if let Some(key) = self.key.as_ref().filter(|_| !self.has_other_keys) {
             let copy = || commands.iter().copied().cloned().collect();
             let commands = keyspace.by_size(commands.len(), copy).await?;
@@ -264,21 +264,23 @@ impl Client<'_> {
     /// Takes an order while a transaction is open.
     pub(crate) async fn continue_transaction(
         &mut self,
-        order: Result<Order, Reply>,
+        parsed: Result<ParsedCommand, Reply>,
     ) -> Result<Bytes, Fault> {
         let mut open = self.transaction.take().unwrap_or_default();
-        let reply = match order {
-            Ok(Order::Own(Verb::Exec, _)) => return Box::pin(self.execute(open)).await,
-            Ok(Order::Own(Verb::Discard, _)) => {
+        let reply = match parsed {
+            Ok(ParsedCommand::Own(Verb::Exec, _)) => return Box::pin(self.execute(open)).await,
+            Ok(ParsedCommand::Own(Verb::Discard, _)) => {
                 self.watch = None;
                 return Ok(Reply::OK.encoded(self.protocol));
             }
-            Ok(Order::Own(Verb::Multi, _)) => Err(Fault::new("ERR MULTI calls can not be nested")),
-            Ok(Order::Own(Verb::Watch, _)) => {
+            Ok(ParsedCommand::Own(Verb::Multi, _)) => {
+                Err(Fault::new("ERR MULTI calls can not be nested"))
+            }
+            Ok(ParsedCommand::Own(Verb::Watch, _)) => {
                 Err(Fault::new("ERR WATCH inside MULTI is not allowed"))
             }
-            order => self
-                .queue(order, &mut open)
+            parsed => self
+                .queue(parsed, &mut open)
                 .await
                 .inspect_err(|fault| open.fail(fault)),
         };
@@ -288,18 +290,18 @@ impl Client<'_> {
 
     async fn queue(
         &self,
-        order: Result<Order, Reply>,
+        parsed: Result<ParsedCommand, Reply>,
         open: &mut Transaction,
     ) -> Result<Reply, Fault> {
         if let Some(error) = &open.lasting_error {
             return Err(error.clone().into());
         }
 
-        let order = order?;
+        let parsed = parsed?;
         let access = self.access().await?;
         let keyspace = self.keyspace(&access);
 
-        open.add(order, keyspace).await?;
+        open.add(parsed, keyspace).await?;
         open.check_keys(keyspace, self.watch.is_some()).await?;
         Ok(Reply::status("QUEUED"))
     }
@@ -323,17 +325,17 @@ impl Client<'_> {
             return Ok(Reply::NullArray.encoded(self.protocol));
         };
 
-        let mut out = format!("*{}\r\n", transaction.orders.len()).into_bytes();
+        let mut out = format!("*{}\r\n", transaction.commands.len()).into_bytes();
         out.reserve_exact(decided.iter().map(Bytes::len).sum());
         let mut charge = keyspace.account.charge(Purpose::Reply);
         let mut decided = decided.into_iter();
         let has_written = transaction.needs_steps && decided.len() > 0;
-        for (done, order) in transaction.orders.into_iter().enumerate() {
-            let reply = match (with_keys(&order).and_then(|_| decided.next()), order) {
+        for (done, parsed) in transaction.commands.into_iter().enumerate() {
+            let reply = match (with_keys(&parsed).and_then(|_| decided.next()), parsed) {
                 (Some(reply), _) => Ok(reply),
-                (None, Ok(order)) => {
+                (None, Ok(parsed)) => {
                     match charge.reserve(out.len() + Charge::OPERATION_BYTES).await {
-                        Ok(()) => self.run(order, &access).await,
+                        Ok(()) => self.run(parsed, &access).await,
                         Err(error) => Err(error.into()),
                     }
                 }
@@ -357,9 +359,9 @@ impl Client<'_> {
     }
 }
 
-fn with_keys(order: &Result<Order, Reply>) -> Option<&Command> {
-    match order {
-        Ok(Order::Keys(command)) if command.keys().next().is_some() => Some(command),
+fn with_keys(parsed: &Result<ParsedCommand, Reply>) -> Option<&Command> {
+    match parsed {
+        Ok(ParsedCommand::Keys(command)) if command.keys().next().is_some() => Some(command),
         _ => None,
     }
 }

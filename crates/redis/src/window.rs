@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use dynamokv_redis_core::Program;
 use tokio::time::Instant;
 
-use crate::batch::Call;
+use crate::batch::KeyProgram;
 use crate::keyspace::Keyspace;
 use crate::step::{State, Step, length};
 use crate::width::Width;
@@ -131,7 +131,7 @@ async fn run(keyspace: &Keyspace<'_>, round: &mut [&mut Step]) {
     let mut calls = Vec::with_capacity(round.len());
     for step in round.iter_mut().filter(|step| is_waiting(step)) {
         step.program.is_pipeline = true;
-        calls.push(Call {
+        calls.push(KeyProgram {
             key: &step.key,
             program: step.program.encode(),
             commands: step.program.commands.len(),
@@ -158,7 +158,7 @@ async fn validate(keyspace: &Keyspace<'_>, round: &mut [&mut Step]) {
     let program = Program::validation().encode();
     let mut calls = Vec::with_capacity(reads.len());
     for step in &reads {
-        calls.push(Call {
+        calls.push(KeyProgram {
             key: &step.key,
             program: program.clone(),
             commands: 0,

@@ -2,14 +2,13 @@
 //! clock.
 //!
 //! - [`mod@read`] and [`mod@write`] admit requests, and repeat the [`attempts`] that find no
-//!   quorum. [`asking`] and [`writing`] time one attempt; [`quorums`] finds its R or W.
+//!   quorum. [`timed_read`] and [`write_attempt`] time one attempt; [`quorums`] finds its R or W.
 //! - [`driver`] runs a batch of attempts, and [`verdicts`] brings their results to the caller.
 //! - [`scan`] and [`range`] read many keys, each with a loop of its own over [`calls`].
 //! - [`repairs`], [`delivery`] and [`rebalance`] bring replicas what they have missed.
 //!
 //! Invariant: each attempt runs under one view, and holds a [`DrainGuard`] for it.
 
-mod asking;
 mod attempts;
 mod calls;
 mod delivery;
@@ -22,9 +21,10 @@ mod read;
 mod rebalance;
 mod repairs;
 mod scan;
+mod timed_read;
 mod verdicts;
 mod write;
-mod writing;
+mod write_attempt;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dynamokv_api::{Attempt, ErrorKind, Failure, NodeId, Reason};
 use dynamokv_coordinator::{Error, Options};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_objects::Ran;
+use dynamokv_objects::ProgramReply;
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{
     Allowance, Change, Context, Entry, Exceeded, Expiry, Key, Outline, Program, SharedCollection,
@@ -175,7 +175,7 @@ pub(crate) async fn read(
     key: &ObjectKey,
     program: Program,
     options: Option<&Options>,
-) -> Result<Ran, Error> {
+) -> Result<ProgramReply, Error> {
     if !can_run(registers, &program) {
         return Err(no_scripts(registers.me));
     }
@@ -200,12 +200,12 @@ pub(crate) async fn read(
 
         let runner = Runner::at(registers, *keyspace, &now);
         if let Some(answer) = runner.try_at_once(&program, key, &found) {
-            return Ok(Ran { answer, by });
+            return Ok(ProgramReply { answer, by });
         }
         Box::pin(runner.run(registers, Arc::new(program), key, found))
     };
     let (answer, _) = ran.await?;
-    Ok(Ran { answer, by })
+    Ok(ProgramReply { answer, by })
 }
 
 /// Has a program run once, by the proposer of its key.
@@ -215,7 +215,7 @@ pub(crate) async fn write(
     program: Bytes,
     attempt: Attempt,
     options: Options,
-) -> Result<Ran, Error> {
+) -> Result<ProgramReply, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
     check_copies(registers)?;
 
@@ -242,7 +242,7 @@ pub(crate) async fn write(
     }
 
     let answer = applied(decided.outcome, None)?.answer;
-    Ok(Ran { answer, by })
+    Ok(ProgramReply { answer, by })
 }
 
 /// Returns whether this node can run the program. Another owner may have other settings.

@@ -13,7 +13,7 @@ use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use tokio::time::Instant;
 
 use super::gate::{Admitted, Way};
-use super::group::Group;
+use super::group::RequestGroup;
 use super::{Arrival, Gate, programs};
 
 pub(super) fn serve<'a>(
@@ -27,47 +27,47 @@ pub(super) fn serve<'a>(
     }
 
     let core = gate.core.as_ref();
-    let mut sorter = Sorter {
+    let mut dispatcher = Dispatcher {
         gate,
         caller,
         now: Instant::now(),
         // Before the view, since the end of the quarantine may bring the first one with this node.
         is_starting: core.cluster.is_quarantined(),
         view: core.cluster.view(),
-        gets: Group::new(),
-        puts: Group::new(),
+        gets: RequestGroup::new(),
+        puts: RequestGroup::new(),
         others: Vec::new(),
     };
     let count = requests.len();
     for (index, request) in requests.into_iter().enumerate() {
-        sorter.sort(index, request, count - index - 1);
+        dispatcher.dispatch(index, request, count - index - 1);
     }
 
-    let batched = match (sorter.gets.start(gate), sorter.puts.start(gate)) {
+    let batched = match (dispatcher.gets.start(gate), dispatcher.puts.start(gate)) {
         (Some(gets), Some(puts)) => stream::select(puts, gets).boxed(),
         (gets, puts) => gets.or(puts).unwrap_or_else(|| stream::empty().boxed()),
     };
-    if sorter.others.is_empty() {
+    if dispatcher.others.is_empty() {
         return batched;
     }
-    complete(sorter.others, batched.map(Progress::Done)).boxed()
+    complete(dispatcher.others, batched.map(Progress::Done)).boxed()
 }
 
 /// Admits requests, and sorts them by the way in which they are served.
-struct Sorter<'a> {
+struct Dispatcher<'a> {
     gate: &'a Gate,
     caller: &'a dyn Caller,
     now: Instant,
     is_starting: bool,
     view: Arc<View>,
-    gets: Group<GetRequest>,
-    puts: Group<(PutRequest, Terms)>,
+    gets: RequestGroup<GetRequest>,
+    puts: RequestGroup<(PutRequest, Terms)>,
     others: Vec<Progress<'a, (usize, Outcome)>>,
 }
 
-impl Sorter<'_> {
+impl Dispatcher<'_> {
     /// Sorts a request that so many `further` ones follow.
-    fn sort(&mut self, index: usize, request: Request, further: usize) {
+    fn dispatch(&mut self, index: usize, request: Request, further: usize) {
         let gate = self.gate;
         if request.is_watch() {
             let watched = gate.watch(self.caller, request);
@@ -110,52 +110,57 @@ impl Sorter<'_> {
                 return;
             }
         };
-        let mut open = Open {
+        let mut pending = PendingReply {
             index,
             arrival,
             responder,
             last_writer: false,
         };
         if self.is_starting {
-            let served = open.after_start(gate, call);
+            let served = pending.after_start(gate, call);
             self.others.push(Progress::Alone(served.boxed()));
             return;
         }
 
-        match open.admit(gate, &self.view, call).map(Admitted::way) {
-            Ok(Way::Get(request, keyspace)) => self.gets.push(request, (open, keyspace), further),
+        match pending.admit(gate, &self.view, call).map(Admitted::way) {
+            Ok(Way::Get(request, keyspace)) => {
+                self.gets.push(request, (pending, keyspace), further)
+            }
             Ok(Way::Put(request, terms, keyspace)) => {
-                self.puts.push((request, terms), (open, keyspace), further);
+                self.puts
+                    .push((request, terms), (pending, keyspace), further);
             }
             Ok(Way::Program(run, _)) if run.write.is_some() => {
                 let ran = programs::write_register(&gate.core, run);
-                self.others.push(open.alone(gate, ran.map_ok(Reply::Run)));
+                self.others
+                    .push(pending.alone(gate, ran.map_ok(Reply::Program)));
             }
             Ok(Way::Program(run, keyspace)) => {
                 let ran = async move { programs::read_register(&gate.core, &keyspace, &run).await };
                 self.others.reserve_exact(1 + further);
-                self.others.push(open.alone(gate, ran.map_ok(Reply::Run)));
+                self.others
+                    .push(pending.alone(gate, ran.map_ok(Reply::Program)));
             }
             Ok(Way::Alone(admitted)) => {
                 let reply = admitted.run(Degrade::IfInformed);
-                self.others.push(open.alone(gate, reply));
+                self.others.push(pending.alone(gate, reply));
             }
             Err(error) => self
                 .others
-                .push(Progress::Done(open.close(gate, Err(error)))),
+                .push(Progress::Done(pending.close(gate, Err(error)))),
         }
     }
 }
 
 /// A request that waits for its reply.
-pub(super) struct Open {
+pub(super) struct PendingReply {
     index: usize,
     arrival: Arrival,
     responder: Responder,
     last_writer: bool,
 }
 
-impl Open {
+impl PendingReply {
     fn admit<'a>(
         &mut self,
         gate: &'a Gate,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dynamokv_api::{Deleted, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, PutRequest, Terms, View};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_objects::{Call, ItemsRequest, Reply, Run, WriteCall, WriteKind};
+use dynamokv_objects::{Call, ItemsRequest, ProgramCall, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
 use dynamokv_storage::{Error as StorageError, ObjectKey, State};
@@ -64,7 +64,7 @@ impl Gate {
             call.move_to(incarnation);
         }
         self.keyspace(&keyspace, &mut call).map_err(doubted)?;
-        if matches!(&call, Call::Run(run) if run.write.is_some())
+        if matches!(&call, Call::Program(run) if run.write.is_some())
             && !keyspace.linearizable
             && !keyspace.last_writer
             && !first_use::blocked_by(core, &core.metadata, call.keyspace()).is_empty()
@@ -164,7 +164,7 @@ impl Gate {
         }
 
         match call {
-            Call::Run(run) => programs::admit(&self.core, keyspace, run.key.keyspace()),
+            Call::Program(run) => programs::admit(&self.core, keyspace, run.key.keyspace()),
             Call::Crdt(call) => crdt::admit(&self.core, keyspace, call.key.keyspace()),
             Call::DeleteKey(_) if !metadata.is_on(Feature::WriteOrder) => {
                 Err(Error::WriteOrderOff { field: "all" })
@@ -230,7 +230,7 @@ impl Gate {
 /// Returns what a call counts against the request quota: each command of a program counts.
 fn charge(call: &Call) -> Charge {
     let run = match call {
-        Call::Run(run) => run,
+        Call::Program(run) => run,
         Call::Write(write) if write.kind == WriteKind::Settle => return Charge::Retry(1),
         _ => return Charge::Whole(1),
     };
@@ -252,7 +252,7 @@ pub(super) enum Way<'a> {
     /// Likewise, with [`visible_after_write`].
     Put(PutRequest, Terms, KeyspaceSettings),
     /// As a program for a register, whose future is far smaller than that for any request.
-    Program(Run, KeyspaceSettings),
+    Program(ProgramCall, KeyspaceSettings),
     /// In steps of its own.
     Alone(Admitted<'a>),
 }
@@ -301,7 +301,7 @@ impl<'a> Admitted<'a> {
         let core = self.core;
         let keyspace = self.keyspace;
         match self.call {
-            Call::Run(run) if keyspace.linearizable => Way::Program(run, keyspace),
+            Call::Program(run) if keyspace.linearizable => Way::Program(run, keyspace),
             _ if keyspace.linearizable => Way::Alone(self),
             Call::Get(request) => Way::Get(request, keyspace),
             Call::Write(write)
@@ -365,7 +365,9 @@ impl<'a> Admitted<'a> {
                 .await?
             }
             Call::Write(call) => write(core, keyspace, call, self.asked_quorum).await?,
-            Call::Run(run) => Reply::Run(Box::pin(programs::run(core, *keyspace, run)).await?),
+            Call::Program(run) => {
+                Reply::Program(Box::pin(programs::run(core, *keyspace, run)).await?)
+            }
             Call::Crdt(call) => {
                 let ran = Box::pin(crdt::run(
                     core,

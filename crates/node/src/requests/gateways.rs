@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::Outcome;
 use dynamokv_api::announcement::{Announcement, WITHHOLDS_NOTHING};
-use dynamokv_objects::Ran;
+use dynamokv_objects::ProgramReply;
 use dynamokv_redis::database_keyspace;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ impl Gate {
             false => WITHHOLDS_NOTHING,
         };
         let by = self.core.me;
-        Ok(Ran { answer, by }.into())
+        Ok(ProgramReply { answer, by }.into())
     }
 }
 

@@ -13,7 +13,7 @@ use dynamokv_storage::{ObjectKey, RecordKind};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 
 use super::Gate;
-use super::batch::Open;
+use super::batch::PendingReply;
 use super::ordinary::{visible_after_read, visible_after_write};
 use super::time_left::TimeLeft;
 use crate::base::lost;
@@ -27,31 +27,36 @@ pub(super) trait Batched: Send + Sized + 'static {
     /// Takes a wait for the disk off the time of the request.
     fn charge(&mut self, core: &DataPath, waited: &TimeLeft<'_>) -> Result<(), Error>;
 
-    fn run(gate: &Gate, group: Group<Self>) -> Outcomes<'_>;
+    fn run(gate: &Gate, group: RequestGroup<Self>) -> Outcomes<'_>;
 }
 
-pub(super) struct Group<R> {
+pub(super) struct RequestGroup<R> {
     requests: Vec<R>,
-    open: Unanswered,
+    pending: Unanswered,
 }
 
 /// An entry for each request, until its reply.
-type Unanswered = Vec<Option<(Open, KeyspaceSettings)>>;
+type Unanswered = Vec<Option<(PendingReply, KeyspaceSettings)>>;
 
-impl<R: Batched> Group<R> {
+impl<R: Batched> RequestGroup<R> {
     pub(super) fn new() -> Self {
         Self {
             requests: Vec::new(),
-            open: Vec::new(),
+            pending: Vec::new(),
         }
     }
 
     /// Adds a request, which so many `further` ones may follow.
-    pub(super) fn push(&mut self, request: R, open: (Open, KeyspaceSettings), further: usize) {
+    pub(super) fn push(
+        &mut self,
+        request: R,
+        pending: (PendingReply, KeyspaceSettings),
+        further: usize,
+    ) {
         self.requests.reserve(1 + further);
         self.requests.push(request);
-        self.open.reserve(1 + further);
-        self.open.push(Some(open));
+        self.pending.reserve(1 + further);
+        self.pending.push(Some(pending));
     }
 
     /// Starts the requests. Returns `None` if there are none.
@@ -84,12 +89,12 @@ impl<R: Batched> Group<R> {
     fn split(self, core: &DataPath) -> (Self, Self) {
         let mut ready = Self::new();
         let mut missing = Self::new();
-        for (request, open) in self.into_requests() {
+        for (request, pending) in self.into_requests() {
             let key = request.key();
             if !core.prefetcher.misses(key) || !core.stores(key) {
-                ready.push(request, open, 0);
+                ready.push(request, pending, 0);
             } else {
-                missing.push(request, open, 0);
+                missing.push(request, pending, 0);
             }
         }
         (ready, missing)
@@ -100,22 +105,22 @@ impl<R: Batched> Group<R> {
         let mut further = self.requests.len();
         let mut in_time = Self::new();
         let mut late = Vec::new();
-        for (mut request, (open, keyspace)) in self.into_requests() {
+        for (mut request, (pending, keyspace)) in self.into_requests() {
             further -= 1;
             match request.charge(&gate.core, waited) {
-                Ok(()) => in_time.push(request, (open, keyspace), further),
-                Err(error) => late.push(open.close(gate, Err(error))),
+                Ok(()) => in_time.push(request, (pending, keyspace), further),
+                Err(error) => late.push(pending.close(gate, Err(error))),
             }
         }
         stream::iter(late).chain(R::run(gate, in_time)).boxed()
     }
 
-    fn into_requests(self) -> impl Iterator<Item = (R, (Open, KeyspaceSettings))> {
-        std::iter::zip(self.requests, self.open.into_iter().flatten())
+    fn into_requests(self) -> impl Iterator<Item = (R, (PendingReply, KeyspaceSettings))> {
+        std::iter::zip(self.requests, self.pending.into_iter().flatten())
     }
 }
 
-impl Group<(PutRequest, Terms)> {
+impl RequestGroup<(PutRequest, Terms)> {
     fn longest_timeout(&self, core: &DataPath) -> Option<Duration> {
         let puts = self.requests.iter();
         puts.map(|(put, _)| core.timeout(&put.options)).max()
@@ -132,11 +137,11 @@ impl Batched for GetRequest {
         Ok(())
     }
 
-    fn run(gate: &Gate, group: Group<Self>) -> Outcomes<'_> {
+    fn run(gate: &Gate, group: RequestGroup<Self>) -> Outcomes<'_> {
         let core = gate.core.as_ref();
         let gets = group.requests.into_iter();
         let results = core.coordinator.read_all(gets, Degrade::IfInformed);
-        let outcomes = outcomes(gate, results, group.open, |keyspace, reply| {
+        let outcomes = outcomes(gate, results, group.pending, |keyspace, reply| {
             let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error))?;
             visible_after_read(core, keyspace, reply).map(Reply::Get)
         });
@@ -155,7 +160,7 @@ impl Batched for (PutRequest, Terms) {
         Ok(())
     }
 
-    fn run(gate: &Gate, group: Group<Self>) -> Outcomes<'_> {
+    fn run(gate: &Gate, group: RequestGroup<Self>) -> Outcomes<'_> {
         let core = gate.core.as_ref();
         if core.blocking.holds_writes()
             && let Some(longest) = group.longest_timeout(core)
@@ -167,7 +172,7 @@ impl Batched for (PutRequest, Terms) {
         }
 
         let results = core.coordinator.write_all(group.requests.into_iter());
-        let outcomes = outcomes(gate, results, group.open, |keyspace, reply| {
+        let outcomes = outcomes(gate, results, group.pending, |keyspace, reply| {
             Ok(Reply::Put(visible_after_write(core, keyspace, reply?)))
         });
         outcomes.boxed()
@@ -178,11 +183,11 @@ impl Batched for (PutRequest, Terms) {
 fn outcomes<R>(
     gate: &Gate,
     results: impl Stream<Item = (usize, R)>,
-    mut open: Unanswered,
+    mut pending: Unanswered,
     finish: impl Fn(&KeyspaceSettings, R) -> Result<Reply, Error>,
 ) -> impl Stream<Item = (usize, Outcome)> {
-    results.map(move |(at, result)| match open[at].take() {
-        Some((open, keyspace)) => open.close(gate, finish(&keyspace, result)),
+    results.map(move |(at, result)| match pending[at].take() {
+        Some((pending, keyspace)) => pending.close(gate, finish(&keyspace, result)),
         None => unreachable!("a batch has one result for each request"),
     })
 }

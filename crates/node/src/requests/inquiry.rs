@@ -4,7 +4,7 @@ use dynamokv_api::{Caller, Outcome, Request};
 use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Error, Membership};
 use dynamokv_gossip::KeyspaceSettings;
-use dynamokv_objects::Ran;
+use dynamokv_objects::ProgramReply;
 use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
 use dynamokv_storage::Keyspace;
 use prost::Message;
@@ -27,7 +27,7 @@ impl Gate {
             Ok(facts) => {
                 let answer = facts.encode_to_vec().into();
                 let by = self.core.me;
-                Ok(Ran { answer, by }.into())
+                Ok(ProgramReply { answer, by }.into())
             }
             Err(error) => Err(error.into()),
         };

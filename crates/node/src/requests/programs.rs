@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, PutRequest};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_objects::{Ran, Run, WriteKind};
+use dynamokv_objects::{ProgramCall, ProgramReply, WriteKind};
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program, Stamp};
 use dynamokv_register::functions::Ttl;
@@ -52,8 +52,8 @@ pub(super) fn admit(
 pub(super) async fn run(
     core: &DataPath,
     keyspace: KeyspaceSettings,
-    run: Run,
-) -> Result<Ran, Error> {
+    run: ProgramCall,
+) -> Result<ProgramReply, Error> {
     if keyspace.last_writer {
         return Box::pin(by_last_writer(core, &keyspace, run)).await;
     }
@@ -79,20 +79,23 @@ pub(super) async fn run(
 pub(super) async fn read_register(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
-    run: &Run,
-) -> Result<Ran, Error> {
+    run: &ProgramCall,
+) -> Result<ProgramReply, Error> {
     let options = keyspace.linearizable.then_some(&run.options);
     let program = decode(core, run).await?;
     programs::read(&core.registers, keyspace, &run.key, program, options).await
 }
 
-pub(super) async fn write_register(core: &DataPath, run: Run) -> Result<Ran, Error> {
+pub(super) async fn write_register(
+    core: &DataPath,
+    run: ProgramCall,
+) -> Result<ProgramReply, Error> {
     let options = TimeLeft::of(core, &run.options).limit(run.options)?;
     let attempt = run.write.unwrap_or_default();
     programs::write(&core.registers, &run.key, run.program, attempt, options).await
 }
 
-async fn decode(core: &DataPath, run: &Run) -> Result<Program, Error> {
+async fn decode(core: &DataPath, run: &ProgramCall) -> Result<Program, Error> {
     let encoded = run.program.clone();
     let decoded = if Outline::of(&encoded).check(heavy::TRIVIAL).is_ok() {
         Program::decode(encoded)
@@ -118,8 +121,8 @@ async fn decode(core: &DataPath, run: &Run) -> Result<Program, Error> {
 async fn by_last_writer(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
-    run: Run,
-) -> Result<Ran, Error> {
+    run: ProgramCall,
+) -> Result<ProgramReply, Error> {
     let time = TimeLeft::of(core, &run.options);
     let program = Arc::new(decode(core, &run).await?);
     let all = |is: fn(&Command) -> bool| program.is_write() && program.commands.iter().all(is);
@@ -175,7 +178,7 @@ async fn by_last_writer(
         } => (WriteKind::Replace, Some(body), media_type, Some(expiry)),
         Change::Expire(expiry) => (WriteKind::Touch, None, None, Some(expiry)),
         _ if deletes || change == Change::Delete => (WriteKind::Replace, None, None, None),
-        _ => return Ok(Ran { answer, by }),
+        _ => return Ok(ProgramReply { answer, by }),
     };
 
     let attempt = run.write.as_ref();
@@ -221,7 +224,7 @@ async fn by_last_writer(
         Err(Error::NotFound) => run_on(None).await?.0,
         written => written.map(|_| answer)?,
     };
-    Ok(Ran { answer, by })
+    Ok(ProgramReply { answer, by })
 }
 
 fn is_delete(command: &Command) -> bool {
@@ -239,7 +242,7 @@ fn writes_what_it_reads(command: &Command) -> bool {
 async fn read(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
-    run: &Run,
+    run: &ProgramCall,
     time: &TimeLeft<'_>,
     degrade: Degrade,
 ) -> Result<State, Error> {
@@ -255,7 +258,7 @@ async fn read(
 }
 
 /// Returns a stamp whose version is a hash of the writes in a state, the deletes too.
-fn stamp(core: &DataPath, run: &Run, state: &State) -> Stamp {
+fn stamp(core: &DataPath, run: &ProgramCall, state: &State) -> Stamp {
     let mut stamp = Stamp::default();
     stamp.incarnation = run.key.keyspace().incarnation();
     stamp.at_ms = core.clock.now_ms();

@@ -8,10 +8,10 @@ use dynamokv_api::Reason;
 use dynamokv_api::crdt::{self, Action};
 use dynamokv_redis_core::{Change, Command, Context, Entry, Expiry, Key, Reply};
 
-use super::Run;
+use super::CrdtCommand;
 use crate::fault::Fault;
 
-impl Run<'_> {
+impl CrdtCommand<'_> {
     /// `string` is what the placeholder shows to a command that also reads it.
     pub(super) async fn expiry(
         &mut self,

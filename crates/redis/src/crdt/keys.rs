@@ -6,7 +6,7 @@ use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
 use dynamokv_api::{Delete, DeleteKey, Deleted, Get, Mutation, Reason, Values};
 use dynamokv_redis_core::Reply;
 
-use super::Run;
+use super::CrdtCommand;
 use crate::fault::Fault;
 use crate::keyspace::Keyspace;
 
@@ -23,7 +23,7 @@ impl Keyspace<'_> {
     }
 }
 
-impl Run<'_> {
+impl CrdtCommand<'_> {
     /// Returns the reply to `TYPE`; `None` if the key does not exist.
     pub(super) async fn type_name(&self) -> Result<Option<&'static str>, Fault> {
         Ok(match self.keyspace.kinds(self.key).await?.first() {

@@ -42,7 +42,7 @@ pub(crate) fn is_served(name: &str) -> bool {
 }
 
 /// One command on one key.
-struct Run<'a> {
+struct CrdtCommand<'a> {
     keyspace: Keyspace<'a>,
     key: &'a Bytes,
     /// The type that the command expects.
@@ -66,7 +66,7 @@ impl Keyspace<'_> {
             return Ok(None);
         }
 
-        let mut run = Run {
+        let mut run = CrdtCommand {
             keyspace: *self,
             key,
             kind: match spec.group {
@@ -147,7 +147,7 @@ fn refusal(message: String) -> Fault {
     Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message).into()
 }
 
-impl Run<'_> {
+impl CrdtCommand<'_> {
     /// Runs one of [`COMMANDS`]. All its keys are equal.
     async fn command(&mut self, command: &Command) -> Result<Bytes, Fault> {
         let name = command.spec().name;

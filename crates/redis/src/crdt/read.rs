@@ -4,13 +4,13 @@ use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Element, Elements, Kind};
 use dynamokv_redis_core::{Protocol, Reply, integer};
 
-use super::{Run, batches};
+use super::{CrdtCommand, batches};
 use crate::fault::Fault;
 use crate::gathered::Gathered;
 use crate::heavy;
 use crate::keyspace::Keyspace;
 use crate::listing::STEPS_MAX;
-use crate::order::lower;
+use crate::parsed_command::lower;
 
 /// What a reply has of each element.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(super) enum Shown {
     Both,
 }
 
-impl Run<'_> {
+impl CrdtCommand<'_> {
     pub(super) async fn element(&mut self, name: &Bytes) -> Result<Option<Element>, Fault> {
         let mut found = self.send(Action::Get(vec![name.clone()])).await?;
         Ok(found.elements.pop())

@@ -6,7 +6,7 @@ use dynamokv_api::Reason;
 use dynamokv_api::crdt::{self, Action, Kind};
 use dynamokv_redis_core::{Change, Command, Context, Entry, Expiry, Key, Reply};
 
-use super::Run;
+use super::CrdtCommand;
 use super::expiry::requested;
 use super::read::Parts;
 use crate::fault::Fault;
@@ -23,7 +23,7 @@ struct Assignment {
     skipped: Reply,
 }
 
-impl Run<'_> {
+impl CrdtCommand<'_> {
     async fn string(&mut self) -> Result<Option<Bytes>, Fault> {
         if let Some(counter) = self.element(&Bytes::new()).await? {
             let number = counter.number.map(|number| number.to_string().into());

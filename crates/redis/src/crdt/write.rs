@@ -5,10 +5,10 @@ use dynamokv_api::Failure;
 use dynamokv_api::crdt::{Action, Entry, Kind};
 use dynamokv_redis_core::Reply;
 
-use super::{Run, batches};
+use super::{CrdtCommand, batches};
 use crate::fault::Fault;
 
-impl Run<'_> {
+impl CrdtCommand<'_> {
     pub(super) async fn add(&mut self, name: Bytes, amount: i64) -> Result<Reply, Fault> {
         let added = self.send(Action::Add { name, amount }).await?;
         let number = added.elements.first().and_then(|element| element.number);

@@ -28,9 +28,9 @@ use crate::{Register, Verdict};
 /// Runs calls by their names; see [`Round::apply_with`](crate::Round::apply_with).
 pub type Functions<'a> = dyn FnMut(&Call, &Register) -> Effect + 'a;
 
-type Run = fn(Bytes, &Register) -> Option<Effect>;
+type Implementation = fn(Bytes, &Register) -> Option<Effect>;
 
-const KNOWN: &[(&str, Run)] = &[
+const KNOWN: &[(&str, Implementation)] = &[
     known::<Put>(),
     known::<IfVersion>(),
     known::<Increment>(),
@@ -41,7 +41,7 @@ const KNOWN: &[(&str, Run)] = &[
     known::<Recover>(),
 ];
 
-const fn known<F: Function>() -> (&'static str, Run) {
+const fn known<F: Function>() -> (&'static str, Implementation) {
     (F::NAME, |argument, found| {
         Some(F::decode(argument).ok()?.apply(found))
     })

@@ -59,7 +59,11 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
     ) -> Answers<'a, Self::Answer>;
 
     /// Carries out the actions of the machine. Returns its verdict if that is among them.
-    fn act(&mut self, slot: usize, turn: &mut Turn<'_, S, M, T, Self>) -> Option<Self::Verdict>;
+    fn act(
+        &mut self,
+        slot: usize,
+        effects: &mut Effects<'_, S, M, T, Self>,
+    ) -> Option<Self::Verdict>;
 
     fn on_answer(
         &mut self,
@@ -99,7 +103,7 @@ pub(super) struct Batch<S, M, T, O> {
 
 /// Requests that this node's store has begun before the batch runs: writes that wait for their
 /// sync.
-pub(super) struct OwnCall<A> {
+pub(super) struct OwnSync<A> {
     pub(super) slots: Slots,
     pub(super) answers: Answers<'static, A>,
 }
@@ -147,11 +151,11 @@ where
     }
 
     /// Returns the verdicts of the operations, which run while that stream is polled.
-    pub(super) fn run(self, own: Option<OwnCall<O::Answer>>) -> Verdicts<O::Verdict> {
+    pub(super) fn run(self, own: Option<OwnSync<O::Answer>>) -> Verdicts<O::Verdict> {
         Verdicts::of(self.len(), |verdicts| self.drive(own, verdicts).boxed())
     }
 
-    async fn drive(mut self, own: Option<OwnCall<O::Answer>>, verdicts: VerdictSender<O::Verdict>) {
+    async fn drive(mut self, own: Option<OwnSync<O::Answer>>, verdicts: VerdictSender<O::Verdict>) {
         // Set the first alarms. They count from now: the time that this node's store has taken
         // since the batch began must not make other nodes seem slow.
         let now = Instant::now();
@@ -169,12 +173,12 @@ where
             unfinished: self.slots.len(),
             began: self.began,
             slow_at,
-            turn: Turn {
+            effects: Effects {
                 capacity: self.slots.len().min(LIST_CAPACITY_MAX),
                 shared: &self.shared,
                 view: &self.view,
                 lists: SmallVec::new(),
-                chores: None,
+                follow_ups: None,
             },
             slots: &mut self.slots,
             verdicts,
@@ -183,8 +187,8 @@ where
         };
 
         // Collect the first requests of all operations.
-        let mut calls = OpenCalls::new();
-        calls.extend(own.map(|OwnCall { slots, answers }| Call {
+        let mut sent = SentLists::new();
+        sent.extend(own.map(|OwnSync { slots, answers }| SentList {
             node: self.view.me,
             asked: self.began,
             slots,
@@ -195,12 +199,12 @@ where
         poll_fn(|context| {
             // Take turns until nothing is left to send and no alarm is due.
             loop {
-                driver.send(&mut calls);
+                driver.send(&mut sent);
 
                 // Answers come before the timer: a transport may fail a call at its deadline, and
                 // that failure would otherwise go unreported.
-                calls.retain(|call| driver.receive(call, context));
-                if !driver.turn.lists.is_empty() {
+                sent.retain(|list| driver.receive(list, context));
+                if !driver.effects.lists.is_empty() {
                     continue;
                 }
 
@@ -208,21 +212,21 @@ where
                     break;
                 }
                 let next = if timer.deadline() < alarm {
-                    driver.check_silences(&calls).unwrap_or(alarm).min(alarm)
+                    driver.check_silences(&sent).unwrap_or(alarm).min(alarm)
                 } else {
-                    alarm = driver.fire_alarms(alarm, &calls);
+                    alarm = driver.fire_alarms(alarm, &sent);
                     alarm
                 };
                 timer.as_mut().reset(next);
             }
 
-            // Release what finished operations have held, and advance the chores. `count_as` only
+            // Release what finished operations have held, and advance the follow-ups. `count_as` only
             // updates the reported number of operations; the guard stays held.
             self.guard.count_as(driver.unfinished);
             driver.foreground.release();
             driver.background.release();
-            if let Some(chores) = &mut driver.turn.chores {
-                while let Poll::Ready(Some(())) = chores.poll_next_unpin(context) {}
+            if let Some(follow_ups) = &mut driver.effects.follow_ups {
+                while let Poll::Ready(Some(())) = follow_ups.poll_next_unpin(context) {}
             }
 
             match driver.unfinished {
@@ -232,14 +236,14 @@ where
         })
         .await;
 
-        // Finish the calls to this node, and the chores. A store may begin a merge only when it is
-        // polled, so dropping such a call could lose this node's copy.
-        for call in calls.into_iter().filter(|call| call.node == self.view.me) {
-            let stored = timeout_at(last_deadline, call.answers.count());
-            driver.turn.add_chore(stored.map(drop));
+        // Finish the lists of this node, and the follow-ups. A store may begin a merge only when it is
+        // polled, so dropping such a list could lose this node's copy.
+        for list in sent.into_iter().filter(|list| list.node == self.view.me) {
+            let stored = timeout_at(last_deadline, list.answers.count());
+            driver.effects.add_follow_up(stored.map(drop));
         }
-        if let Some(chores) = driver.turn.chores.take() {
-            chores.count().await;
+        if let Some(follow_ups) = driver.effects.follow_ups.take() {
+            follow_ups.count().await;
         }
     }
 }
@@ -248,39 +252,39 @@ where
 pub(super) type Slots = SmallVec<[usize; 2]>;
 
 /// A list of requests that waits for answers.
-struct Call<'a, A> {
+struct SentList<'a, A> {
     node: NodeId,
     asked: Instant,
     slots: Slots,
     answers: Answers<'a, A>,
 }
 
-/// A put makes three calls: its own sync and two copies.
-type OpenCalls<'a, A> = SmallVec<[Call<'a, A>; 3]>;
+/// A put waits for three lists: its own sync and two copies.
+type SentLists<'a, A> = SmallVec<[SentList<'a, A>; 3]>;
 
 /// Requests for one node with their deadlines, which are not sent yet.
-struct RequestList<R> {
+struct UnsentList<R> {
     node: NodeId,
     slots: Slots,
     requests: Vec<(R, Instant)>,
 }
 
-/// Collects the requests and chores of the operations, for the driver to carry out.
-pub(super) struct Turn<'a, S, M, T, O: Operation<S, M, T>> {
+/// Collects the requests and follow-ups of the operations, for the driver to carry out.
+pub(super) struct Effects<'a, S, M, T, O: Operation<S, M, T>> {
     pub(super) shared: &'a Shared<S, M, T>,
     pub(super) view: &'a View,
-    lists: SmallVec<[RequestList<O::Request>; 2]>,
+    lists: SmallVec<[UnsentList<O::Request>; 2]>,
     /// Initial capacity of a list.
     capacity: usize,
-    chores: Option<FuturesUnordered<BoxFuture<'a, ()>>>,
+    follow_ups: Option<FuturesUnordered<BoxFuture<'a, ()>>>,
 }
 
-impl<'a, S, M, T, O: Operation<S, M, T>> Turn<'a, S, M, T, O> {
+impl<'a, S, M, T, O: Operation<S, M, T>> Effects<'a, S, M, T, O> {
     /// Adds a request to the list for a node.
     pub(super) fn ask(&mut self, slot: usize, node: NodeId, request: O::Request, by: Instant) {
         let known = self.lists.iter().position(|list| list.node == node);
         let at = known.unwrap_or_else(|| {
-            self.lists.push(RequestList {
+            self.lists.push(UnsentList {
                 node,
                 slots: Slots::with_capacity(self.capacity),
                 requests: Vec::with_capacity(self.capacity),
@@ -293,8 +297,8 @@ impl<'a, S, M, T, O: Operation<S, M, T>> Turn<'a, S, M, T, O> {
 
     /// Adds work whose result no operation needs, such as a read repair. The batch waits for it, so
     /// it needs a timeout of its own.
-    pub(super) fn add_chore(&mut self, chore: impl Future<Output = ()> + Send + 'a) {
-        self.chores.get_or_insert_default().push(chore.boxed());
+    pub(super) fn add_follow_up(&mut self, work: impl Future<Output = ()> + Send + 'a) {
+        self.follow_ups.get_or_insert_default().push(work.boxed());
     }
 }
 
@@ -305,7 +309,7 @@ struct Driver<'a, S, M, T, O: Operation<S, M, T>> {
     began: Instant,
     /// When the nodes that were asked first count as slow.
     slow_at: Instant,
-    turn: Turn<'a, S, M, T, O>,
+    effects: Effects<'a, S, M, T, O>,
     verdicts: VerdictSender<O::Verdict>,
     foreground: Permits,
     background: Permits,
@@ -323,12 +327,16 @@ where
         let Some(slot) = &mut self.slots[at] else {
             return;
         };
-        while let Some(verdict) = slot.operation.act(at, &mut self.turn) {
+        while let Some(verdict) = slot.operation.act(at, &mut self.effects) {
             self.verdicts.push(verdict);
             self.foreground.ended += 1;
             if at == 0 {
                 // One sample stands for the batch.
-                self.turn.shared.replica.delays().note(self.began.elapsed());
+                self.effects
+                    .shared
+                    .replica
+                    .delays()
+                    .note(self.began.elapsed());
             }
             if slot.operation.is_finished() {
                 continue;
@@ -338,7 +346,7 @@ where
             // of the caller would now report healthy nodes as slow.
             slot.alarm = slot.alarm.max(self.slow_at.min(slot.operation.deadline()));
 
-            let permit = Arc::clone(&self.turn.shared.background).try_acquire_owned();
+            let permit = Arc::clone(&self.effects.shared.background).try_acquire_owned();
             slot.is_background = permit.is_ok();
             match permit {
                 Ok(permit) => merge_permits(&mut self.background.held, Some(permit)),
@@ -354,8 +362,8 @@ where
     }
 
     /// Gives each node its list.
-    fn send(&mut self, calls: &mut OpenCalls<'a, O::Answer>) {
-        for list in self.turn.lists.drain(..) {
+    fn send(&mut self, sent: &mut SentLists<'a, O::Answer>) {
+        for list in self.effects.lists.drain(..) {
             let node = list.node;
             let slots = list.slots;
             let asked = Instant::now();
@@ -363,8 +371,8 @@ where
                 move |(request, by): (_, Instant)| (request, by.saturating_duration_since(asked));
             let requests = list.requests.into_iter().map(timed);
 
-            let answers = O::send(self.turn.shared, self.turn.view, node, requests);
-            calls.push(Call {
+            let answers = O::send(self.effects.shared, self.effects.view, node, requests);
+            sent.push(SentList {
                 node,
                 asked,
                 slots,
@@ -374,18 +382,18 @@ where
     }
 
     /// Passes the answers that have come to their slots. Returns whether more will come.
-    fn receive(&mut self, call: &mut Call<'a, O::Answer>, context: &mut Context<'_>) -> bool {
-        let shared = self.turn.shared;
-        let node = call.node;
-        let is_peer = node != self.turn.view.me;
+    fn receive(&mut self, list: &mut SentList<'a, O::Answer>, context: &mut Context<'_>) -> bool {
+        let shared = self.effects.shared;
+        let node = list.node;
+        let is_peer = node != self.effects.view.me;
         let mut has_reported_success = false;
 
         loop {
-            let (index, answer) = match call.answers.poll_next_unpin(context) {
+            let (index, answer) = match list.answers.poll_next_unpin(context) {
                 Poll::Ready(Some(answer)) => answer,
                 polled => return polled.is_pending(),
             };
-            let Some(&at) = call.slots.get(index) else {
+            let Some(&at) = list.slots.get(index) else {
                 continue;
             };
             let Some(slot) = &mut self.slots[at] else {
@@ -395,11 +403,11 @@ where
             // Tell the failure detector. Successes that arrive together are reported once, since
             // further reports would add nothing.
             if is_peer && !(has_reported_success && answer.is_ok()) {
-                shared.report_timed(node, &answer, call.asked, slot.operation.deadline());
-                shared.note_end(node, Some(O::WAIT), &answer, call.asked);
+                shared.report_timed(node, &answer, list.asked, slot.operation.deadline());
+                shared.note_end(node, Some(O::WAIT), &answer, list.asked);
                 has_reported_success = answer.is_ok();
                 if has_reported_success && O::WAIT == Wait::Read {
-                    shared.latencies.note(node, call.asked.elapsed());
+                    shared.latencies.note(node, list.asked.elapsed());
                 }
             }
 
@@ -409,16 +417,16 @@ where
     }
 
     /// Tells the operations that wait for quiet nodes. Returns when to check the other nodes again.
-    fn check_silences(&mut self, calls: &OpenCalls<'a, O::Answer>) -> Option<Instant> {
-        let Turn { shared, view, .. } = self.turn;
+    fn check_silences(&mut self, sent: &SentLists<'a, O::Answer>) -> Option<Instant> {
+        let Effects { shared, view, .. } = self.effects;
         let mut next: Option<Instant> = None;
 
-        for call in calls.iter().filter(|call| call.node != view.me) {
-            if let Some(at) = shared.check_silence(call.node, O::WAIT, call.asked) {
+        for list in sent.iter().filter(|list| list.node != view.me) {
+            if let Some(at) = shared.check_silence(list.node, O::WAIT, list.asked) {
                 next = Some(next.map_or(at, |next| next.min(at)));
                 continue;
             }
-            for &at in &call.slots {
+            for &at in &list.slots {
                 if let Some(slot) = &mut self.slots[at] {
                     slot.operation.on_quiet(shared, view);
                     self.act(at);
@@ -428,14 +436,16 @@ where
         next
     }
 
-    /// Suspects the nodes with open calls, and tells the operations whose alarm is due. Returns the
+    /// Suspects the nodes with open lists, and tells the operations whose alarm is due. Returns the
     /// time of the next alarm.
-    fn fire_alarms(&mut self, now: Instant, calls: &OpenCalls<'a, O::Answer>) -> Instant {
-        let slow_after = self.turn.shared.config.slow_after;
-        let silent = calls.iter().map(|call| call.node);
-        self.turn.shared.suspect(self.turn.view, silent.clone());
+    fn fire_alarms(&mut self, now: Instant, sent: &SentLists<'a, O::Answer>) -> Instant {
+        let slow_after = self.effects.shared.config.slow_after;
+        let silent = sent.iter().map(|list| list.node);
+        self.effects
+            .shared
+            .suspect(self.effects.view, silent.clone());
         for node in silent.filter(|_| O::WAIT == Wait::Read) {
-            self.turn.shared.latencies.note(node, slow_after);
+            self.effects.shared.latencies.note(node, slow_after);
         }
 
         for at in 0..self.slots.len() {
@@ -446,8 +456,11 @@ where
             let deadline = slot.operation.deadline();
             if now >= deadline {
                 slot.operation.on_deadline();
-            } else if slot.operation.on_slow(self.turn.shared, self.turn.view) {
-                slot.alarm = deadline.min(now + self.turn.shared.config.tick());
+            } else if slot
+                .operation
+                .on_slow(self.effects.shared, self.effects.view)
+            {
+                slot.alarm = deadline.min(now + self.effects.shared.config.tick());
             } else {
                 slot.alarm = deadline;
             }

@@ -11,9 +11,9 @@ use dynamokv_ring::{NodeId, Token};
 use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
 
-use super::asking::Asking;
 use super::attempts::{Attempts, Miss};
 use super::calls::Calls;
+use super::timed_read::TimedRead;
 use super::{Coordinator, Reply, Scan};
 use crate::{
     Degrade, Found, Hints, Membership, Merge, Options, QuorumError, QuorumMode, ScanAsk, Transport,
@@ -47,10 +47,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
         loop {
             let (guard, view) = self.shared.begin();
-            let asking = self.start_range(&view, token, options);
+            let read = self.start_range(&view, token, options);
             let is_local = options.is_local();
             let outcome = self
-                .run_range(&view, token, asking, scan, is_local, deadline)
+                .run_range(&view, token, read, scan, is_local, deadline)
                 .await;
             drop(guard);
 
@@ -61,7 +61,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         }
     }
 
-    fn start_range(&self, view: &Arc<View>, token: Token, options: &Options) -> Asking<NotEmpty> {
+    fn start_range(
+        &self,
+        view: &Arc<View>,
+        token: Token,
+        options: &Options,
+    ) -> TimedRead<NotEmpty> {
         // A stand-in can only make a degraded range, so none is asked if that is not allowed.
         let mode = match options.degrade {
             Degrade::Never => QuorumMode::Strict,
@@ -70,14 +75,14 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let mut plan = self.plan_read(view, token, &Options { mode, ..*options });
         plan.first.sort_by_key(|owner| self.scan_rank(view, *owner));
 
-        Asking::start(plan, options.degrade, Instant::now())
+        TimedRead::start(plan, options.degrade, Instant::now())
     }
 
     async fn run_range<Q: Scan>(
         &self,
         view: &Arc<View>,
         token: Token,
-        mut asking: Asking<NotEmpty>,
+        mut read: TimedRead<NotEmpty>,
         scan: &Q,
         is_local: bool,
         deadline: Instant,
@@ -91,7 +96,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
         loop {
             // Carry out the actions of the state machine.
-            while let Some(action) = asking.op.poll_action() {
+            while let Some(action) = read.op.poll_action() {
                 match action {
                     ReadAction::Ask { node, as_fallback } => {
                         let asked = Instant::now();
@@ -104,14 +109,16 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                             break;
                         }
                     }
-                    ReadAction::Respond(read) if read.reached => {
+                    ReadAction::Respond(outcome) if outcome.reached => {
                         return Ok(Reply {
                             value: found,
-                            answers: read.answers,
+                            answers: outcome.answers,
                             coordinator: view.me,
                         });
                     }
-                    ReadAction::Respond(read) => return Err(asking.miss(read.answers, view.fence)),
+                    ReadAction::Respond(outcome) => {
+                        return Err(read.miss(outcome.answers, view.fence));
+                    }
                     ReadAction::Repair { .. } => {}
                 }
             }
@@ -130,20 +137,20 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                         found.insert(node, answer);
                         Found::from(content)
                     });
-                    asking.on_answer(&self.shared, node, answer);
+                    read.on_answer(&self.shared, node, answer);
                 }
                 Err(_) if check_at.is_some() => {
                     let silent = calls.nodes().filter(|node| *node != view.me);
                     let check = |node| self.shared.check_silence(node, Wait::Range, began);
                     check_at = silent.filter_map(check).min();
-                    self.shared.hedge(view, &mut asking.op, is_local);
+                    self.shared.hedge(view, &mut read.op, is_local);
                 }
                 Err(_) if slow < deadline => {
                     slow += self.shared.config.tick();
                     self.shared.suspect(view, calls.nodes());
-                    asking.on_slow(&self.shared, view, deadline);
+                    read.on_slow(&self.shared, view, deadline);
                 }
-                _ => asking.op.on_deadline(),
+                _ => read.op.on_deadline(),
             }
         }
     }

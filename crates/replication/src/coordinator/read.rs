@@ -17,9 +17,9 @@ use futures_util::StreamExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::asking::Asking;
 use super::attempts::{Attempts, Miss};
-use super::driver::{Answers, Batch, Operation, Turn};
+use super::driver::{Answers, Batch, Effects, Operation};
+use super::timed_read::TimedRead;
 use super::{Coordinator, Reply, Shared, check_member};
 use crate::batch::{self, BoxStream, Progress};
 use crate::{
@@ -66,7 +66,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         for (index, (key, options)) in reads.enumerate() {
             match self.admit_read(&batch.view, batch.began, &options) {
                 Ok((deadline, permit)) => {
-                    let get = Get {
+                    let get = AdmittedGet {
                         index,
                         key,
                         options,
@@ -101,7 +101,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         &self,
         view: &Arc<View>,
         began: Instant,
-        get: Get<S::Key>,
+        get: AdmittedGet<S::Key>,
     ) -> ReadAttempt<S::Key, S::Value> {
         // Order the owners: near and fast ones first, quiet and avoided ones last.
         let mut plan = self.plan_read(view, get.key.token(), &get.options);
@@ -116,18 +116,18 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let probes = is_probe_due && (!is_local || plan.first.iter().take(needed + 1).all(is_near));
 
         let mut attempt = ReadAttempt {
-            asking: Asking::start(plan, get.options.degrade, began),
+            read: TimedRead::start(plan, get.options.degrade, began),
             get,
             known: None,
         };
         if probes {
             // This asks one more node, which is the slow one.
-            attempt.asking.op.on_slow();
+            attempt.read.op.on_slow();
         }
 
         // This node reads its copy at once, so that the requests to the others carry its hash.
         if is_own_first
-            && let Some(ReadAction::Ask { as_fallback, .. }) = attempt.asking.op.poll_action()
+            && let Some(ReadAction::Ask { as_fallback, .. }) = attempt.read.op.poll_action()
         {
             attempt.read_own(&self.shared, view, as_fallback);
         }
@@ -154,7 +154,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
 /// A read that was admitted.
 #[derive(Clone)]
-struct Get<K> {
+struct AdmittedGet<K> {
     /// Its place among the reads of the caller.
     index: usize,
     key: K,
@@ -164,14 +164,14 @@ struct Get<K> {
 
 /// A read whose attempt has found no quorum. Verdicts box it, so that the usual one stays small.
 struct MissedGet<K> {
-    get: Get<K>,
+    get: AdmittedGet<K>,
     miss: Miss,
 }
 
 /// One attempt of a read, including its repairs.
 struct ReadAttempt<K, V> {
-    get: Get<K>,
-    asking: Asking<V>,
+    get: AdmittedGet<K>,
+    read: TimedRead<V>,
     /// The hash of this node's copy.
     known: Option<u128>,
 }
@@ -211,17 +211,21 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         shared.transport.read_all(to, requests).boxed()
     }
 
-    fn act(&mut self, slot: usize, turn: &mut Turn<'_, S, M, T, Self>) -> Option<Self::Verdict> {
-        let shared = turn.shared;
-        let me = turn.view.me;
-        let fence = turn.view.fence;
+    fn act(
+        &mut self,
+        slot: usize,
+        effects: &mut Effects<'_, S, M, T, Self>,
+    ) -> Option<Self::Verdict> {
+        let shared = effects.shared;
+        let me = effects.view.me;
+        let fence = effects.view.fence;
         let mut repairs = Vec::new();
         let mut verdict = None;
 
-        while let Some(action) = self.asking.op.poll_action() {
+        while let Some(action) = self.read.op.poll_action() {
             match action {
                 ReadAction::Ask { node, as_fallback } if node == me => {
-                    self.read_own(shared, turn.view, as_fallback);
+                    self.read_own(shared, effects.view, as_fallback);
                 }
                 ReadAction::Ask { node, as_fallback } => {
                     let request = Read {
@@ -231,18 +235,18 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                         as_fallback,
                         known: self.known,
                     };
-                    turn.ask(slot, node, request, self.get.deadline);
+                    effects.ask(slot, node, request, self.get.deadline);
                 }
-                ReadAction::Respond(read) if read.reached => {
+                ReadAction::Respond(outcome) if outcome.reached => {
                     let reply = Reply {
-                        value: read.value,
-                        answers: read.answers,
+                        value: outcome.value,
+                        answers: outcome.answers,
                         coordinator: me,
                     };
                     verdict = Some(Ok((self.get.index, reply)));
                 }
-                ReadAction::Respond(read) => {
-                    let miss = self.asking.miss(read.answers, fence);
+                ReadAction::Respond(outcome) => {
+                    let miss = self.read.miss(outcome.answers, fence);
                     let get = self.get.clone();
                     verdict = Some(Err(Box::new(MissedGet { get, miss })));
                 }
@@ -251,7 +255,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         }
 
         if !repairs.is_empty() {
-            turn.add_chore(shared.repair(fence, self.get.key.clone(), repairs));
+            effects.add_follow_up(shared.repair(fence, self.get.key.clone(), repairs));
         }
         verdict
     }
@@ -262,20 +266,20 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         node: NodeId,
         answer: Result<Self::Answer, ReplicaError>,
     ) {
-        self.asking.on_answer(shared, node, answer);
+        self.read.on_answer(shared, node, answer);
     }
 
     fn on_quiet(&mut self, shared: &Shared<S, M, T>, view: &View) {
-        shared.hedge(view, &mut self.asking.op, self.get.options.is_local());
+        shared.hedge(view, &mut self.read.op, self.get.options.is_local());
     }
 
     fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
-        self.asking.on_slow(shared, view, self.get.deadline);
+        self.read.on_slow(shared, view, self.get.deadline);
         true
     }
 
     fn on_deadline(&mut self) {
-        self.asking.op.on_deadline();
+        self.read.op.on_deadline();
     }
 
     fn deadline(&self) -> Instant {
@@ -283,6 +287,6 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     }
 
     fn is_finished(&self) -> bool {
-        self.asking.op.is_finished()
+        self.read.op.is_finished()
     }
 }

@@ -21,8 +21,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
-use super::driver::{Batch, OwnCall, Slots};
-use super::writing::{MissedPut, Put, WriteAttempt};
+use super::driver::{Batch, OwnSync, Slots};
+use super::write_attempt::{AdmittedPut, MissedPut, WriteAttempt};
 use super::{Coordinator, Reply, check_member};
 use crate::batch::{self, Progress};
 use crate::{
@@ -66,7 +66,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
         for (index, (key, value, options)) in writes.enumerate() {
             let added = batch.reserve(&options).and_then(|(deadline, permit)| {
-                let put = Put {
+                let put = AdmittedPut {
                     index,
                     key,
                     value,
@@ -171,7 +171,7 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         apply: impl FnOnce(LocalRole) -> Result<S::Value, E>,
     ) -> Result<(), E> {
         let (plan, quorums) = self.plan(key.token(), &options)?;
-        let put = Put {
+        let put = AdmittedPut {
             index,
             key,
             value: apply(plan.local)?,
@@ -199,7 +199,7 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         // The one sync is this node's answer to each write that was applied here.
         let count = self.applied.len();
         let answers = durable.map(move |result| stream::repeat(result).take(count).enumerate());
-        let own = (count > 0).then(|| OwnCall {
+        let own = (count > 0).then(|| OwnSync {
             slots: self.applied,
             answers: answers.flatten_stream().boxed(),
         });
@@ -214,7 +214,7 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
     /// Adds a write whose value is not in the store yet.
     fn push(
         &mut self,
-        put: Put<S::Key, S::Value>,
+        put: AdmittedPut<S::Key, S::Value>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<(), QuorumError> {
         let (mut plan, quorums) = self.plan(put.key.token(), &put.options)?;

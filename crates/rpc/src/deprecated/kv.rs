@@ -105,7 +105,7 @@ async fn run(service: &impl KvService, call: Call) -> Result<Reply, Error> {
             field: write.kind.field(),
             rule: "not supported here; leave it out",
         }),
-        Call::Run(_) => Err(Error::Malformed {
+        Call::Program(_) => Err(Error::Malformed {
             field: "program",
             rule: "not supported here",
         }),

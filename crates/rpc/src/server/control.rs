@@ -6,7 +6,7 @@ use dynamokv_security::{Access, Role, audit};
 use tonic::{Request, Response, Status};
 
 use super::admin::Handler;
-use super::order::{Order, describe, one};
+use super::order::{AdminOrder, describe, one};
 use crate::pb::cancel_request::Scope;
 use crate::pb::control_call::Operation;
 use crate::pb::control_server::{Control, SERVICE_NAME};
@@ -52,7 +52,7 @@ fn authorize(request: &Request<ControlCall>) -> Result<(), Status> {
     Err(status_of(status::denied(reason)))
 }
 
-impl Order for ControlCall {
+impl AdminOrder for ControlCall {
     type Response = ControlReply;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "Run";

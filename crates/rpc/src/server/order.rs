@@ -13,7 +13,7 @@ use crate::pb::admin_server::SERVICE_NAME;
 use crate::{AdminError, RequestId, pb, status, status_of};
 
 /// A request that changes the cluster, or shows its tokens.
-pub(super) trait Order: Send + 'static {
+pub(super) trait AdminOrder: Send + 'static {
     type Response: Send + 'static;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str;
@@ -54,7 +54,7 @@ impl Orders {
         }
     }
 
-    pub(super) async fn run<O: Order, F>(
+    pub(super) async fn run<O: AdminOrder, F>(
         &self,
         request: Request<O>,
         serve: impl FnOnce(O) -> F,
@@ -194,7 +194,7 @@ pub(super) fn one(subject: impl Into<String>, change: impl Into<String>) -> Vec<
     vec![(subject.into(), change.into())]
 }
 
-impl Order for pb::LeaveRequest {
+impl AdminOrder for pb::LeaveRequest {
     type Response = pb::LeaveResponse;
     const METHOD: &str = "Leave";
 
@@ -203,7 +203,7 @@ impl Order for pb::LeaveRequest {
     }
 }
 
-impl Order for pb::RemoveRequest {
+impl AdminOrder for pb::RemoveRequest {
     type Response = pb::RemoveResponse;
     const METHOD: &str = "Remove";
 
@@ -217,7 +217,7 @@ impl Order for pb::RemoveRequest {
     }
 }
 
-impl Order for pb::SetPlaceRequest {
+impl AdminOrder for pb::SetPlaceRequest {
     type Response = pb::SetPlaceResponse;
     const METHOD: &str = "SetPlace";
 
@@ -229,7 +229,7 @@ impl Order for pb::SetPlaceRequest {
     }
 }
 
-impl Order for pb::SnapshotRequest {
+impl AdminOrder for pb::SnapshotRequest {
     type Response = pb::SnapshotResponse;
     const METHOD: &str = "Snapshot";
 
@@ -238,7 +238,7 @@ impl Order for pb::SnapshotRequest {
     }
 }
 
-impl Order for pb::ChangeSettingsRequest {
+impl AdminOrder for pb::ChangeSettingsRequest {
     type Response = pb::SettingsResponse;
     const METHOD: &str = "ChangeSettings";
 
@@ -268,7 +268,7 @@ impl Order for pb::ChangeSettingsRequest {
     }
 }
 
-impl Order for pb::CreateTokenRequest {
+impl AdminOrder for pb::CreateTokenRequest {
     type Response = pb::CreateTokenResponse;
     const METHOD: &str = "CreateToken";
 
@@ -284,7 +284,7 @@ impl Order for pb::CreateTokenRequest {
     }
 }
 
-impl Order for pb::TokensRequest {
+impl AdminOrder for pb::TokensRequest {
     type Response = pb::TokensResponse;
     const METHOD: &str = "Tokens";
 
@@ -297,7 +297,7 @@ impl Order for pb::TokensRequest {
     }
 }
 
-impl Order for pb::RevokeTokenRequest {
+impl AdminOrder for pb::RevokeTokenRequest {
     type Response = pb::RevokeTokenResponse;
     const METHOD: &str = "RevokeToken";
 

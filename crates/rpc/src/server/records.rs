@@ -6,7 +6,7 @@ use dynamokv_api::Failure;
 use dynamokv_security::Access;
 use tonic::{Request, Response, Status};
 
-use super::order::{Order, Orders, one};
+use super::order::{AdminOrder, Orders, one};
 use crate::pb::backups_server::{Backups, SERVICE_NAME};
 use crate::pb::records_server::Records;
 use crate::pb::recovery_server::Recovery;
@@ -136,7 +136,7 @@ impl<S: RecordService> Recovery for Handler<S> {
     }
 }
 
-impl Order for pb::ReadTokensRequest {
+impl AdminOrder for pb::ReadTokensRequest {
     type Response = pb::ReadTokensResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "ReadTokens";
@@ -150,7 +150,7 @@ impl Order for pb::ReadTokensRequest {
     }
 }
 
-impl Order for pb::RestoreTokensRequest {
+impl AdminOrder for pb::RestoreTokensRequest {
     type Response = pb::RestoreTokensResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "RestoreTokens";
@@ -162,7 +162,7 @@ impl Order for pb::RestoreTokensRequest {
     }
 }
 
-impl Order for pb::RaiseVersionsRequest {
+impl AdminOrder for pb::RaiseVersionsRequest {
     type Response = pb::RaiseVersionsResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "RaiseVersions";
@@ -205,7 +205,7 @@ impl RestoreStep {
     }
 }
 
-impl Order for RestoreStep {
+impl AdminOrder for RestoreStep {
     type Response = pb::CheckpointResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "Checkpoint";

@@ -33,7 +33,7 @@ impl Store for Metered {
         let Some(forecast) = self.account.budget().forecast() else {
             return self.store.call(caller, requests);
         };
-        let mut call = Call {
+        let mut call = MeteredCall {
             metered: self,
             forecast,
             caller,
@@ -65,7 +65,7 @@ impl Store for Metered {
 }
 
 /// The requests of one call. Those that have room at the same time start as one batch.
-struct Call<'a> {
+struct MeteredCall<'a> {
     metered: &'a Metered,
     forecast: &'a Forecast,
     caller: &'a dyn Caller,
@@ -93,7 +93,7 @@ struct Batch<'a> {
     reserved: Vec<Option<Reserved>>,
 }
 
-impl Call<'_> {
+impl MeteredCall<'_> {
     fn admit(&mut self, index: usize, mut request: Request, estimate: Estimate, since: Instant) {
         self.metered.account.set_keyspace(request.keyspace());
         let mut reserved = Reserved {
@@ -219,7 +219,7 @@ impl Call<'_> {
     }
 }
 
-impl Stream for Call<'_> {
+impl Stream for MeteredCall<'_> {
     type Item = (usize, Outcome);
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -72,47 +72,47 @@ macro_rules! calls {
     };
 }
 
-type Call<'a, T> = BoxFuture<'a, Answer<T>>;
+type BoxedAnswer<'a, T> = BoxFuture<'a, Answer<T>>;
 type List<R> = std::vec::IntoIter<(R, Duration)>;
 
 // Methods with a default must be listed too, or a transport's own version would never run.
 calls! {
-    fn write(to: NodeId, request: ReplicaWrite, timeout: Duration) -> Call<'a, ()>;
-    fn read(to: NodeId, request: ReplicaRead, timeout: Duration) -> Call<'a, ReplicaAnswer>;
+    fn write(to: NodeId, request: ReplicaWrite, timeout: Duration) -> BoxedAnswer<'a, ()>;
+    fn read(to: NodeId, request: ReplicaRead, timeout: Duration) -> BoxedAnswer<'a, ReplicaAnswer>;
     fn write_all(to: NodeId, requests: List<ReplicaWrite>) -> BoxStream<'a, (usize, Answer<()>)>;
     fn read_all(to: NodeId, requests: List<ReplicaRead>)
         -> BoxStream<'a, (usize, Answer<ReplicaAnswer>)>;
     fn forward(to: NodeId, request: Forwarded, timeout: Duration)
-        -> Call<'a, Result<PutReply, Error>>;
+        -> BoxedAnswer<'a, Result<PutReply, Error>>;
     fn forward_with(to: NodeId, request: Forwarded, terms: Terms, timeout: Duration)
-        -> Call<'a, Result<PutReply, Error>>;
-    fn ask_acceptor(to: NodeId, fence: Fence, request: Bytes, timeout: Duration) -> Call<'a, Bytes>;
+        -> BoxedAnswer<'a, Result<PutReply, Error>>;
+    fn ask_acceptor(to: NodeId, fence: Fence, request: Bytes, timeout: Duration) -> BoxedAnswer<'a, Bytes>;
 
     fn exchange(address: &'a str, message: Message) -> BoxFuture<'a, GossipAnswer>;
     fn exchange_with(to: Option<NodeId>, address: &'a str, message: Message)
         -> BoxFuture<'a, GossipAnswer>;
 
     fn send_hints(to: NodeId, fence: Fence, entries: &'a [Entry], timeout: Duration)
-        -> Call<'a, Vec<bool>>;
+        -> BoxedAnswer<'a, Vec<bool>>;
     fn collect_tombstones(to: NodeId, fence: Fence, request: &'a CollectRequest, timeout: Duration)
-        -> Call<'a, Vec<bool>>;
+        -> BoxedAnswer<'a, Vec<bool>>;
     fn fetch_range(from: NodeId, fence: Fence, request: &'a RangeRequest, timeout: Duration)
-        -> Call<'a, Page>;
+        -> BoxedAnswer<'a, Page>;
     fn restart_ticket(to: NodeId, ticket: (NodeId, u64), redeem: bool, timeout: Duration)
-        -> Call<'a, bool>;
-    fn ask_catalog(to: NodeId, fence: Fence, request: Bytes, timeout: Duration) -> Call<'a, Bytes>;
+        -> BoxedAnswer<'a, bool>;
+    fn ask_catalog(to: NodeId, fence: Fence, request: Bytes, timeout: Duration) -> BoxedAnswer<'a, Bytes>;
 
     fn exchange_trees(
         to: NodeId,
         fence: Fence,
         question: &'a ExchangeRequest<Entry>,
         timeout: Duration
-    ) -> Call<'a, ExchangeResponse<Entry>>;
+    ) -> BoxedAnswer<'a, ExchangeResponse<Entry>>;
 
     fn fetch_keys(to: NodeId, fence: Fence, scan: &'a KeyScan, timeout: Duration)
-        -> Call<'a, KeyStates>;
+        -> BoxedAnswer<'a, KeyStates>;
     fn fetch_items(to: NodeId, fence: Fence, scan: &'a ItemScan, timeout: Duration)
-        -> Call<'a, ItemStates>;
+        -> BoxedAnswer<'a, ItemStates>;
 }
 
 // The coordinator, repair and the driver of gossip take a transport by its own trait.

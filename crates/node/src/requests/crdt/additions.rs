@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use super::Run;
+use super::CrdtRequest;
 use super::locks::Claim;
 use super::read::{Purpose, Seen};
 use crate::base::keyspaces;
@@ -162,7 +162,7 @@ impl Batch {
 
         // Further rounds are rare: amounts did not fit into one sum, or a deadline had passed.
         while let Some(longest) = waiting.iter().map(|it| it.time).max_by_key(TimeLimit::end) {
-            let mut run = Run::new(
+            let mut run = CrdtRequest::new(
                 core,
                 &self.keyspace,
                 key.clone(),
@@ -203,7 +203,7 @@ impl Addition {
     }
 }
 
-impl Run<'_> {
+impl CrdtRequest<'_> {
     /// Answers additions to one element by one read and one write. Returns those that are left.
     async fn add_all(&mut self, kind: Kind, name: &Bytes, all: Vec<Addition>) -> Vec<Addition> {
         let mut left = Vec::new();

@@ -12,7 +12,7 @@ use dynamokv_storage::crdt::{Content, is_counter, parse_number};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 use futures_util::future::join;
 
-use super::Run;
+use super::CrdtRequest;
 use super::read::Purpose;
 use crate::repair::expiry;
 use crate::requests::data_types::Search;
@@ -35,7 +35,7 @@ struct Survey {
     has_plain_value: bool,
 }
 
-impl Run<'_> {
+impl CrdtRequest<'_> {
     pub(super) async fn kinds(&mut self) -> Result<(), Error> {
         self.response.kinds = self.find_kinds(lifetime_and_elements(), None, 1).await?;
         Ok(())

@@ -22,7 +22,7 @@ use futures_util::future::join_all;
 
 use super::expired::{Removal, lifetime_write};
 use super::read::{Purpose, Seen};
-use super::{Run, admit_expiry};
+use super::{CrdtRequest, admit_expiry};
 use crate::base::lost;
 use crate::base::relayed::reported;
 use crate::local::clock::Basis;
@@ -47,7 +47,7 @@ pub(super) struct Known {
     is_renewed: bool,
 }
 
-impl Run<'_> {
+impl CrdtRequest<'_> {
     /// Returns the key of the lifetime, if the next read must take it along.
     pub(super) fn unread_lifetime(&self) -> Option<ObjectKey> {
         let is_unread = self.lifetime.state.is_none() && self.core.metadata.has_format_9();

@@ -109,7 +109,7 @@ fn require(core: &DataPath, is_on: bool, switch: &str, obstacle: &str) -> Result
 }
 
 /// The result of a call.
-pub(super) struct Ran {
+pub(super) struct CrdtReply {
     pub(super) response: Elements,
     /// For a get of one element: its visible state.
     pub(super) only_state: Option<State>,
@@ -122,7 +122,7 @@ pub(super) async fn run(
     call: CrdtCall,
     r: Option<usize>,
     filling: Filling,
-) -> Result<Ran, Error> {
+) -> Result<CrdtReply, Error> {
     let of_keyspace = keyspace
         .value_bytes_max
         .map_or(usize::MAX, |limit| limit as usize);
@@ -146,7 +146,7 @@ pub(super) async fn run(
         };
         let deadline_ms = attempt.deadline_ms;
         let added = additions::add(core, *keyspace, target, *amount, deadline_ms, call.options);
-        return Ok(Ran {
+        return Ok(CrdtReply {
             response: added.await?,
             only_state: None,
         });
@@ -156,7 +156,7 @@ pub(super) async fn run(
     // Programs compare responses, so only a request that needs the clock gets it.
     let needs_clock = attempt.deadline_ms.is_some() || action == Action::Kinds;
 
-    let mut run = Run::new(core, keyspace, call.key, attempt, call.options, r);
+    let mut run = CrdtRequest::new(core, keyspace, call.key, attempt, call.options, r);
     run.kind = kind;
     run.accepts_string = accepts_string;
     run.filling = filling;
@@ -168,7 +168,7 @@ pub(super) async fn run(
     let elements = std::mem::take(&mut run.response.elements);
     let mut response = run.respond(needs_clock);
     response.elements = elements;
-    Ok(Ran {
+    Ok(CrdtReply {
         response,
         only_state: run.only_state,
     })
@@ -183,7 +183,7 @@ pub(super) async fn delete_all(
     r: Option<usize>,
 ) -> Result<Deleted, Error> {
     let attempt = call.delete.attempt.clone();
-    let mut run = Run::new(core, keyspace, call.key.clone(), attempt, call.options, r);
+    let mut run = CrdtRequest::new(core, keyspace, call.key.clone(), attempt, call.options, r);
     let _lock = run.lock(Claim::WHOLE_KEY).await;
     let rest = run
         .delete_within(range)
@@ -202,7 +202,7 @@ pub(super) fn partly_applied(core: &DataPath, error: Error) -> Error {
 }
 
 /// One request in progress.
-struct Run<'a> {
+struct CrdtRequest<'a> {
     core: &'a DataPath,
     keyspace: &'a KeyspaceSettings,
     key: ObjectKey,
@@ -223,7 +223,7 @@ struct Run<'a> {
     only_state: Option<State>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> CrdtRequest<'a> {
     fn new(
         core: &'a DataPath,
         keyspace: &'a KeyspaceSettings,

@@ -13,7 +13,7 @@ use dynamokv_storage::{ItemRange, ObjectKey, State, Value};
 use futures_util::StreamExt;
 use futures_util::future::join;
 
-use super::{AT_ONCE, Run};
+use super::{AT_ONCE, CrdtRequest};
 use crate::base::lost;
 use crate::base::relayed::reported;
 use crate::repair::expiry;
@@ -87,7 +87,7 @@ pub(super) fn count_present(seen: &[Seen]) -> u64 {
     seen.iter().filter(|seen| seen.content.is_present()).count() as u64
 }
 
-impl Run<'_> {
+impl CrdtRequest<'_> {
     pub(super) async fn get(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Result<(), Error> {
         names.sort();
         names.dedup();

@@ -18,11 +18,11 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_vclock::HybridTime;
 
 use super::read::{Purpose, Seen};
-use super::{Run, admit_strings};
+use super::{CrdtRequest, admit_strings};
 use crate::base::keyspaces;
 use crate::base::relayed::reported;
 
-impl Run<'_> {
+impl CrdtRequest<'_> {
     /// Serves [`Action::Set`](dynamokv_api::crdt::Action::Set).
     pub(super) async fn set(
         &mut self,

@@ -16,12 +16,12 @@ use futures_util::StreamExt;
 
 use super::lifetime::unless_full;
 use super::read::{Purpose, Seen, count_present};
-use super::{AT_ONCE, Run};
+use super::{AT_ONCE, CrdtRequest};
 use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 use crate::requests::room;
 
-impl Run<'_> {
+impl CrdtRequest<'_> {
     pub(super) async fn put(&mut self, kind: Kind, entries: Vec<Entry>) -> Result<(), Error> {
         let entries = entries.into_iter().map(|entry| (entry.name, entry.bytes));
         let (names, values): (Vec<_>, Vec<_>) = BTreeMap::from_iter(entries).into_iter().unzip();

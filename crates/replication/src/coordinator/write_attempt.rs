@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
 use super::attempts::{Miss, note_refusal, try_catch_up};
-use super::driver::{Answers, Operation, Turn};
+use super::driver::{Answers, Effects, Operation};
 use super::{Reply, Shared};
 use crate::replica::AdmittedCopy;
 use crate::{Hints, LocalRole, Membership, NodeId, Options, ReplicaError, Transport, View, Write};
@@ -23,7 +23,7 @@ const HEDGES_MAX: u8 = 3;
 
 /// A write that was admitted.
 #[derive(Clone)]
-pub(super) struct Put<K, V> {
+pub(super) struct AdmittedPut<K, V> {
     pub(super) index: usize,
     pub(super) key: K,
     pub(super) value: V,
@@ -36,12 +36,12 @@ pub(super) struct Put<K, V> {
 
 /// A write whose attempt has found no quorum. Verdicts box it, so that the usual one stays small.
 pub(super) struct MissedPut<K, V> {
-    pub(super) put: Put<K, V>,
+    pub(super) put: AdmittedPut<K, V>,
     pub(super) miss: Miss,
 }
 
 pub(super) struct WriteAttempt<K, V> {
-    put: Put<K, V>,
+    put: AdmittedPut<K, V>,
     op: PutOp,
     /// When missing copies become hints. After a short timeout that is later than the deadline of
     /// the caller, so that healthy replicas get no hints.
@@ -62,7 +62,7 @@ impl<K, V> WriteAttempt<K, V> {
     /// `quorums` has W for each ring to which the write goes. Replicas have at least until
     /// `copies_deadline_min`.
     pub(super) fn new(
-        put: Put<K, V>,
+        put: AdmittedPut<K, V>,
         plan: WritePlan,
         quorums: &[usize],
         is_stored: bool,
@@ -120,10 +120,14 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         results.flatten_stream().enumerate().boxed()
     }
 
-    fn act(&mut self, slot: usize, turn: &mut Turn<'_, S, M, T, Self>) -> Option<Self::Verdict> {
+    fn act(
+        &mut self,
+        slot: usize,
+        effects: &mut Effects<'_, S, M, T, Self>,
+    ) -> Option<Self::Verdict> {
         let put = &self.put;
-        let me = turn.view.me;
-        let fence = turn.view.fence;
+        let me = effects.view.me;
+        let fence = effects.view.fence;
 
         // The state machine has no action for this node's own copy, so one is made up here.
         let mut own = self.unstored.take().map(|role| PutAction::Send {
@@ -145,17 +149,19 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                         value: put.value.clone(),
                         hint_for,
                     };
-                    turn.ask(slot, to, request, self.copies_deadline);
+                    effects.ask(slot, to, request, self.copies_deadline);
                 }
                 PutAction::KeepMarker { target } => {
                     let key = put.key.clone();
                     let value = put.value.clone();
-                    let kept = turn.shared.replica.keep(Some(target), key, value);
-                    turn.add_chore(timeout_at(self.copies_deadline, kept).map(move |kept| {
-                        if let Ok(Err(error)) = kept {
-                            tracing::error!(%target, %error, "writing a hint failed");
-                        }
-                    }));
+                    let kept = effects.shared.replica.keep(Some(target), key, value);
+                    effects.add_follow_up(timeout_at(self.copies_deadline, kept).map(
+                        move |kept| {
+                            if let Ok(Err(error)) = kept {
+                                tracing::error!(%target, %error, "writing a hint failed");
+                            }
+                        },
+                    ));
                 }
                 PutAction::Respond(written) if written.applied => {
                     let reply = Reply {

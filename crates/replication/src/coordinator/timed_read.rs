@@ -22,7 +22,7 @@ use crate::{
 const TIMEOUT_PARTS: u32 = 5;
 
 /// The requests of one attempt to read a key or a range.
-pub(super) struct Asking<V> {
+pub(super) struct TimedRead<V> {
     pub(super) op: ReadOp<V>,
     /// R.
     needed: usize,
@@ -33,10 +33,10 @@ pub(super) struct Asking<V> {
     refused_by: Option<NodeId>,
 }
 
-impl<V: Merge> Asking<V> {
+impl<V: Merge> TimedRead<V> {
     pub(super) fn start(mut plan: ReadPlan, degrade: Degrade, began: Instant) -> Self {
         plan.fallbacks.include_coordinator();
-        let mut asking = Self {
+        let mut read = Self {
             needed: plan.quorum,
             op: ReadOp::new(plan),
             began,
@@ -44,9 +44,9 @@ impl<V: Merge> Asking<V> {
             refused_by: None,
         };
 
-        asking.op.set_degrade(degrade);
-        asking.op.start();
-        asking
+        read.op.set_degrade(degrade);
+        read.op.start();
+        read
     }
 
     pub(super) fn on_answer<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(

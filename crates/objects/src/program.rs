@@ -7,7 +7,7 @@ use dynamokv_storage::ObjectKey;
 
 /// A program for a key.
 #[derive(Debug)]
-pub struct Run {
+pub struct ProgramCall {
     /// The key.
     pub key: ObjectKey,
     /// The encoded program.
@@ -18,17 +18,17 @@ pub struct Run {
     pub write: Option<Attempt>,
 }
 
-/// The result of a [`Run`].
+/// The result of a [`ProgramCall`].
 #[derive(Debug)]
-pub struct Ran {
+pub struct ProgramReply {
     /// The encoded answer.
     pub answer: Bytes,
     /// The node that ran the program.
     pub by: NodeId,
 }
 
-impl From<Ran> for Response {
-    fn from(ran: Ran) -> Self {
+impl From<ProgramReply> for Response {
+    fn from(ran: ProgramReply) -> Self {
         let mut values = Values::new(Bytes::new(), Vec::new(), ran.by);
         values.values = vec![Value::new(ran.answer, HybridTime(0), String::new())];
         values.siblings = 1;

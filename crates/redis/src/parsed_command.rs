@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynamokv_redis_core::{Command, Group, Reply, Spec};
 
 /// A request with a known name and a valid number of arguments.
-pub(crate) enum Order {
+pub(crate) enum ParsedCommand {
     /// The library runs it.
     Keys(Command),
     /// The front end does; with name and arguments.
@@ -107,7 +107,7 @@ const REFUSED_TO_TOOLS: &[(&str, &str)] = &[
     ),
 ];
 
-impl Order {
+impl ParsedCommand {
     /// # Errors
     /// The reply to a request that cannot run.
     pub(crate) fn parse(words: Vec<Bytes>) -> Result<Self, Reply> {
@@ -141,7 +141,7 @@ fn find<'a>(table: &[(&'a str, &'a str)], name: &[u8]) -> Option<(&'a str, &'a s
     rows.find_map(|(reason, names)| Some((names.split(' ').find(is_named)?, *reason)))
 }
 
-/// Returns the reason for an [`Order::Unsupported`].
+/// Returns the reason for an [`ParsedCommand::Unsupported`].
 pub(crate) fn why_unsupported(name: &str) -> Option<&'static str> {
     find(REFUSED, name.as_bytes()).map(|(_, reason)| reason)
 }
