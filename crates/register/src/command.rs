@@ -32,6 +32,7 @@ pub struct Command {
     pub is_repeatable: bool,
     /// From this time on only a receipt answers the command, in milliseconds since the Unix epoch;
     /// 0 for never.
+    #[doc(hidden)]
     #[prost(uint64, tag = "8")]
     pub deadline_ms: u64,
 }
@@ -99,6 +100,7 @@ pub enum Verdict {
     /// The result would break a rule of the caller's own function. The answer tells which.
     Refused = 11,
     /// The deadline has passed by the clock of this proposer.
+    #[doc(hidden)]
     TooLate = 12,
 }
 
