@@ -190,6 +190,8 @@ struct Unstable {
     /// Whether the same node continues and is refilled. Then only its own copies are missing, and
     /// reads do not count them.
     refilled: bool,
+    /// Number of disks whose copies may be missing.
+    disks: usize,
 }
 
 /// What all attempts of a write have in common: the key, and the start of the body.
@@ -323,8 +325,19 @@ impl History {
 
     fn begin_unstable(&mut self, from: Moment, refilled: bool) {
         if self.unstable.last().is_none_or(|last| last.to.is_some()) {
-            let to = None;
-            self.unstable.push(Unstable { from, to, refilled });
+            self.unstable.push(Unstable {
+                from,
+                to: None,
+                refilled,
+                disks: 1,
+            });
+        }
+    }
+
+    /// Notes that the disk which took the place of the lost one will be lost too.
+    pub fn lose_another(&mut self) {
+        if let Some(last) = self.unstable.last_mut() {
+            last.disks += 1;
         }
     }
 
@@ -373,7 +386,8 @@ impl History {
             Some(_) => write.quorum.size.min(self.replicas - 1),
             None => write.quorum.size,
         };
-        owed - usize::from(!self.stable(now, now)).min(owed)
+        let lost = self.unstable_between(now, now).map(|time| time.disks).max();
+        owed.saturating_sub(lost.unwrap_or(0))
     }
 
     /// Returns why fewer than W [copies are owed](Self::copies_owed), if that is so.

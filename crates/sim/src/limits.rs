@@ -95,7 +95,8 @@ limits! {
         "A write that was in progress on a failing node may or may not have been applied.";
 
     /// One copy may be missing after the loss of a disk. Runs lose one disk at a time, and none
-    /// that may have the only copy of a write.
+    /// that may have the only copy of a write. A snapshot that has served in place of its original
+    /// is a second one.
     LostDisks: "reference/data-model.md",
         "An acknowledged write survives the loss of fewer than W of the disks that store it.";
 

@@ -3,6 +3,7 @@
 use super::{Loss, Operator, Replacement, is_in_a_ring, is_known};
 use crate::admin::answer_of;
 use crate::dice::Dice;
+use crate::history::History;
 use crate::host::Host;
 use crate::invariants::outcomes_hold::Wish;
 use crate::limits::Limit;
@@ -144,6 +145,11 @@ impl Operator {
             replacement.copied = self.restore_foreign(place, dice);
             let until = |_| now + dice.duration(SHORT, LONG * 3);
             replacement.older_until = replacement.copied.map(until);
+
+            // Members that do not reach the original accept its copy, and hand their hints to it.
+            if replacement.copied.is_some_and(|it| self.is_cut_off(it)) {
+                self.world.history(History::lose_another);
+            }
         }
         if loss == Loss::Older {
             self.world.note(
@@ -169,6 +175,15 @@ impl Operator {
         let is_going = |host: &mut Host| host.is_leaving() || host.leaving;
         let others = self.others(place);
         self.world.host(place, is_going) && others.iter().any(|parts| is_known(parts, id))
+    }
+
+    /// Returns whether the node at a place is sick, or cannot talk with some healthy node.
+    fn is_cut_off(&self, place: usize) -> bool {
+        self.world.observe();
+        let reached = self.world.period_since(self.world.now()).reached;
+        let id = self.world.host(place, |host| host.id);
+        let own = id.and_then(|id| reached.get(&id));
+        own.is_none_or(|own| own.len() < reached.len())
     }
 
     /// Restores another node's snapshot at `place`. Returns the place of that node if its copy
