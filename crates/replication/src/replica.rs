@@ -28,14 +28,6 @@ pub struct Replica<S, M> {
     delays: Arc<Delays>,
 }
 
-/// A value that this node has agreed to store.
-pub(crate) struct AdmittedCopy<K, V> {
-    /// The owner for which it is held; `None` if it is this node's own.
-    pub(crate) hint_for: Option<NodeId>,
-    pub(crate) key: K,
-    pub(crate) value: V,
-}
-
 impl<S: Hints, M: Membership> Replica<S, M> {
     /// Creates a replica over `store`.
     pub fn new(store: S, membership: Arc<M>) -> Self {
@@ -96,12 +88,9 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         writes: impl IntoIterator<Item = Write<S::Key, S::Value>>,
     ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
         let view = self.view();
-        let check = move |write| {
-            Ok(AdmittedCopy {
-                hint_for: check_write(&view, &write)?,
-                key: write.key,
-                value: write.value,
-            })
+        let check = move |mut write: Write<S::Key, S::Value>| {
+            write.hint_for = check_write(&view, &write)?;
+            Ok(write)
         };
         self.keep_all(writes.into_iter().map(check))
     }
@@ -109,7 +98,7 @@ impl<S: Hints, M: Membership> Replica<S, M> {
     /// Carries out a [`keep`](Self::keep) for each copy that was not refused, with one merge.
     pub(crate) fn keep_all(
         &self,
-        copies: impl Iterator<Item = Result<AdmittedCopy<S::Key, S::Value>, ReplicaError>>,
+        copies: impl Iterator<Item = Result<Write<S::Key, S::Value>, ReplicaError>>,
     ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
         let began = Instant::now();
         let (count, _) = copies.size_hint();

@@ -24,7 +24,8 @@ use crate::{
 pub(super) struct OwnWrites<'a, M, T, H: HintSink> {
     coordinator: &'a Coordinator<M, T, H>,
     writes: Writes<'a, Objects<H>, M, ObjectTransport<T>>,
-    pending: Vec<Pending>,
+    /// By the index of the write.
+    replies: Vec<ReplyParts>,
     /// The last write to the store. Its sync covers all earlier ones.
     last: Option<WriteSeq>,
     /// `Owner`, unless a copy of the batch is a hint, which needs an fsync in every durability
@@ -34,8 +35,7 @@ pub(super) struct OwnWrites<'a, M, T, H: HintSink> {
 
 /// What the reply to a write needs beside its verdict.
 #[derive(Default)]
-struct Pending {
-    index: usize,
+struct ReplyParts {
     seen: CausalContext,
     /// The key, if the client wants its values.
     returned: Option<ObjectKey>,
@@ -46,7 +46,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         Self {
             coordinator,
             writes: coordinator.shared.general.begin_writes(count),
-            pending: Vec::with_capacity(count),
+            replies: Vec::with_capacity(count),
             last: None,
             role: LocalRole::Owner,
         }
@@ -108,7 +108,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         }
     }
 
-    /// Issues the dot of a write, and stores it here.
+    /// Issues the dot of a write, and stores it here. The indices of a batch must ascend.
     fn apply(
         &mut self,
         index: usize,
@@ -117,7 +117,6 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
     ) -> Result<(), Error> {
         let time = admitted.time;
         let terms = admitted.terms;
-        let at = self.pending.len();
 
         let apply = |role| {
             let applied = (self.coordinator).apply_idempotently(request, terms, role, &time)?;
@@ -126,8 +125,8 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
                 self.role = role;
             }
 
-            self.pending.push(Pending {
-                index,
+            self.replies.resize_with(index, ReplyParts::default);
+            self.replies.push(ReplyParts {
                 seen: applied.seen,
                 returned: request.return_values.then(|| request.key.clone()),
             });
@@ -141,7 +140,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         let key = request.key.clone();
         let options = self.coordinator.options_on_terms(request, terms);
         let reserved = (time.deadline, admitted.permit);
-        self.writes.apply(at, key, options, reserved, apply)
+        self.writes.apply(index, key, options, reserved, apply)
     }
 
     /// Replicates the writes. Returns their results as they come.
@@ -149,7 +148,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         self,
     ) -> impl Stream<Item = (usize, Result<PutReply, Error>)> + Send + Unpin + 'a {
         let coordinator = self.coordinator;
-        let mut pending = self.pending;
+        let mut replies = self.replies;
 
         let objects = coordinator.shared.replica.objects();
         let durable = self.last.map(|seq| objects.durable(Ok(seq), self.role));
@@ -160,10 +159,9 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
             Ok(())
         };
 
-        self.writes.run(durable).map(move |(at, written)| {
-            let pending = std::mem::take(&mut pending[at]);
-            let index = pending.index;
-            let reply = written.map(|written| coordinator.reply(pending, written));
+        self.writes.run(durable).map(move |(index, written)| {
+            let parts = std::mem::take(&mut replies[index]);
+            let reply = written.map(|written| coordinator.reply(parts, written));
             (index, reply.map_err(Error::from))
         })
     }
@@ -180,8 +178,8 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
 }
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
-    fn reply(&self, pending: Pending, written: Reply<()>) -> PutReply {
-        let key = pending.returned.filter(|key| self.own_copy_counts(key));
+    fn reply(&self, parts: ReplyParts, written: Reply<()>) -> PutReply {
+        let key = parts.returned.filter(|key| self.own_copy_counts(key));
         // The write is applied, even if reading all values fails.
         let state = key.and_then(|key| self.shared.replica.store().get(&key).ok().flatten());
         // A state that exceeds one message is left out; the client can read it in parts.
@@ -189,7 +187,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         let context = state.as_ref().map(|state| state.context().clone());
         PutReply {
-            context: context.unwrap_or(pending.seen),
+            context: context.unwrap_or(parts.seen),
             state,
             answers: written.answers,
             coordinator: written.coordinator,

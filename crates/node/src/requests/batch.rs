@@ -12,8 +12,9 @@ use dynamokv_redis::inquiry::Inquiry;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use tokio::time::Instant;
 
-use super::gate::{Admitted, Way};
+use super::gate::Admitted;
 use super::group::RequestGroup;
+use super::ordinary::terms;
 use super::{Arrival, Gate, programs};
 
 pub(super) fn serve<'a>(
@@ -65,8 +66,8 @@ struct Dispatcher<'a> {
     others: Vec<Progress<'a, (usize, Outcome)>>,
 }
 
-impl Dispatcher<'_> {
-    /// Sorts a request that so many `further` ones follow.
+impl<'a> Dispatcher<'a> {
+    /// Admits a request that so many `further` ones follow.
     fn dispatch(&mut self, index: usize, request: Request, further: usize) {
         let gate = self.gate;
         if request.is_watch() {
@@ -122,33 +123,44 @@ impl Dispatcher<'_> {
             return;
         }
 
-        match pending.admit(gate, &self.view, call).map(Admitted::way) {
-            Ok(Way::Get(request, keyspace)) => {
-                self.gets.push(request, (pending, keyspace), further)
+        match pending.admit(gate, &self.view, call) {
+            Ok(admitted) => self.start(admitted, pending, further),
+            Err(error) => {
+                let refused = pending.close(gate, Err(error));
+                self.others.push(Progress::Done(refused));
             }
-            Ok(Way::Put(request, terms, keyspace)) => {
-                self.puts
-                    .push((request, terms), (pending, keyspace), further);
-            }
-            Ok(Way::Program(run, _)) if run.write.is_some() => {
-                let ran = programs::write_register(&gate.core, run);
-                self.others
-                    .push(pending.alone(gate, ran.map_ok(Reply::Program)));
-            }
-            Ok(Way::Program(run, keyspace)) => {
-                let ran = async move { programs::read_register(&gate.core, &keyspace, &run).await };
-                self.others.reserve_exact(1 + further);
-                self.others
-                    .push(pending.alone(gate, ran.map_ok(Reply::Program)));
-            }
-            Ok(Way::Alone(admitted)) => {
-                let reply = admitted.run(Degrade::IfInformed);
-                self.others.push(pending.alone(gate, reply));
-            }
-            Err(error) => self
-                .others
-                .push(Progress::Done(pending.close(gate, Err(error)))),
         }
+    }
+
+    /// Adds a request to a batch of the coordinator, or gives it a future of its own.
+    #[inline]
+    fn start(&mut self, admitted: Admitted<'a>, pending: PendingReply, further: usize) {
+        let gate = self.gate;
+        let core = &gate.core;
+        let is_plain = admitted.is_plain();
+        let keyspace = admitted.keyspace;
+
+        let alone = match admitted.call {
+            Call::Get(get) if is_plain => return self.gets.push(get, (pending, keyspace), further),
+            Call::Write(write) if is_plain => {
+                let terms = terms(core, &keyspace, write.repeated, write.deadline_ms);
+                let put = (write.request, terms);
+                return self.puts.push(put, (pending, keyspace), further);
+            }
+
+            // The future of a program is far smaller than that for any request.
+            Call::Program(program) if keyspace.linearizable && program.write.is_some() => {
+                let written = programs::write_register(core, program);
+                pending.alone(gate, written.map_ok(Reply::Program))
+            }
+            Call::Program(program) if keyspace.linearizable => {
+                let read = async move { programs::read_register(core, &keyspace, &program).await };
+                pending.alone(gate, read.map_ok(Reply::Program))
+            }
+            _ => pending.alone(gate, admitted.run(Degrade::IfInformed)),
+        };
+        self.others.reserve_exact(1 + further);
+        self.others.push(alone);
     }
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{Deleted, ErrorKind, Failure, Reason};
-use dynamokv_coordinator::{Degrade, Error, GetRequest, PutRequest, Terms, View};
+use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms, View};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_objects::{Call, ItemsRequest, ProgramCall, Reply, WriteCall, WriteKind};
+use dynamokv_objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
 use dynamokv_storage::{Error as StorageError, ObjectKey, State};
@@ -28,8 +28,8 @@ use crate::requests::data_path::DataPath;
 /// A request that has passed the rules, completed by the settings of its keyspace.
 pub(super) struct Admitted<'a> {
     core: &'a Arc<DataPath>,
-    keyspace: KeyspaceSettings,
-    call: Call,
+    pub(super) keyspace: KeyspaceSettings,
+    pub(super) call: Call,
     /// R or W of the request itself. It holds for the read before a write too.
     asked_quorum: Option<usize>,
 }
@@ -245,19 +245,7 @@ fn charge(call: &Call) -> Charge {
     }
 }
 
-/// How an admitted request is served.
-pub(super) enum Way<'a> {
-    /// In a batch of the coordinator, whose reply [`visible_after_read`] completes.
-    Get(GetRequest, KeyspaceSettings),
-    /// Likewise, with [`visible_after_write`].
-    Put(PutRequest, Terms, KeyspaceSettings),
-    /// As a program for a register, whose future is far smaller than that for any request.
-    Program(ProgramCall, KeyspaceSettings),
-    /// In steps of its own.
-    Alone(Admitted<'a>),
-}
-
-impl<'a> Admitted<'a> {
+impl Admitted<'_> {
     /// Returns whether the last writer wins in the keyspace.
     pub(super) fn is_last_writer(&self) -> bool {
         self.keyspace.last_writer
@@ -296,23 +284,18 @@ impl<'a> Admitted<'a> {
         Ok((reply, state))
     }
 
-    /// Tells the requests that need the coordinator and nothing else from the others.
-    pub(super) fn way(self) -> Way<'a> {
-        let core = self.core;
-        let keyspace = self.keyspace;
-        match self.call {
-            Call::Program(run) if keyspace.linearizable => Way::Program(run, keyspace),
-            _ if keyspace.linearizable => Way::Alone(self),
-            Call::Get(request) => Way::Get(request, keyspace),
-            Call::Write(write)
-                if is_blind(core, &keyspace, &write.kind)
-                    && !room::is_limited(&keyspace)
-                    && !may_leave_data(&keyspace, &write) =>
-            {
-                let terms = terms(core, &keyspace, write.repeated, write.deadline_ms);
-                Way::Put(write.request, terms, keyspace)
+    /// Returns whether the request needs the coordinator and nothing else, and so can join a batch.
+    pub(super) fn is_plain(&self) -> bool {
+        let keyspace = &self.keyspace;
+        match &self.call {
+            _ if keyspace.linearizable => false,
+            Call::Get(_) => true,
+            Call::Write(write) => {
+                is_blind(self.core, keyspace, &write.kind)
+                    && !room::is_limited(keyspace)
+                    && !may_leave_data(keyspace, write)
             }
-            _ => Way::Alone(self),
+            _ => false,
         }
     }
 

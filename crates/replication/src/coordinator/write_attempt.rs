@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout_at};
 use super::attempts::{Miss, note_refusal, try_catch_up};
 use super::driver::{Answers, Effects, Operation};
 use super::{Reply, Shared};
-use crate::replica::AdmittedCopy;
 use crate::{Hints, LocalRole, Membership, NodeId, Options, ReplicaError, Transport, View, Write};
 
 /// Greatest number of times that a write asks stand-ins in place of slow nodes. In a network
@@ -109,13 +108,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
             return shared.transport.write_all(to, requests).boxed();
         }
 
-        let copies = requests.map(|(write, _)| {
-            Ok(AdmittedCopy {
-                hint_for: write.hint_for,
-                key: write.key,
-                value: write.value,
-            })
-        });
+        let copies = requests.map(|(write, _)| Ok(write));
         let results = shared.replica.keep_all(copies).map(stream::iter);
         results.flatten_stream().enumerate().boxed()
     }
