@@ -15,8 +15,8 @@ use crate::{ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite};
 /// The siblings of a key, or some of them.
 #[derive(Debug, Clone)]
 pub(crate) enum Object {
-    /// As it was read.
-    State(State),
+    /// As it was read. Boxed, since each layer moves its requests and answers.
+    State(Box<State>),
     /// As it was written: encoded once, for all replicas and their records.
     Delta(Delta),
 }
@@ -39,14 +39,14 @@ impl Object {
 
     pub(crate) fn into_state(self) -> State {
         match self {
-            Self::State(state) => state,
+            Self::State(state) => *state,
             Self::Delta(delta) => State::clone(&delta),
         }
     }
 
     fn into_delta(self) -> Delta {
         match self {
-            Self::State(state) => state.into(),
+            Self::State(state) => (*state).into(),
             Self::Delta(delta) => delta,
         }
     }
@@ -54,14 +54,14 @@ impl Object {
 
 impl From<State> for Object {
     fn from(state: State) -> Self {
-        Self::State(state)
+        Self::State(Box::new(state))
     }
 }
 
 impl<'a> From<&'a Object> for Incoming<'a> {
     fn from(object: &'a Object) -> Self {
         match object {
-            Object::State(state) => state.into(),
+            Object::State(state) => state.as_ref().into(),
             Object::Delta(delta) => delta.into(),
         }
     }
@@ -75,9 +75,12 @@ impl PartialEq for Object {
 
 impl Merge for Object {
     fn merge(&mut self, other: &Self) {
-        let mut state = std::mem::replace(self, State::new().into()).into_state();
-        state.merge(other.state());
-        *self = state.into();
+        if let Self::Delta(delta) = self {
+            *self = State::clone(delta).into();
+        }
+        if let Self::State(state) = self {
+            state.merge(other.state());
+        }
     }
 
     fn missing_in(&self, older: &Self) -> Self {

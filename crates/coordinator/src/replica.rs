@@ -226,7 +226,7 @@ fn general_write(request: ReplicaWrite) -> Write<ObjectKey, Object> {
     let object = Object::Delta(request.delta);
     #[cfg(feature = "planted-bugs")]
     let object = match planted::is(Bug::RepairOverwrites) && request.hint_for.is_some() {
-        true => Object::State(object.into_state()),
+        true => object.into_state().into(),
         false => object,
     };
     let mut write = Write::new(request.fence, request.key, object);

@@ -33,7 +33,7 @@ pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responde
     let key = request.key;
     let sort = request.sort;
 
-    let mut after = CausalContext::new();
+    let mut after = None;
     let call = match request.operation {
         Operation::Get(get) if !get.program.is_empty() => {
             let key = object_key(keyspace, key, sort)?;
@@ -41,7 +41,9 @@ pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responde
         }
         Operation::Get(get) => {
             let key = object_key(keyspace, key, sort)?;
-            after = open("after", &get.after, &key)?;
+            if !get.after.is_empty() {
+                after = Some(Box::new(open("after", &get.after, &key)?));
+            }
             Call::Get(GetRequest { key, options })
         }
         Operation::Mutation(mutation) => {

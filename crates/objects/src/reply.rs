@@ -58,8 +58,8 @@ impl Reply {
 #[derive(Debug)]
 pub struct Responder {
     pub(crate) key: Option<ObjectKey>,
-    /// What earlier pages of the values have covered.
-    pub(crate) after: CausalContext,
+    /// What earlier pages of the values have covered. Boxed, since nearly all reads have one page.
+    pub(crate) after: Option<Box<CausalContext>>,
 }
 
 impl Responder {
@@ -110,11 +110,13 @@ impl Responder {
             with_state(values, Some(state)).into()
         };
 
-        if self.after.is_empty() && Part::fits(&reply.state, Part::BYTES_MAX) {
+        if self.after.is_none() && Part::fits(&reply.state, Part::BYTES_MAX) {
             // A part would clone the context.
             page(&reply.state, reply.state.context(), false)
         } else {
-            let part = Part::after(reply.state, &self.after, Part::BYTES_MAX);
+            let nothing = CausalContext::new();
+            let after = self.after.as_deref().unwrap_or(&nothing);
+            let part = Part::after(reply.state, after, Part::BYTES_MAX);
             page(&part.state, &part.seen, part.more)
         }
     }

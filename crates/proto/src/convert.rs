@@ -19,7 +19,7 @@ impl From<&Answer> for pb::Answer {
             _ => (pb::AnswerKind::Unspecified, None, Some(answer.to_string())),
         };
         Self {
-            node: answer.node.to_string(),
+            node: answer.node.to_text(),
             kind: kind.into(),
             stands_for: stands_for.map(NodeId::to_string).unwrap_or_default(),
             reason: reason.unwrap_or_default(),

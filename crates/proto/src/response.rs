@@ -44,7 +44,7 @@ macro_rules! values {
                 Self {
                     context: values.context,
                     answers: values.answers.iter().map(Into::into).collect(),
-                    coordinator: values.coordinator.to_string(),
+                    coordinator: values.coordinator.to_text(),
                     $($field: values.$field,)*
                     $($list: all(values.$list),)*
                 }

@@ -1,3 +1,4 @@
+use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
 
@@ -32,17 +33,26 @@ impl NodeId {
 
 /// The text is written as one string: this takes a third of the time of the standard formatting,
 /// and each response to a client contains some ids.
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digit = |nibble: u8| match nibble {
-            0..10 => b'0' + nibble,
-            _ => b'a' - 10 + nibble,
-        };
+impl NodeId {
+    /// As `to_string`, in half of its time: each reply names several nodes.
+    #[doc(hidden)]
+    pub fn to_text(self) -> String {
+        String::from_utf8(self.digits().to_vec()).unwrap_or_default()
+    }
+
+    fn digits(self) -> [u8; DIGITS] {
+        let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
         let mut text = [0; DIGITS];
         for (digits, byte) in text.chunks_exact_mut(2).zip(self.0.to_be_bytes()) {
             digits.copy_from_slice(&[digit(byte >> 4), digit(byte & 0xf)]);
         }
-        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
+        text
+    }
+}
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(str::from_utf8(&self.digits()).map_err(|_| fmt::Error)?)
     }
 }
 
