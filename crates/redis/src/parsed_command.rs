@@ -197,7 +197,7 @@ pub fn command_table() -> String {
         (name, !needs_agreement)
     });
     row(&mut text, "connections, transactions, all keys", own);
-    let merging = crate::crdt::COMMANDS.split(' ').map(|name| (name, false));
+    let merging = crate::crdt::COMMANDS.iter().map(|name| (*name, false));
     row(&mut text, "keys in a keyspace with siblings", merging);
     text += "\n| refused, since | commands |\n|---|---|\n";
     for (reason, names) in REFUSED.iter().chain(REFUSED_TO_TOOLS) {

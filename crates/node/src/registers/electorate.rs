@@ -44,13 +44,23 @@ pub(super) fn sorted_owners(ring: &dyn Placement, partition: PartitionId) -> Vec
 /// quiet and avoided ones last. Ties go to the ids that follow this node's, which spreads the load.
 pub(super) fn order_live(registers: &Registers, view: &View, nodes: &[NodeId]) -> Nodes {
     let me = registers.me;
-    let mut nodes = Nodes::from_slice(nodes);
-    nodes.retain(|node| *node == me || view.live.contains(node));
+    let mut nodes = live_among(me, view, nodes);
+    nodes.sort_unstable_by_key(|node| node.0.wrapping_sub(me.0));
 
-    nodes.sort_by_key(|node| (!view.shares_zone(*node), node.0.wrapping_sub(me.0)));
+    // A sort by zone looks each one up several times, which most clusters can spare.
+    let is_far = |node: &NodeId| *node != me && !view.shares_zone(*node);
+    if nodes.iter().any(is_far) {
+        nodes.sort_by_key(is_far);
+    }
+
     let coordinator = &registers.coordinator;
     coordinator.order_by_health(view, &mut nodes, false);
     nodes
+}
+
+fn live_among(me: NodeId, view: &View, nodes: &[NodeId]) -> Nodes {
+    let is_live = |node: &NodeId| *node == me || view.live.contains(node);
+    nodes.iter().copied().filter(is_live).collect()
 }
 
 /// A request, encoded once for all other owners.
@@ -123,6 +133,12 @@ impl<'a> Electorate<'a> {
             view,
             owners: Owners::default(),
         }
+    }
+
+    /// Returns whether the owners that count as live could decide.
+    pub(super) fn has_live_quorum(&self) -> bool {
+        let live = live_among(self.registers.me, &self.view, &self.owners.nodes());
+        self.owners.could_decide(&live)
     }
 
     /// See [`order_live`].

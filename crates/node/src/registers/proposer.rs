@@ -278,7 +278,7 @@ impl<'a> Proposer<'a> {
         let is_silent = |answer: &Answer| answer.kind == AnswerKind::Silent;
         let have_all_failed = !self.has_response && !self.answers.iter().any(is_silent);
 
-        if have_all_failed && self.has_live_quorum() {
+        if have_all_failed && self.electorate.has_live_quorum() {
             self.electorate.registers.store.engine().check_room()?;
         }
         Ok(())
@@ -411,7 +411,7 @@ impl<'a> Proposer<'a> {
 
         // A write that is proposed without a live quorum would end as unknown, not as "not
         // applied".
-        (is_last && self.has_live_quorum()).then_some(Prepared {
+        (is_last && self.electorate.has_live_quorum()).then_some(Prepared {
             ballot: own.promised,
             found: own.register,
         })
@@ -585,7 +585,7 @@ impl<'a> Proposer<'a> {
     async fn pause(&mut self) -> Result<(), Error> {
         let registers = self.electorate.registers;
         let until = Instant::now() + PAUSES.jittered(self.pauses + 1, registers.ballots.random());
-        if until >= self.deadline || !self.has_live_quorum() {
+        if until >= self.deadline || !self.electorate.has_live_quorum() {
             return Err(self.no_majority());
         }
 
@@ -610,10 +610,6 @@ impl<'a> Proposer<'a> {
             return None;
         }
         registers.acceptor.read(self.partition, self.key).ok()
-    }
-
-    fn has_live_quorum(&self) -> bool {
-        self.electorate.owners.could_decide(&self.electorate.live())
     }
 
     fn promise(&self, accepted: u64) -> Promise {

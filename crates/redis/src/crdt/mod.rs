@@ -26,10 +26,15 @@ use crate::inquiry::NEEDS_AGREEMENT;
 use crate::keyspace::Keyspace;
 
 /// The commands on keys that such a keyspace serves.
-pub(crate) const COMMANDS: &str = "decr decrby del exists expire expireat expiretime get getex \
-    getrange hdel hexists hget hgetall hincrby hkeys hlen hmget hmset hscan hset hstrlen hvals \
-    incr incrby mget mset persist pexpire pexpireat pexpiretime psetex pttl sadd scard set setex \
-    setnx sismember smembers smismember srem sscan strlen substr touch ttl type unlink";
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[&str] = &[
+    "decr", "decrby", "del", "exists", "expire", "expireat", "expiretime", "get", "getex",
+    "getrange", "hdel", "hexists", "hget", "hgetall", "hincrby", "hkeys", "hlen", "hmget", "hmset",
+    "hscan", "hset", "hstrlen", "hvals", "incr", "incrby", "mget", "mset", "persist", "pexpire",
+    "pexpireat", "pexpiretime", "psetex", "pttl", "sadd", "scard", "set", "setex", "setnx",
+    "sismember", "smembers", "smismember", "srem", "sscan", "strlen", "substr", "touch", "ttl",
+    "type", "unlink",
+];
 
 /// Limits of the arguments in one request, which must end within one timeout.
 const BATCH_ELEMENTS_MAX: usize = 256;
@@ -38,7 +43,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) fn is_served(name: &str) -> bool {
-    COMMANDS.split(' ').any(|served| served == name)
+    COMMANDS.contains(&name)
 }
 
 /// One command on one key.

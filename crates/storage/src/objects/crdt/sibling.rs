@@ -85,9 +85,11 @@ pub(crate) fn tombstone_of(value: Value) -> Value {
 
 /// Returns the removed totals in a content type, in hexadecimal.
 pub(super) fn removed_in(content_type: &str) -> Option<&str> {
-    let (own, removed) = content_type.split_once(REMOVED)?;
-    let is_of_element = [BYTES, NUMBER, ADDITION].contains(&without_parameters(own));
-    is_of_element.then_some(removed)
+    if ![BYTES, NUMBER, ADDITION].contains(&without_parameters(content_type)) {
+        return None;
+    }
+    let (_, removed) = content_type.split_once(REMOVED)?;
+    Some(removed)
 }
 
 /// Merges the totals that the siblings have.
@@ -102,7 +104,7 @@ pub(super) fn totals_of<'a>(siblings: impl IntoIterator<Item = &'a Value>) -> Re
             None => continue,
         };
 
-        merged.merge(&totals.ok_or_else(|| Error::InvalidState {
+        merged.merge(totals.ok_or_else(|| Error::InvalidState {
             reason: "the totals of a counter are malformed".into(),
         })?);
     }

@@ -206,7 +206,7 @@ proptest! {
         let [a, b, c] = [0, 1, 2].map(|at| totals_of(siblings(cluster.state(at))).unwrap());
         let merged = |ours: &Totals, theirs: &Totals| {
             let mut both = ours.clone();
-            both.merge(theirs);
+            both.merge(theirs.clone());
             both
         };
         prop_assert_eq!(merged(&a, &b), merged(&b, &a));

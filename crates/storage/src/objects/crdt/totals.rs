@@ -82,9 +82,15 @@ impl Totals {
         }
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
-        for (actor, theirs) in &other.0 {
-            let ours = self.0.entry(*actor).or_default();
+    pub(super) fn merge(&mut self, other: Self) {
+        // Most counters have one sibling.
+        if self.is_empty() {
+            *self = other;
+            return;
+        }
+
+        for (actor, theirs) in other.0 {
+            let ours = self.0.entry(actor).or_default();
             ours.added.merge(theirs.added);
             ours.removed.merge(theirs.removed);
         }
