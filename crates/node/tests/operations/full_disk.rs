@@ -287,8 +287,12 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
         // compaction may free is taken away until they are refused.
         let leaver = world.nodes[3].client();
         for key in &world.keys[..20] {
-            for (disk, room) in world.disks[..3].iter().zip(&rooms) {
+            for ((node, disk), room) in world.nodes[..3].iter().zip(&world.disks).zip(&rooms) {
                 disk.set_room((disk.used() + reserve_bytes * 9 / 16).min(*room));
+
+                // An engine that last found room would not look again before 64 KiB of writes.
+                let engine = node.running().parts().store().engine();
+                engine.check_room().unwrap_err();
             }
             leaver.put(key, "refused", b"").await.unwrap_err();
         }
