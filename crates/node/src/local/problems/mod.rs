@@ -70,8 +70,8 @@ macro_rules! kinds {
 kinds! {
     NoCluster "no-cluster" NotReady after 3:
         "this node knows no cluster"
-        => "create one with `dynamokv serve --bootstrap`, or join one with `--seed HOST:PORT`, \
-         the address of a member"
+        => "to join one, give it a running member as `--seed HOST:PORT`, and wait until that \
+         answers. Only if there is none yet, create one with `dynamokv serve --bootstrap`"
     AddressTaken "address-taken" NotReady after 0:
         "this node has an empty data directory and the address of the member NODE, and does not \
          join beside it"
