@@ -31,8 +31,7 @@ const PAUSES: Backoff = Backoff {
 /// Longest wait for a keyspace that is being created.
 const CREATION_MAX: Duration = Duration::from_secs(7);
 
-const STALLED: &str =
-    "the server stood still, and the command may be older than that; send it again";
+const STALLED: &str = "the server was paused before the command began; send it again";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Keyspace<'a> {
@@ -283,7 +282,7 @@ pub(crate) fn answer_in(response: Values, commands: usize) -> Result<Answer, Fau
 }
 
 pub(crate) fn interrupted() -> Failure {
-    let message = "the server stood still while the command was in progress";
+    let message = "the server was paused while the command was in progress";
     Failure::new(ErrorKind::Unknown, Reason::Unacknowledged, message)
 }
 
