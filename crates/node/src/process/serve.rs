@@ -95,6 +95,9 @@ async fn member(
             };
             say(&format!("its console is at {scheme}://{address}"));
         }
+        if let Some(address) = node.http_address() {
+            say(&format!("HTTP clients connect to {address}"));
+        }
         if let Some(address) = node.redis_address() {
             say(&format!("Redis clients connect to {address}"));
         }
