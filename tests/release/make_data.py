@@ -1,14 +1,13 @@
 #!/usr/bin/env python3
 """Writes the data folders of a release, and its answers about them.
 
-    tests/release/make_data.py PROGRAM ENGINE tests/data/COMMIT-ENGINE.tar.gz
-
 Two nodes store each kind of data that the program knows. Then n2 is killed, n1 takes
 further writes with hints, and stops cleanly. Needs `ip`, and root or user namespaces.
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 import signal
 import socket
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
+import unfinished
 from harness.network import isolate
 from harness.processes import Cluster, Place, await_that, cluster
 
@@ -144,8 +144,12 @@ DATABASE_READS = "GET string; LRANGE list 0 -1; DBSIZE"
 # Strings with siblings came in the same release as `cancel`.
 STRING_WRITES = """
     SET text ключ; SET replaced old EX 1000; SET replaced new; SET deleted old; DEL deleted
-    SET number 10; INCR number; SET session ada EX 315360000; PERSIST session"""
-STRING_READS = "MGET text replaced deleted number session; PTTL replaced; PTTL session"
+    SET number 10; INCR number; SET session ada EX 315360000; PERSIST session
+    SET saved old; SET saved new XX; SET revoked old; SET revoked new XX; DEL revoked
+    SET renewed old PX 1; SET renewed new"""
+STRING_READS = """
+    MGET text replaced deleted number session saved revoked renewed
+    PTTL replaced; PTTL session; PTTL renewed"""
 
 
 def commands(text: str) -> list[str]:
@@ -199,7 +203,8 @@ def fill_database(database: int | str, writes: str, reads: str) -> dict[str, str
         redis(line, database)
 
     read = "; ".join(redis(line, database) for line in commands(reads))
-    return {f"SELECT {database}; {reads}; SELECT 0": f"+OK; {read}; +OK"}
+    pipeline = "; ".join([f"SELECT {database}", *commands(reads), "SELECT 0"])
+    return {pipeline: f"+OK; {read}; +OK"}
 
 
 def change_place(nodes: Cluster) -> dict[str, Any]:
@@ -255,29 +260,69 @@ def fill(nodes: Cluster, kinds: list[str]) -> dict[str, Any]:
     return answers
 
 
+def upgrade(nodes: Cluster, program: str, switch: str) -> None:
+    """Restarts the nodes as another program, and keeps a switch of that program off."""
+    nodes.program = program
+    for index in range(len(nodes.nodes)):
+        nodes.stop(index, signal.SIGTERM)
+        nodes.restart(index)
+        await_that("the node is back", lambda: nodes.is_formed() and nodes.is_live())
+    write(nodes, f"settings {switch}=off")
+
+
+def make(args: argparse.Namespace, folder: Path) -> dict[str, Any]:
+    """Writes the data folders. Returns the content of `answers.json`."""
+    if args.unfinished:
+        return unfinished.make(args.program, args.engine, folder, args.unfinished)
+
+    kinds = [kind for kind in WRITES if has_command(args.program, kind)]
+    if "backup" in kinds:
+        PLACES[0].options = f"--redis-listen 127.0.0.1:{REDIS_PORT}"
+
+    switch, founder = args.off or (None, args.program)
+    options = f"--engine {args.engine} --replicas 2 --partitions 4"
+    with cluster(founder, folder, 2, options, places=PLACES) as nodes:
+        if switch:
+            upgrade(nodes, args.program, switch)
+        return fill(nodes, kinds)
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program")
+    parser.add_argument("engine")
+    parser.add_argument("target", help="such as tests/data/COMMIT-ENGINE.tar.gz")
+
+    variants = parser.add_mutually_exclusive_group()
+    variants.add_argument(
+        "--off",
+        nargs=2,
+        metavar=("SWITCH", "OLDER_PROGRAM"),
+        help="keep a switch off, in a cluster that a program without it has created",
+    )
+    variants.add_argument(
+        "--unfinished",
+        choices=unfinished.STATES,
+        help="write a cluster in this state instead, for tests/data/unfinished",
+    )
+    return parser.parse_args()
+
+
 def main() -> None:
-    if len(sys.argv) != 4:
-        sys.exit(__doc__)
-    program, engine, target = sys.argv[1:]
+    args = arguments()
 
     # RocksDB stores the name of the host, and nodes store their addresses.
     isolate()
     socket.sethostname("localhost")
 
-    kinds = [kind for kind in WRITES if has_command(program, kind)]
-    if "backup" in kinds:
-        PLACES[0].options = f"--redis-listen 127.0.0.1:{REDIS_PORT}"
-
-    options = f"--engine {engine} --replicas 2 --partitions 4"
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch, "data")
-        with cluster(program, folder, 2, options, places=PLACES) as nodes:
-            answers = fill(nodes, kinds)
+        answers = make(args, folder)
         (folder / "answers.json").write_text(json.dumps(answers, indent=1))
 
         # The text logs name paths of this machine.
         tar = ["tar", "--exclude=n?.log", "--exclude=LOG*", "--numeric-owner"]
-        subprocess.check_call([*tar, "-czf", target, "-C", folder, "."])
+        subprocess.check_call([*tar, "-czf", args.target, "-C", folder, "."])
 
 
 if __name__ == "__main__":
