@@ -1,5 +1,8 @@
 .PHONY: demo check test test-sizes test-processes test-commands test-features test-simulator test-console
-.PHONY: test-clients test-manual test-life test-embedding python-client client-drivers setup verify verify-all release accept fix
+.PHONY: test-examples test-clients test-manual test-life test-embedding python-client client-drivers setup verify verify-all release accept fix
+
+# The commit of 0.1.1.
+last_release = bc6539c2
 
 # No build may run beside tests that have deadlines.
 .NOTPARALLEL:
@@ -35,11 +38,16 @@ test-processes:
 	cargo nextest run --run-ignored only
 
 # The command line as a program, and the links of the manual.
-command_tests = commands compatibility docs
+command_tests = commands compatibility docs migration
 test-commands:
 	@scripts/setup.sh cargo-nextest redis-server
 	scripts/cargo.sh lean build
 	scripts/cargo.sh lean nextest $(command_tests:%=--test %)
+
+# The Rust examples of the last release's user docs, against today's crates. Needs its commit.
+test-examples:
+	@scripts/setup.sh python3
+	tests/compatibility/examples.py $(last_release)
 
 # The tests that need a feature which `cargo test` lacks, such as RocksDB, or that have cases for one.
 feature_tests = crash engine_store engines folders log_disk planted rocksdb
@@ -83,13 +91,12 @@ test-manual: python-client
 	target/python/bin/python tests/manual/run.py --build target/lean.json target/debug/dynamokv $(PAGES)
 
 # The production cluster under load, from its upgrade until it shrinks.
-old_commit = 1502b5c
-old_release = target/release-$(old_commit)
+old_release = target/release-$(last_release)
 test-life:
 	@scripts/setup.sh ip mmdebstrap
 	scripts/cargo.sh lean build --bin dynamokv
 	mkdir -p $(old_release)
-	git archive $(old_commit) | tar -x -C $(old_release)
+	git archive $(last_release) | tar -x -C $(old_release)
 	[ -n "$(OLD_PROGRAM)" ] || (cd $(old_release) && cargo build --locked --target-dir target -p dynamokv-cli --no-default-features)
 	cp $(or $(OLD_PROGRAM),$(old_release)/target/debug/dynamokv) $(old_release)/dynamokv
 	python3 tests/manual/run.py --old-release $(old_release) target/debug/dynamokv docs/guides/production.md
@@ -129,12 +136,12 @@ verify-all:
 release:
 	scripts/release.sh
 
-# Lists what has become public since the last release, in tests/compatibility/unreleased.
+# Rewrites the golden files in tests/compatibility, and adds what is broken to its breaks.txt. Fails
+# until each break names its entry in the changelog.
 accept:
-	@scripts/setup.sh c++ libclang
-	ACCEPT_ADDITIONS=1 scripts/cargo.sh lean test --test compatibility
-	scripts/public_api.py accept
-	scripts/inner_items.py
+	tests/compatibility/examples.py --accept $(last_release)
+	ACCEPT=1 scripts/cargo.sh lean test --test compatibility -- --skip changelog
+	scripts/cargo.sh lean test --test compatibility
 
 # Formats, and applies what clippy can mend by itself.
 fix:

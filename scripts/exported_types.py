@@ -1,12 +1,23 @@
+#!/usr/bin/env python3
 """Finds the types in a crate's public signatures that its callers cannot name through that crate.
 
 A type can be named if the crate re-exports it, its module or its crate. The signatures of a
 re-exported type count as the crate's own; those of a re-exported crate do not. Implementations of
-traits do not count, since a caller need not use them. `public_api.py` runs this check.
+traits do not count, since a caller need not use them.
+
+The signatures come from rustdoc's JSON, and a warning of rustdoc fails too. No C++ is compiled, but
+libclang is needed.
 """
 
+import json
+import os
+import subprocess
+import sys
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
+
+ROOT = Path(__file__).resolve().parent.parent
 
 # Rustdoc's JSON, whose shape depends on the kind of each item.
 Json = Any
@@ -141,3 +152,37 @@ def unexported_types(documents: Mapping[str, Json]) -> Iterator[str]:
                     missing.setdefault(name, workspace.item(user)["name"])
         for name, example in sorted(missing.items()):
             yield f"{crate} does not export {name}, which `{example}` names: re-export it or its crate"
+
+
+def run_rustdoc() -> dict[str, Json]:
+    """Returns the document of each published library, by its name."""
+    ask = ["cargo", "metadata", "--no-deps", "--format-version=1"]
+    metadata = json.loads(subprocess.check_output(ask, cwd=ROOT))
+    folder = Path(metadata["target_directory"])
+
+    # JSON output is unstable. Only rustdoc may use it, or all dependencies would be built again.
+    # Nothing is linked, so RocksDB's build script is told that the library exists.
+    environment = os.environ | {
+        "RUSTDOC": str(ROOT / "scripts/unstable_rustdoc.sh"),
+        "RUSTDOCFLAGS": "-Zunstable-options --output-format json -D warnings",
+        "ROCKSDB_LIB_DIR": str(folder),
+    }
+    # With this setting, that run of the build script does not replace a real one.
+    doc = ["cargo", "doc", "--config=profile.dev.package.librocksdb-sys.opt-level=0"]
+    doc += ["--quiet", "--workspace", "--no-deps", "--lib"]
+    # The example selects the features of the tests, for which the dependencies are compiled.
+    doc += ["--example=node", "--features=dynamokv-coordinator/serde"]
+    subprocess.check_call(doc, cwd=ROOT, env=environment)
+
+    return {
+        target["name"]: json.loads((folder / f"doc/{target['name']}.json").read_text())
+        for package in metadata["packages"]
+        if package["publish"] != []
+        for target in package["targets"]
+        if "lib" in target["kind"]
+    }
+
+
+if __name__ == "__main__":
+    if missing := list(unexported_types(run_rustdoc())):
+        sys.exit("\n".join(missing))

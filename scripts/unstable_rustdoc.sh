@@ -1,3 +1,3 @@
 #!/bin/sh
-# rustdoc with unstable options, for scripts/public_api.py.
+# rustdoc with unstable options, for scripts/exported_types.py.
 RUSTC_BOOTSTRAP=1 exec rustdoc "$@"

@@ -40,7 +40,10 @@ jobs:
       matrix:
         name: ${{ fromJSON(needs.list.outputs.names) }}
     steps:
+      # `make test-examples` needs the commit of the last release.
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
       # Lints, rustdoc's JSON and the counts of instructions depend on the compiler.
       - name: Install Rust
         run: |

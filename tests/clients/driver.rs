@@ -153,11 +153,8 @@ impl Driver {
                     "keep" => Change::Keep,
                     _ => Change::Put(union(values, step["value"].as_str())),
                 };
-                match client.modify(key, decide).await {
-                    // It is applied, and siblings remain, as after any update of the other clients.
-                    Ok(_) | Err(Error::Contended { .. }) => json!({}),
-                    Err(error) => return Err(error),
-                }
+                client.modify(key, decide).await?;
+                json!({})
             }
             ("batch", _) => {
                 let operations = step["operations"].as_array().into_iter().flatten();

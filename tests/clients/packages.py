@@ -52,8 +52,8 @@ class Installed:
     folder: Path
     compile: Callable[[str], str]
 
-    def for_older_nodes(self) -> list[str]:
-        """Returns the lines that connect, and the example of siblings: older nodes have no maps."""
+    def for_upgrade(self) -> list[str]:
+        """Returns the lines that connect, and the example of siblings."""
         connect, *examples = code_blocks(EXAMPLES, self.language)
         [siblings] = [example for example in examples if "client.update(" in example]
         return [connect, siblings]
@@ -150,10 +150,6 @@ def upgrade(nodes: Cluster, program: str, examples: list[Callable[[], None]]) ->
                 await_that("the node is back", nodes.is_formed)
                 await_that("all nodes are live", nodes.is_live)
                 let_run()
-            for feature in ("named-messages", "catalog", "write-order", "crdts"):
-                nodes.run(f"settings {feature}=on")
-            await_that("receipts are on", lambda: is_on(nodes, "receipts"))
-            let_run()
         finally:
             ended.set()
         for each in loops:
@@ -184,7 +180,7 @@ def main() -> None:
         clients = [install_python(to, work / "py"), install_typescript(to, work / "ts")]
         with cluster(first, work / "nodes", 3, http=http) as nodes:
             if options.upgrade_from:
-                examples = [c.program(c.for_older_nodes(), http) for c in clients]
+                examples = [c.program(c.for_upgrade(), http) for c in clients]
                 upgrade(nodes, program, examples)
             await_that("maps are on", lambda: is_on(nodes, "crdts"))
             for command in code_blocks(EXAMPLES, "sh"):

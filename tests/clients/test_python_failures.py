@@ -51,7 +51,6 @@ TOO_LATE = problem(503, "too_late", clock_ms=CLOCK_MS)
 UNREADABLE = problem(503, "unreadable")
 WRITTEN = Answer(204, LAST_WRITER)
 TAKEN = Answer(204, {"etag": '"7"'})
-UNKNOWN_PATH = Answer(404, body={"detail": "unknown path", "outcome": "not_applied"})
 
 
 def changed(**state: Any) -> Answer:
@@ -232,7 +231,7 @@ class Failures(Scripted):
         await_that("probes have failed", lambda: get_and_count(probes) > 3)
         self.assertEqual(len(calls), 1)
 
-        # An older node has no such route.
+        # A proxy may pass on only the routes of keys.
         answers["probe"] = Answer(404)
         await_that("the address is in use", lambda: get_and_count(calls) > 1)
 
@@ -273,11 +272,6 @@ class Failures(Scripted):
             end_connection()
             client.counter("k").add(1)
 
-    def test_an_older_node_has_no_empty_counter_or_set(self) -> None:
-        client = kv.Client(self.serve(lambda _: UNKNOWN_PATH))
-        for read in (client.counter("k").get, client.set("k").page):
-            self.assertRaisesRegex(kv.RefusedError, "upgrade", read)
-
     def test_a_handle_follows_cursors_and_tells_of_a_degraded_answer(self) -> None:
         first = Answer(200, DEGRADED, {"count": 2, "cursor": "c"})
         answers = [Answer(200, body={"count": 1}), first]
@@ -297,17 +291,11 @@ class Failures(Scripted):
         for _ in range(4):
             self.assertEqual(client.put("k", "v").version, 0)
 
-    def test_a_long_key_reaches_a_node_without_batches(self) -> None:
-        answers = {"POST": UNKNOWN_PATH, "GET": Answer(200)}
-        client = kv.Client(self.serve(lambda sent: answers[sent.command]))
-        self.assertTrue(client.get("k" * 10_000))
-
     def test_only_the_refusal_of_a_node_ends_a_watch_that_has_begun(self) -> None:
-        failures = [Answer(502), Answer(404), UNKNOWN_PATH, problem(429, "overloaded")]
-        answers = [UNKNOWN_PATH, changed(crdt={"number": "0"}), *failures]
+        failures = [Answer(502), Answer(404), problem(429, "overloaded")]
+        answers = [changed(crdt={"number": "0"}), *failures]
         answers += [changed(crdt={"number": "1"}), problem(401, "unauthenticated")]
         counter = kv.Client(self.serve(lambda _: answers.pop(0))).counter("k")
-        self.assertRaisesRegex(kv.RefusedError, "upgrade", next, counter.watch())
 
         watch = counter.watch()
         self.assertEqual([next(watch), next(watch), watch.error], [0, 1, None])
@@ -336,11 +324,6 @@ class Failures(Scripted):
         next(watch)
         self.assertIsNone(watch.error)
 
-    def test_an_older_node_does_not_take_delete_all_for_a_delete(self) -> None:
-        refusal = problem(400, "malformed", detail="unknown field `all`")
-        client = kv.Client(self.serve(lambda _: refusal))
-        self.assertRaisesRegex(kv.RefusedError, "upgrade", client.delete_all, "k")
-
     def test_no_argument_is_ignored(self) -> None:
         address = self.serve(lambda _: Answer(200, body={"deleted": 0}))
         kv.Client(address, r=3).delete_range("k")
@@ -349,7 +332,7 @@ class Failures(Scripted):
         self.assertRaises(ValueError, kv.ops.put, "k", "v", context='"7"', if_version=8)
         kv.ops.put("k", "v", context='"7"', if_version=7)
 
-    def test_a_lock_waits_by_a_watch_and_polls_an_older_node(self) -> None:
+    def test_a_lock_waits_by_a_watch_and_polls_if_that_fails(self) -> None:
         def methods(*waiting: Answer) -> str:
             answers = [problem(412, "version_differs"), *waiting, TAKEN, Answer(204)]
             self.seen.clear()
@@ -360,7 +343,7 @@ class Failures(Scripted):
         free = changed(key={"values": []})
         self.assertEqual(methods(held, free), "PUT POST POST PUT")
 
-        polled = methods(UNKNOWN_PATH, Answer(200), Answer(404))
+        polled = methods(problem(503, "too_many_watches"), Answer(200), Answer(404))
         self.assertEqual(polled, "PUT POST GET GET PUT")
 
     def test_a_lock_waits_while_a_balancer_has_no_nodes(self) -> None:
@@ -399,7 +382,7 @@ def as_usual(request: Request) -> Answer:
 
 @dataclass
 class Node:
-    """Refuses the requests for other clusters. Without a cluster, it is of an earlier release."""
+    """Refuses the requests for other clusters. Without a cluster, a proxy drops its header."""
 
     cluster: str | None
     script: Callable[[Request], Answer] = as_usual
@@ -536,7 +519,7 @@ class OneCluster(Scripted):
             {OLD},
         )
 
-    def test_earlier_releases_get_no_id_until_most_are_upgraded(self) -> None:
+    def test_no_id_is_sent_until_most_addresses_name_one(self) -> None:
         nodes = self.nodes(None, None, NEW, None)
         client = self.client(nodes)
 

@@ -26,7 +26,7 @@ case "${1:-}" in
             name=$(basename "$package" .crate)
             echo "${name%-*} = { path = '$work/packages/$name' }" >>"$work/.cargo/config.toml"
         done
-        source='version = "0.1"'
+        source='version = "0.2"'
         add() { cargo add --quiet "$@" --path "$work/packages/$1"-[0-9]*; }
         ;;
     git)

@@ -10,7 +10,6 @@ from places import ROOT
 
 GUIDES = ROOT / "docs/guides"
 PRODUCTION = GUIDES / "production.md"
-PREVIEWS = ROOT / "docs/reference/previews.md"
 CHECKS = Path(__file__).with_name("life.md")
 
 
@@ -32,7 +31,6 @@ class Chapter:
 CHAPTERS = [
     Chapter(CHECKS, "Before the upgrade", is_usual=False),
     Chapter(GUIDES / "upgrades.md", "Rolling upgrade"),
-    Chapter(PREVIEWS, "Upgrade the package of preview 3 or 4", is_usual=False),
     Chapter(CHECKS, "After the upgrade", is_usual=False),
     Chapter(GUIDES / "upgrades.md", "Feature switches"),
     Chapter(GUIDES / "scaling.md", "Move the data to another disk"),

@@ -7,15 +7,13 @@ from pathlib import Path
 from page import Command, RustProgram
 
 # A program may use these, and every crate of the workspace.
-FOREIGN_CRATES = ("bytes", "futures_util", "serde_json", "tokio")
+FOREIGN_CRATES = ("bytes", "crc", "fastrand", "futures_util", "serde_json", "tokio")
 
 
 def commands(program: RustProgram, build: Path) -> list[Command]:
     """`build` has the messages of `cargo build --message-format json`."""
     rustc = ["rustc", "-", "--edition=2024", "--deny=warnings", "-o", "rust-program"]
-    libraries = _libraries(build)
-    rustc += [f"--extern={name}={file}" for name, file in libraries.items()]
-    rustc += {f"-Ldependency={file.parent}" for file in libraries.values()}
+    rustc += library_flags(build.read_text())
 
     return [
         Command(program.line, f"{shlex.join(rustc)} <<<{shlex.quote(program.text)}"),
@@ -23,15 +21,20 @@ def commands(program: RustProgram, build: Path) -> list[Command]:
     ]
 
 
-def _libraries(build: Path) -> dict[str, Path]:
-    libraries = {
+def library_flags(messages: str) -> list[str]:
+    """Returns the flags that give rustc the libraries which cargo's JSON messages name."""
+    built = {
         message["target"]["name"]: Path(file)
-        for message in map(json.loads, build.read_text().splitlines())
+        for message in map(json.loads, messages.splitlines())
         for file in message.get("filenames", [])
         if file.endswith(".rlib")
     }
-    return {
+    libraries = {
         name: file
-        for name, file in libraries.items()
+        for name, file in built.items()
         if name.startswith("dynamokv") or name in FOREIGN_CRATES
     }
+
+    flags = [f"--extern={name}={file}" for name, file in libraries.items()]
+    flags += {f"-Ldependency={file.parent}" for file in libraries.values()}
+    return flags

@@ -19,7 +19,7 @@ jobs=(deploy/kubernetes/{backup,restore}.yaml)
 # What the files set are settings. Compose itself reads the names that stand in ${...}.
 # DYNAMOKV_NODES belongs to the command line.
 sed 's/\${[^}]*}//g' Dockerfile "$compose" "$kubernetes" deploy/systemd/{dynamokv.service,single.env} | grep -o 'DYNAMOKV_[A-Z][A-Z_]*' | grep -vx DYNAMOKV_NODES | sort -u | while read -r variable; do
-    grep -q ": $variable is " tests/compatibility/*/settings.txt || fail "$variable is no setting"
+    grep -q ": $variable is " tests/compatibility/settings.txt || fail "$variable is no setting"
 done
 echo "variables: all are settings"
 

@@ -59,12 +59,11 @@ export class Call<T> {
   }
 
   /** Returns the fields of the next attempt. */
-  attempt(toOlderNode: boolean): Fields {
+  attempt(): Fields {
     if (this.isWatch) return { ...this.fields, wait_ms: this.waitLeftMs };
 
     const isRepeat = this.#isWrite && this.openAttempts++ > 0 && this.fields.idempotency_key;
-    const hasAge = !toOlderNode && !this.isRemoval;
-    const age_ms = hasAge ? Math.ceil(performance.now() - this.began) : undefined;
+    const age_ms = this.isRemoval ? undefined : Math.ceil(performance.now() - this.began);
     return isRepeat ? { ...this.fields, repeated: true, age_ms } : this.fields;
   }
 

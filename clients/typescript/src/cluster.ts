@@ -5,7 +5,7 @@ import { laterMs } from "./clock.js";
 import { type Fields, type Reply, type Request, clockMs, encode, failed } from "./http.js";
 import { isTooLate } from "./http.js";
 import type { Answer, Network } from "./network.js";
-import { type Operation, get } from "./ops.js";
+import type { Operation } from "./ops.js";
 import type { Resolver } from "./values.js";
 import { TIMER_MS_MAX, pauseMs, pollSockets, sleep } from "./waits.js";
 
@@ -167,10 +167,7 @@ export class Cluster {
       if (isWatch) {
         answer = await this.#attemptWatch(calls[0]!, address, ms);
       } else if (calls[0]!.isRepeatable) {
-        answer = await this.#attempt(calls, address, ms, false);
-        if (calls.length === 1 && (await this.#adaptToOlderNode(calls[0]!))) {
-          await this.#attempt(calls, address, ms, true);
-        }
+        answer = await this.#attempt(calls, address, ms);
       } else {
         const leftMs = Math.max(deadline - performance.now(), ms);
         answer = await this.#attemptOnce(calls[0]!, address, leftMs);
@@ -196,13 +193,13 @@ export class Cluster {
   }
 
   /** Asks one address. A write whose deadline it refuses is sent again, by its clock. */
-  async #attempt(calls: Call<unknown>[], address: string, ms: number, toOlderNode: boolean) {
+  async #attempt(calls: Call<unknown>[], address: string, ms: number) {
     let deadlineMs = this.network.identity.clock.deadlineMs(ms);
     const ends = performance.now() + ms;
 
     for (let sends = 1; ; sends++) {
       this.options.signal?.throwIfAborted();
-      const request = this.#request(calls, ms, deadlineMs, toOlderNode);
+      const request = this.#request(calls, ms, deadlineMs);
       const answer = await this.#ask(calls[0]!, address, request, ms);
       const given = answer.replies;
       const replies = Array.isArray(given) ? given : calls.map(() => given);
@@ -231,7 +228,7 @@ export class Cluster {
   async #carryOut(call: Call<unknown>, address: string, nodeMs: number, ms: number) {
     this.options.signal?.throwIfAborted();
 
-    const answer = await this.#ask(call, address, this.#request([call], nodeMs, 0, false), ms);
+    const answer = await this.#ask(call, address, this.#request([call], nodeMs, 0), ms);
     call.answered(this.#accepted([answer.replies].flat()[0]!), performance.now());
     return answer;
   }
@@ -254,7 +251,7 @@ export class Cluster {
     return answer;
   }
 
-  /** Older nodes refuse a range with a mode, so a strict client checks the answer instead. */
+  /** A range has no mode, so a strict client checks the answer instead. */
   #accepted(reply: Reply): Reply {
     if (!(this.options.strict && reply.degraded && reply.items)) return reply;
 
@@ -262,29 +259,17 @@ export class Cluster {
     return { status: 503, problem: { detail, outcome: "not_applied", reason: "unreadable" } };
   }
 
-  #request(calls: Call<unknown>[], ms: number, deadlineMs: number, toOlderNode: boolean) {
+  #request(calls: Call<unknown>[], ms: number, deadlineMs: number) {
     const { r, w, strict } = this.options;
     // The node gives up first, so that its answer arrives.
-    const timeout_ms = toOlderNode ? undefined : Math.min(Math.ceil(ms * 0.8), 60_000);
-    const fields = calls.map((call) => call.attempt(toOlderNode)) as [Fields];
+    const timeout_ms = Math.min(Math.ceil(ms * 0.8), 60_000);
+    const fields = calls.map((call) => call.attempt()) as [Fields];
     const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };
-    const request = encode(calls[0]!.keyspace, fields, options, toOlderNode);
+    const request = encode(calls[0]!.keyspace, fields, options);
     if (calls.some((call) => call.isRemoval || ["put", "delete"].includes(call.fields.op))) {
       request.headers["dynamokv-deadline-ms"] = String(deadlineMs);
     }
     return request;
-  }
-
-  /** Returns whether to ask again without what the release 40162e1 lacks: fields, batches. */
-  async #adaptToOlderNode(call: Call<unknown>): Promise<boolean> {
-    const { status, problem } = call.reply;
-    if (![400, 404].includes(status) || !problem || problem.reason) return false;
-    if (!call.fields.replace) return true;
-    const read = new Call(call.keyspace, get(call.fields.key!, { sort: call.fields.sort }));
-    await this.send([read]);
-    if (read.reply.problem) call.reply = read.reply;
-    else call.fields = { ...call.fields, replace: undefined, context: read.reply.context };
-    return !read.reply.problem;
   }
 }
 

@@ -123,7 +123,8 @@ export class Requests {
 
     const { number } = await this.send("add", { elements: [named(name)], amount: String(amount) });
     // The addition is applied, so a sum beyond 53 bits must not look like a failure.
-    return typeof amount === "bigint" ? BigInt(number!) : Number(number);
+    const fits = typeof amount !== "bigint" && Number.isSafeInteger(Number(number));
+    return fits ? Number(number) : BigInt(number!);
   }
 
   async get(name: Key): Promise<Field | undefined> {
@@ -215,8 +216,8 @@ abstract class Collection<T> extends Handle {
 /** A CRDT counter: concurrent additions all count, also after a network partition. */
 export class CrdtCounter extends Handle {
   /**
-   * Adds, and returns the number: with all 64 bits for a bigint. After an `UnknownOutcomeError`
-   * the addition counts at most once.
+   * Adds, and returns the number: as a bigint if the amount is one, or if the sum has more than 53
+   * bits. After an `UnknownOutcomeError` the addition counts at most once.
    */
   add(amount?: number): Promise<number>;
   add(amount: bigint): Promise<bigint>;

@@ -19,7 +19,7 @@ export const ROUTES = {
   crdtAdd: ["POST", "crdts"],
   watch: ["POST", "watch"],
 } as const;
-/** The second type also tells a node that this client knows degraded reads. */
+/** Without the second type, a node of 0.1.1 withholds degraded reads. */
 const ACCEPT = "application/json, application/problem+json";
 const HEADERS: Record<string, string> = {
   after: "dynamokv-after",
@@ -30,13 +30,6 @@ const HEADERS: Record<string, string> = {
   if_none_match: "if-none-match",
 };
 const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
-/** The release 40162e1 names no reasons. */
-const OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace";
-const NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways";
-const NO_WATCHES = "this server has no watches: upgrade all nodes and gateways";
-const NO_CALL = "this server does not know the call: upgrade all nodes and gateways";
-const UNKNOWN_CALL = /unknown (field|variant) `(all|delete_all|types|expire|persist|ttl)`/;
-export const FEATURE_OFF = "feature_off";
 export const WRONG_SERVER = "wrong_server";
 export const WRONG_CLUSTER = "wrong_cluster";
 export const CLUSTER_HEADER = "dynamokv-cluster";
@@ -144,7 +137,7 @@ export function isTooLate(reply: Reply): boolean {
   return reply.problem?.reason === "too_late" && clockMs(reply) > 0;
 }
 
-/** Older nodes ignore a linearizable key's context, so `ops` makes conditions of etag and `?`. */
+/** Programs store these contexts, and `ops` makes conditions of an etag and of `?`. */
 export function written({ etag, context = "", degraded }: Reply, hasValue = true): Written {
   // Without a value, it looks like a deleted key until a condition is refused.
   context = etag ?? (context && !hasValue ? `?${context}` : context);
@@ -163,12 +156,7 @@ export function entry(reply: Reply): Entry {
   return new Entry(values, context, version, reply.degraded);
 }
 
-export function encode(
-  keyspace: string,
-  all: [Fields, ...Fields[]],
-  options: Query,
-  toOlderNode: boolean,
-): Request {
+export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Query): Request {
   const base = `/v1/keyspaces/${encodeURIComponent(keyspace)}`;
   const { op, value: body, ...fields } = all[0];
   if (op === "watch") return posted(`${base}/watch`, { ...options, w: undefined }, asJson(fields));
@@ -189,7 +177,7 @@ export function encode(
   // In the query, neither `fetch` nor a proxy takes the key `..` for a step in the path.
   const target = `${base}/${route}?${asQuery(query)}`;
   const fits = target.length + Object.values(headers).join("").length <= HEAD_BYTES_MAX;
-  if (all.length === 1 && (fits || toOlderNode || route !== "keys/")) {
+  if (all.length === 1 && (fits || route !== "keys/")) {
     return { method, target, headers, body };
   }
   return posted(`${base}/batch`, options, `{"operations":[${all.map(asJson).join()}]}`);
@@ -227,16 +215,6 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
     // As a string, the number of an increment in a batch keeps its 64 bits.
     const exact = op === "increment" ? text.replace(/"value":(-?\d+)/, '"value":"$1"') : text;
     const body = JSON.parse(exact) as Body;
-    if (body.detail?.includes(OLDER_KIND_REFUSAL)) body.reason ??= "keyspace_kind";
-    if (isCrdt && status === 404) Object.assign(body, { detail: NO_CRDTS, reason: FEATURE_OFF });
-    if (op === "watch" && [404, 501].includes(status)) {
-      Object.assign(body, { detail: NO_WATCHES, reason: FEATURE_OFF });
-      reply.status = MISDIRECTED;
-    }
-    if (status === 400 && UNKNOWN_CALL.test(body.detail ?? "")) {
-      Object.assign(body, { detail: NO_CALL, reason: FEATURE_OFF });
-      reply.status = MISDIRECTED;
-    }
     if (status >= 400 && body.outcome) return { ...reply, problem: body as Problem };
     if (status <= 300 && body.results) return body.results;
     if (status === 200 && op === "watch" && body.token) {

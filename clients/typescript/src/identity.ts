@@ -15,7 +15,7 @@ import { ClusterClock } from "./clock.js";
 const CHANGE_MS = 2000;
 const CHANGE_ANSWERS = 16;
 
-/** An id; empty from an earlier release, and undefined after a failure without an id. */
+/** An id; empty if a proxy has dropped it, and undefined after a failure without one. */
 export type Named = string | undefined;
 
 /** The answers since all addresses have named the same other cluster. */
@@ -74,8 +74,8 @@ export class Identity {
     const naming = ids.reduce((sum, [, count]) => sum + count, 0);
     const [chosen, count] = ids[0] ?? ["", 0];
 
-    // Among nodes of an earlier release, the few that name an id may be the foreign ones. After
-    // such a survey, the choice waits until most addresses are upgraded.
+    // Among addresses that name no id, the few that name one may be the foreign ones. After
+    // such a survey, the choice waits until most addresses name an id.
     if (2 * count > this.#named.size || (this.needsSurvey && naming >= (votes.get("") ?? 0))) {
       this.id = this.#firstId = chosen;
     }

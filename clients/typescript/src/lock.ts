@@ -7,7 +7,7 @@ import { Call } from "./call.js";
 import type { Cluster } from "./cluster.js";
 import { ConditionError, DynamoKVError, RefusedError, UnknownOutcomeError } from "./errors.js";
 import { LockHeldError, LockLostError, LockUnavailableError } from "./errors.js";
-import { FEATURE_OFF, WRONG_SERVER } from "./http.js";
+import { WRONG_SERVER } from "./http.js";
 import * as ops from "./ops.js";
 import type { Data, Key, Written } from "./values.js";
 import { TIMER_MS_MAX, awaitUnlessAborted, pauseMs, sleep } from "./waits.js";
@@ -15,9 +15,8 @@ import { Watcher } from "./watch.js";
 
 /** Of one client. Each takes a connection, and waiters must leave descriptors to the holder. */
 const WATCHING_MAX = 128;
-/** How long a waiter polls after a watch has failed, and after a node has said that it has none. */
+/** How long a waiter polls after a watch has failed. */
 const POLLING_MS = 1000;
-const POLLING_OLDER_NODE_MS = 30_000;
 /**
  * How long an aborted holder waits for its release. A process that is shutting down may exit next,
  * and its successor would have to wait for the TTL.
@@ -63,7 +62,6 @@ export class Lease implements Lock {
   readonly #leastTimeoutMs: number;
   #cluster: Cluster;
   #pollsUntil = 0;
-  #isNodeOlder = false;
   #version = 0n;
   #validUntil = 0;
   #expiry?: ReturnType<typeof setTimeout>;
@@ -175,17 +173,15 @@ export class Lease implements Lock {
         return await this.#watch(deadline, signal);
       } catch (error) {
         if (!(error instanceof DynamoKVError)) throw error;
-        this.#isNodeOlder = error.reason === FEATURE_OFF;
-        const pollingMs = this.#isNodeOlder ? POLLING_OLDER_NODE_MS : POLLING_MS;
-        this.#pollsUntil = performance.now() + pollingMs;
+        this.#pollsUntil = performance.now() + POLLING_MS;
         this.#endRequestsBy(deadline);
       } finally {
         network.watchingLeases--;
       }
     }
 
-    // Any other cause of polling is a sign of load.
-    await sleep(pauseMs(this.#isNodeOlder ? 2 : 5), signal);
+    // Whatever keeps a waiter from watching is a sign of load.
+    await sleep(pauseMs(5), signal);
     const { values } = await this.#cluster.with({ signal }).perform(ops.get(this.#key));
     return !values.length;
   }

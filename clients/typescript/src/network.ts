@@ -145,8 +145,8 @@ export class Network {
     const isProbe = request === PROBE;
     const first = Array.isArray(replies) ? replies[0]! : replies;
     // No answer to a probe is that of a read, so only its status counts.
-    const isOlder = isGood(isProbe ? { status: first.status } : first);
-    this.identity.note(address, id, clusterId ?? (isOlder ? "" : undefined), isProbe);
+    const isServed = isGood(isProbe ? { status: first.status } : first);
+    this.identity.note(address, id, clusterId ?? (isServed ? "" : undefined), isProbe);
     return { ...answer, isForeign: Boolean(id && clusterId) && clusterId !== id };
   }
 

@@ -4,7 +4,7 @@ import type { Cluster } from "./cluster.js";
 import { ConditionError, NotAppliedError, RefusedError } from "./errors.js";
 import { type Reply, entry } from "./http.js";
 import * as ops from "./ops.js";
-import { type Data, Entry, type Key, type Value, asValue, lastWriter } from "./values.js";
+import { type Data, Entry, type Key, Value, asValue, lastWriter } from "./values.js";
 import { pauseMs, sleep } from "./waits.js";
 
 export interface UpdateOptions extends Pick<ops.PutOptions, "sort" | "ttlMs"> {
@@ -79,13 +79,21 @@ async function write(
   if (deletesNothing && degraded) throw unreadable("none of them has a value to delete: try again");
   if (deletesNothing || merged === KEEP) return found;
 
-  const values = merged === DELETE ? [] : [asValue(merged as Data)];
+  const values = merged === DELETE ? [] : [inPlaceOf(found.values, merged as Data)];
   const operation = values[0]
     ? ops.put(key, values[0], { ...options, context })
     : ops.delete(key, { sort: options.sort, context });
 
   const written = await cluster.perform(operation);
   return new Entry(values, written.context, written.version, degraded);
+}
+
+/** Gives a result without a content type that of the old values, if they agree on one. */
+function inPlaceOf(old: Value[], merged: Data): Value {
+  const value = asValue(merged);
+  const [type, ...others] = new Set(old.flatMap(({ contentType }) => contentType || []));
+  const hasOwnType = merged instanceof Value && merged.contentType;
+  return hasOwnType || !type || others.length ? value : new Value(value.bytes, type);
 }
 
 /** Returns why no write may follow a read, if that is so. */

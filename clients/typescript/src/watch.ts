@@ -7,7 +7,7 @@
 import { Call } from "./call.js";
 import type { Cluster } from "./cluster.js";
 import { DynamoKVError, NotAppliedError } from "./errors.js";
-import { FEATURE_OFF, type Query, type Reply, WRONG_SERVER } from "./http.js";
+import { type Query, type Reply, WRONG_SERVER } from "./http.js";
 import { onAbort, pauseMs, sleep } from "./waits.js";
 
 const WAIT_MS_MIN = 1000;
@@ -155,8 +155,8 @@ export class Watch<T> implements AsyncIterableIterator<T> {
     const isTransient = error instanceof NotAppliedError;
     if (!this.#watcher.token) return isTransient && performance.now() < firstDue;
 
-    // A load balancer may be without nodes, or have chosen one of an earlier release.
-    return isTransient || reason === WRONG_SERVER || reason === FEATURE_OFF;
+    // A load balancer may be without nodes.
+    return isTransient || reason === WRONG_SERVER;
   }
 }
 

@@ -19,7 +19,6 @@ const answer = (status: number, headers = {}) =>
   new Response(null, { status, headers: { "dynamokv-context": "", ...headers } });
 const problem = (body: object, status = 503) => Response.json(body, { status });
 const changed = (state: object) => Response.json({ changed: true, token: "t", ...state });
-const unknownPath = () => problem({ detail: "unknown path", outcome: "not_applied" }, 404);
 const deadline = (request: Request) => Number(request.headers.get("dynamokv-deadline-ms") ?? NaN);
 
 type Script = (request: Request) => Response | Promise<Response>;
@@ -130,7 +129,7 @@ void test("a failing address gets no call until a probe passes", { timeout: 120_
   await getUntil(() => endProbe);
   assert.equal(calls(), 1);
 
-  // An older node has no such route.
+  // A proxy may pass on only the routes of keys.
   endProbe!(new Response("", { status: 404 }));
   await getUntil(() => calls() === 2);
 
@@ -167,13 +166,6 @@ void test("an addition takes no connection that has ended", async (context) => {
   }
 });
 
-void test("an older node has no empty counter or set", async () => {
-  const { client } = scripted(unknownPath);
-  const refusal = { name: "RefusedError", reason: "feature_off" };
-  await assert.rejects(client.counter("k").get(), refusal);
-  await assert.rejects(client.set("k").contains("m"), refusal);
-});
-
 void test("a handle follows cursors, and tells of a degraded answer", async () => {
   const answers = [{ count: 1 }, { count: 2, cursor: "c", degraded: true }];
   const members = scripted(() => Response.json(answers.pop())).client.set("k");
@@ -191,6 +183,7 @@ void test("no read rounds a number", async () => {
   const number = "9007199254740993";
   const { client } = scripted(() => Response.json({ number, elements: [{ name: "f", number }] }));
   await assert.rejects(client.counter("k").get(), /getBigInt/);
+  assert.equal(await client.counter("k").add(1), BigInt(number));
 
   const field = await client.map("k").get("f");
   assert.throws(() => field?.number, RangeError);
@@ -202,15 +195,8 @@ void test("an address of another server is passed by", async () => {
   for (const value of "abcd") assert.equal((await client.put("k", value)).version, 0n);
 });
 
-void test("a long key reaches a node without batches", async () => {
-  const { client } = scripted(({ method }) => (method === "GET" ? answer(200) : unknownPath()));
-  assert.ok((await client.get("k".repeat(10_000))).value);
-});
-
 void test("only the refusal of a node ends a watch that has begun", async () => {
-  await assert.rejects(scripted(unknownPath).client.watch("k").next(), { reason: "feature_off" });
-
-  const failures = [answer(404), unknownPath(), answer(502), problem(UNREADABLE, 429)];
+  const failures = [answer(404), answer(502), problem(UNREADABLE, 429)];
   const count = (number: string) => changed({ crdt: { number } });
   const answers = [count("0"), ...failures, count("1"), problem(UNREADABLE, 401)];
   const watch = scripted(() => answers.shift()!).client.counter("k").watch();
@@ -241,7 +227,7 @@ void test("watches that hang take no turn, and can be ended", { timeout: 30_000 
   await Promise.all(others.map((state) => assert.rejects(state, { name: "AbortError" })));
 });
 
-void test("a lock waits by a watch, and polls older nodes", async () => {
+void test("a lock waits by a watch, and polls if that fails", async () => {
   const methods = (...waiting: Response[]) => {
     const taken = answer(204, { etag: '"7"' });
     const answers = [problem(UNREADABLE, 412), ...waiting, taken, answer(204)];
@@ -252,7 +238,8 @@ void test("a lock waits by a watch, and polls older nodes", async () => {
   const held = changed({ key: { values: [{ text: "" }] } });
   assert.equal(await methods(held, changed({ key: { values: [] } })), "PUT POST POST PUT");
 
-  const polled = await methods(unknownPath(), unknownPath(), answer(200), answer(404));
+  const full = () => problem({ ...UNREADABLE, reason: "too_many_watches" });
+  const polled = await methods(full(), full(), answer(200), answer(404));
   assert.equal(polled, "PUT POST POST GET GET PUT");
 });
 
@@ -291,11 +278,6 @@ void test("a watch tells that the nodes are behind, and keeps waiting", async ()
   assert.doesNotMatch(await seen[2]!.text(), /"wait_ms":0/);
 });
 
-void test("an older node does not take the delete of all for that of a value", async () => {
-  const { client } = scripted(() => problem({ ...UNREADABLE, detail: "unknown field `all`" }, 400));
-  await assert.rejects(client.deleteAll("k"), { name: "RefusedError", reason: "feature_off" });
-});
-
 void test("no argument is ignored", async () => {
   const { client, seen } = scripted(() => Response.json({ deleted: 0 }));
   await client.withOptions({ r: 3 }).deleteRange("k");
@@ -317,7 +299,7 @@ function asUsual({ url, method }: Request): Response {
   return method === "GET" ? answer(404) : answer(204, { etag: '"7"' });
 }
 
-/** Refuses the requests for other clusters. Without a cluster, it is of an earlier release. */
+/** Refuses the requests for other clusters. Without a cluster, a proxy drops its header. */
 class Node {
   script: Script = asUsual;
   state: "up" | "dead" | "frozen" = "up";
@@ -417,7 +399,7 @@ clusterTest("a token that cannot be sent fails the call, and no probe", 1, async
   await assert.rejects(client.get("k"), /authorization: /);
 });
 
-clusterTest("earlier releases get no id until most are upgraded", 1, async () => {
+clusterTest("no id is sent until most addresses name one", 1, async () => {
   const nodes = [undefined, undefined, NEW, undefined].map((cluster) => new Node(cluster));
   const client = connect(...nodes);
   for (const key of "abcdefgh") await client.get(key);

@@ -5,7 +5,6 @@
 extern crate alloc;
 
 mod bucket;
-mod deprecated;
 mod error;
 mod hash_trees;
 mod listing_diff;
@@ -19,7 +18,6 @@ mod saved;
 mod serde_forms;
 mod tree_diff;
 
-pub use deprecated::*;
 pub use error::{Error, Result};
 pub use hash_trees::{HashTrees, SubtreeHash};
 pub use listing_diff::ListingDiff;

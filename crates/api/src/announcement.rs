@@ -1,13 +1,11 @@
-//! How a gateway and the nodes tell each other the settings that concern both.
+//! How a gateway tells the nodes which keyspaces its Redis databases have.
 
 use bytes::Bytes;
 
-use crate::{Get, Request, Values};
+use crate::{Get, Request};
 
 /// No program of Redis begins with a zero.
 const PREFIX: &str = "\0gateway ";
-/// The value of the response if the cluster setting `withhold-degraded` is off.
-pub const WITHHOLDS_NOTHING: Bytes = Bytes::from_static(b"withhold-degraded=off");
 
 /// What a gateway tells a node at intervals. It travels as a read without a key, like a
 /// [`Probe`](crate::Probe), and needs the role `gateway`.
@@ -43,11 +41,5 @@ impl Announcement {
             redis_address: lines.next().unwrap_or_default(),
             redis_databases: lines.collect(),
         })
-    }
-
-    /// Returns the cluster setting `withhold-degraded`, as the response has it.
-    pub fn withholds_degraded(response: &Values) -> bool {
-        let mut values = response.values.iter();
-        !values.any(|value| value.bytes == WITHHOLDS_NOTHING)
     }
 }

@@ -300,15 +300,11 @@ fn cause(error: &Error) -> (Reason, Option<u64>) {
         Error::Unreadable { .. } => (Reason::Unreadable, None),
         Error::Refused(_) => (Reason::Refused, None),
         Error::ClockDiffers | Error::ExpiryInDoubt => (Reason::ClockDiffers, None),
-        Error::ExpiryOff
-        | Error::ItemsOff
-        | Error::WriteOrderOff { .. }
-        | Error::ReceiptsOff { .. }
-        | Error::FunctionUnknown => (Reason::FeatureOff, None),
+        Error::FunctionUnknown => (Reason::FeatureOff, None),
         Error::KeyspaceUnknown => (Reason::KeyspaceUnknown, None),
         Error::NotMember | Error::NoCatalog => (Reason::NotMember, None),
         Error::VersionDiffers { .. } => (Reason::VersionDiffers, None),
-        Error::NotLinearizable | Error::Linearizable { .. } | Error::NeedsLinearizable { .. } => {
+        Error::Linearizable { .. } | Error::NeedsLinearizable { .. } => {
             (Reason::KeyspaceKind, None)
         }
         Error::Malformed { .. } => (Reason::Malformed, None),

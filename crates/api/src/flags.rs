@@ -140,7 +140,7 @@ impl Write {
     /// Checks that the write asks for nothing beside an action that has no value of its own.
     fn check_only(&self, action: &Action) -> Result<(), Failure> {
         let has_value = self.value != Some(Bytes::new());
-        // Clients send an invalid context with a condition, which earlier releases refuse.
+        // Clients of 0.1.1 send an invalid context with a condition.
         let has_context = !self.context.is_empty() && self.if_version.is_none();
         let is_increment = matches!(action, Action::Increment { .. });
 

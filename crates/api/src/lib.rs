@@ -1,8 +1,5 @@
 #![doc = include_str!("../README.md")]
 
-mod adapter;
-#[doc(hidden)]
-pub mod added_settings;
 #[doc(hidden)]
 pub mod announcement;
 mod caller;
@@ -12,6 +9,7 @@ pub mod crdt;
 mod data_type;
 mod failure;
 mod flags;
+mod keyspace_settings;
 mod mutation;
 mod names;
 mod probe;
@@ -23,11 +21,11 @@ mod store;
 pub mod versions;
 mod watch;
 
-pub use adapter::{adapt_caller, adapt_store};
 pub use caller::{Caller, Credential, Trusted};
 pub use data_type::DataType;
 pub use failure::{Failure, Reason};
 pub use flags::Write;
+pub use keyspace_settings::{KeyspaceQuorum, KeyspaceSettings};
 pub use mutation::*;
 pub use names::NodeNames;
 pub use probe::Probe;
@@ -37,6 +35,7 @@ pub use slots::{Slots, Ticket};
 pub use store::{Outcome, Outcomes, Store, concurrently};
 pub use watch::{Watch, Watched};
 
+pub use dynamokv_quorum::zones::ZoneQuorum;
 pub use dynamokv_quorum::{Answer, AnswerKind, ErrorKind, QuorumMode, RequestId};
 pub use dynamokv_ring::NodeId;
 pub use dynamokv_vclock::HybridTime;

@@ -42,8 +42,7 @@ pub enum Operation {
     ListKeys(ListKeys),
     /// Deletes the items of a range; answered by [`Deleted`](crate::Deleted).
     DeleteRange(DeleteRange),
-    /// Changes a key, in a store that [takes mutations](crate::Store::takes_mutations); answered by
-    /// [`Values`](crate::Values).
+    /// Changes a key; answered by [`Values`](crate::Values).
     Mutation(Mutation),
     /// Reads or changes a counter, set or map; answered by [`Elements`](crate::crdt::Elements).
     Crdt(Crdt),

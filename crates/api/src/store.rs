@@ -28,23 +28,10 @@ pub trait Store: Send + Sync + 'static {
         ready(Ok(())).boxed()
     }
 
-    /// Returns whether [`call`](Self::call) takes a [`Mutation`](crate::Mutation) as well as a
-    /// [`Write`](crate::Write). By default front ends send only the latter.
-    fn takes_mutations(&self) -> bool {
-        false
-    }
-
     /// The id of the cluster, if it is known. Front ends refuse the requests for other ones.
     #[doc(hidden)]
     fn cluster_id(&self) -> Option<u64> {
         None
-    }
-
-    /// Returns whether front ends withhold degraded results from callers that may not know their
-    /// mark.
-    #[doc(hidden)]
-    fn withholds_degraded(&self) -> bool {
-        true
     }
 
     /// Runs a batch of one request. `R` is the type of its response, or [`Response`].
@@ -74,16 +61,8 @@ impl<S: Store + ?Sized> Store for Arc<S> {
         S::confirm(self, caller)
     }
 
-    fn takes_mutations(&self) -> bool {
-        S::takes_mutations(self)
-    }
-
     fn cluster_id(&self) -> Option<u64> {
         S::cluster_id(self)
-    }
-
-    fn withholds_degraded(&self) -> bool {
-        S::withholds_degraded(self)
     }
 }
 

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynamokv_api::added_settings::AddedSettings;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_proto::pb::ReadRecordsRequest;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -164,7 +164,7 @@ impl<C: Cluster> Creation<'_, C> {
                 .retain(|name, _| selection.contains(name));
             catalog
                 .settings
-                .retain(|name, _| match AddedSettings::keyspace_of(name) {
+                .retain(|name, _| match KeyspaceSettings::keyspace_of_part(name) {
                     Some(keyspace) => selection.contains(keyspace),
                     None => name.starts_with(CERTIFICATE),
                 });

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_api::added_settings::AddedSettings;
-use dynamokv_gossip_core::KeyspaceSettings;
+use dynamokv_api::{Failure, KeyspaceSettings};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -102,28 +101,19 @@ impl Catalog {
     }
 
     /// Returns `None` if the keyspace was not created.
+    ///
+    /// # Errors
+    /// A later release has written a setting that this one does not know.
+    pub(crate) fn read_settings(&self, name: &str) -> Result<Option<KeyspaceSettings>, Failure> {
+        let value_of = |listed: &str| self.settings.get(listed).map(String::as_str);
+        let read = |it: &Keyspace| KeyspaceSettings::from_listing(name, &it.settings, value_of);
+        self.keyspaces.get(name).map(read).transpose()
+    }
+
+    /// As [`read_settings`](Self::read_settings), with the defaults for unreadable settings.
     pub(crate) fn settings_of(&self, name: &str) -> Option<KeyspaceSettings> {
-        Some(
-            self.keyspaces
-                .get(name)?
-                .settings
-                .parse()
-                .unwrap_or_default(),
-        )
-    }
-
-    /// Returns the settings of a keyspace that are listed among those of the cluster.
-    pub(crate) fn added_of(&self, name: &str) -> AddedSettings {
-        AddedSettings::of(name, |listed| self.settings.get(listed).map(String::as_str))
-    }
-
-    /// Returns whether all nodes read the [notes](dynamokv_storage::crdt::records) of records.
-    pub(crate) fn reads_notes(&self) -> bool {
-        self.is_on("format-9")
-    }
-
-    pub(crate) fn is_on(&self, switch: &str) -> bool {
-        self.settings.get(switch).is_some_and(|value| value == "on")
+        let settings = self.read_settings(name).transpose()?;
+        Some(settings.unwrap_or_default())
     }
 
     pub(crate) fn is_linearizable(&self, name: &str) -> bool {
@@ -258,8 +248,9 @@ impl Manifest {
     }
 
     /// Returns whether counters, sets or maps of a keyspace expire as a whole.
-    pub(crate) fn has_key_expiry(&self, keyspace: &str) -> bool {
-        self.catalog.added_of(keyspace).crdt_ttl_s.is_some()
+    fn has_key_expiry(&self, keyspace: &str) -> bool {
+        let settings = self.catalog.settings_of(keyspace);
+        settings.is_some_and(|settings| settings.crdt_ttl_s.is_some())
             || self
                 .shards
                 .iter()
@@ -279,8 +270,9 @@ impl Manifest {
 
         let expiring = self.shards.iter().flat_map(|shard| &shard.expiring);
         let mut names = expiring.chain(self.catalog.keyspaces.keys());
-        match names.any(|name| self.has_key_expiry(name) || !self.catalog.added_of(name).is_empty())
-        {
+        let mut listed = self.catalog.settings.keys();
+        let has_parts = listed.any(|name| KeyspaceSettings::keyspace_of_part(name).is_some());
+        match has_parts || names.any(|name| self.has_key_expiry(name)) {
             true => SECOND_FORMAT,
             false => FIRST_FORMAT,
         }

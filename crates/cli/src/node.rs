@@ -524,17 +524,9 @@ impl Admin {
                 .list_workers(request)
                 .await
         };
-        match self.call(ListWorkersRequest {}, call).await {
-            Ok(response) => Ok(response.workers),
-            Err(status) if status.code() == Code::Unimplemented => {
-                let message = format!(
-                    "{} runs an older release that cannot list workers",
-                    self.address
-                );
-                Err(Error::Failed(message).with_hint("upgrade the node"))
-            }
-            Err(status) => Err(Error::of_status(&self.address, &status)),
-        }
+        let answer = self.call(ListWorkersRequest {}, call).await;
+        let answer = answer.map_err(|status| Error::of_status(&self.address, &status));
+        Ok(answer?.workers)
     }
 
     /// Returns the member entry of this node. Its address may differ from the one used to connect.

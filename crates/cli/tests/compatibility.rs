@@ -1,11 +1,13 @@
 //! Checks that everything that programs, dashboards and scripts use stays: gRPC, settings, flags,
 //! routes, metrics and JSON.
 //!
-//! Each folder of tests/compatibility lists what one release added, and `unreleased` what came
-//! since. A loss from a release fails, and so does an addition until `make accept` has listed it.
+//! Each interface has a golden file in tests/compatibility, which `make accept` rewrites. A line
+//! that it removes goes to `breaks.txt`, where it must name its entry in the changelog.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command};
@@ -19,64 +21,104 @@ use serde_json::Value as Json;
 
 type Lines = BTreeSet<String>;
 
+const BREAKS: &str = "tests/compatibility/breaks.txt";
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-fn unreleased() -> PathBuf {
-    root().join("tests/compatibility/unreleased")
-}
-
-/// Returns the lines of a list. A release that added nothing has no file.
-fn read(path: &Path) -> Lines {
-    if !path.exists() {
-        return Lines::new();
-    }
-    let text = std::fs::read_to_string(path).unwrap();
-    text.lines().map(str::to_owned).collect()
-}
-
-/// Returns the lines of all releases together.
-fn released(list: &str) -> Lines {
-    let folders = std::fs::read_dir(root().join("tests/compatibility")).unwrap();
-    folders
-        .map(|folder| folder.unwrap().path())
-        .filter(|folder| *folder != unreleased())
-        .flat_map(|folder| read(&folder.join(list)))
-        .collect()
+fn read(path: &str) -> String {
+    std::fs::read_to_string(root().join(path)).unwrap()
 }
 
 fn text(lines: &Lines) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-/// Fails if a line of a release is missing, or if the other lines are not the unreleased ones.
-fn keeps(list: &str, lines: &Lines) {
-    let released = released(list);
-    assert!(!released.is_empty(), "no release has a list {list}");
-    let lost = text(&(&released - lines));
-    assert!(
-        lost.is_empty(),
-        "programs may rely on what is gone or has changed (see CONTRIBUTING.md):\n{lost}"
-    );
+/// Fails if the golden file of an interface has other lines, unless `make accept` runs the test.
+fn keeps(interface: &str, lines: &Lines) {
+    let path = format!("tests/compatibility/{interface}.txt");
+    let golden: Lines = read(&path).lines().map(str::to_owned).collect();
+    let lost = &golden - lines;
 
-    let path = unreleased().join(list);
-    let added = lines - &released;
-    if std::env::var_os("ACCEPT_ADDITIONS").is_some() {
-        if !added.is_empty() {
-            std::fs::create_dir_all(unreleased()).unwrap();
-            std::fs::write(&path, text(&added)).unwrap();
-        } else if path.exists() {
-            std::fs::remove_file(&path).unwrap();
-        }
+    if std::env::var_os("ACCEPT").is_some() {
+        record_break(interface, &lost);
+        std::fs::write(root().join(path), text(lines)).unwrap();
+        return;
     }
-    let listed = read(&path);
+
     assert!(
-        listed == added,
-        "unreleased/{list} is out of date, run `make accept`.\nNot listed:\n{}Gone:\n{}",
-        text(&(&added - &listed)),
-        text(&(&listed - &added)),
+        golden == *lines,
+        "{path} differs. If that is intended, run `make accept`.\nNew:\n{}Gone:\n{}",
+        text(&(lines - &golden)),
+        text(&lost),
     );
+}
+
+fn record_break(interface: &str, lost: &Lines) {
+    if lost.is_empty() {
+        return;
+    }
+
+    let named = lost.iter().map(|line| format!("{interface}: {line}"));
+    let paragraph = format!("\nentry:\n{}", text(&named.collect()));
+
+    // A single write, since the tests of the other interfaces append at the same time.
+    let breaks = File::options().append(true).open(root().join(BREAKS));
+    breaks.unwrap().write_all(paragraph.as_bytes()).unwrap();
+}
+
+// -- Accepted breaks
+
+/// Returns the paragraphs of `breaks.txt` whose entry is not in the changelog of this version.
+fn unexplained<'a>(breaks: &'a str, changelog: &str, version: &str) -> Vec<&'a str> {
+    let on_one_line = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let section = changelog
+        .split("\n## ")
+        .find(|section| section.split_whitespace().next() == Some(version));
+    let section = on_one_line(section.unwrap_or_default());
+
+    let is_explained = |paragraph: &str| {
+        let first_line = paragraph.lines().next().unwrap_or_default();
+        let entry = on_one_line(first_line.strip_prefix("entry:").unwrap_or_default());
+        !entry.is_empty() && section.contains(&entry)
+    };
+    let is_comment = |paragraph: &str| paragraph.lines().all(|line| line.starts_with('#'));
+
+    breaks
+        .split("\n\n")
+        .map(str::trim)
+        .filter(|paragraph| !is_comment(paragraph) && !is_explained(paragraph))
+        .collect()
+}
+
+#[test]
+fn each_break_names_its_entry_in_the_changelog() {
+    let version = env!("CARGO_PKG_VERSION");
+    let breaks = read(BREAKS);
+    let unexplained = unexplained(&breaks, &read("CHANGELOG.md"), version);
+    assert!(
+        unexplained.is_empty(),
+        "in {BREAKS}, each of these must quote its entry under {version} in CHANGELOG.md:\n\n{}",
+        unexplained.join("\n\n")
+    );
+}
+
+#[test]
+fn only_an_entry_of_this_version_explains_a_break() {
+    let changelog =
+        "# Changelog\n\n## 2.0.0\n\n- `get` is\n  gone.\n\n## 1.0.0\n\n- `put` is gone.\n";
+
+    for (paragraph, is_explained) in [
+        ("entry: `get` is gone\ncommands: get", true),
+        ("entry: `put` is gone\ncommands: put", false),
+        ("entry:\ncommands: get", false),
+        ("commands: get", false),
+    ] {
+        let breaks = format!("# A comment.\n\n{paragraph}\n");
+        let found = unexplained(&breaks, changelog, "2.0.0");
+        assert_eq!(found.is_empty(), is_explained, "{paragraph}");
+    }
 }
 
 // -- gRPC
@@ -157,80 +199,7 @@ fn grpc_methods_and_fields_stay() {
             .iter()
             .for_each(|each| add_enum(&mut lines, each));
     }
-
-    let released = released("grpc.txt");
-    let new_method = lines
-        .difference(&released)
-        .find(|line| line.starts_with("rpc ") && !line.contains(".Control/Run("));
-    assert_eq!(
-        new_method, None,
-        "a new call is a case of `ControlCall` for operators, or of `Call` for clients"
-    );
-
-    let grown = text(&growth(&released, &lines));
-    assert!(
-        grown.is_empty(),
-        "programs write and match released types in full, so these belong in a new message or enum:\n{grown}"
-    );
-    keeps("grpc.txt", &lines);
-}
-
-/// Returns the message, enum or service that a line belongs to. A oneof belongs to its message.
-fn declaration(line: &str) -> Vec<&str> {
-    line.split([' ', ':', '/']).take(2).collect()
-}
-
-/// Returns the messages whose generated types are `#[non_exhaustive]`, as are their oneofs.
-fn extensible_messages() -> Lines {
-    let mut messages = Lines::new();
-    for file in [
-        "crates/proto/src/generated.rs",
-        "crates/rpc/src/generated.rs",
-    ] {
-        let code = std::fs::read_to_string(root().join(file)).unwrap();
-        for item in code.split("\n#[non_exhaustive]\n").skip(1) {
-            let head = item.lines().find(|line| line.starts_with("pub ")).unwrap();
-            if let ["pub", "struct", name, ..] = Vec::from_iter(head.split(' '))[..] {
-                messages.insert(format!("message {name}"));
-            }
-        }
-    }
-    messages
-}
-
-/// Returns the lines that add something to a released message, oneof, enum or service that is not
-/// extensible.
-fn growth(released: &Lines, current: &Lines) -> Lines {
-    let extensible = extensible_messages();
-    let mut closed: BTreeSet<_> = released.iter().map(|line| declaration(line)).collect();
-    closed.retain(|declaration| !extensible.contains(&declaration.join(" ")));
-
-    current
-        .difference(released)
-        .filter(|line| closed.contains(&declaration(line)))
-        .cloned()
-        .collect()
-}
-
-#[test]
-fn only_new_or_extensible_grpc_declarations_may_have_new_members() {
-    let mut released = released("grpc.txt");
-    released.insert("message Call".to_owned());
-
-    for (line, is_growth) in [
-        ("message Call: bool waits = 99", false),
-        ("message Call: oneof operation Watch watch = 99", false),
-        ("message GetRequest: bool waits = 99", true),
-        ("message GetRequest: oneof way bool waits = 99", true),
-        ("enum QuorumMode QUORUM_MODE_OTHER = 99", true),
-        ("rpc dynamokv.v1.Kv/Other(A) returns (B)", true),
-        ("message GetRequestOfTest: bool waits = 1", false),
-        ("enum OfTest OF_TEST_UNSPECIFIED = 0", false),
-        ("rpc dynamokv.v1.KvOfTest/Other(A) returns (B)", false),
-    ] {
-        let grown = growth(&released, &Lines::from([line.to_owned()]));
-        assert_eq!(!grown.is_empty(), is_growth, "{line}");
-    }
+    keeps("grpc", &lines);
 }
 
 // -- Settings and flags
@@ -261,7 +230,7 @@ fn settings_stay() {
     let mut lines = Lines::new();
     add_settings::<NodeConfig>(&mut lines, "node");
     add_settings::<GatewayConfig>(&mut lines, "gateway");
-    keeps("settings.txt", &lines);
+    keeps("settings", &lines);
 }
 
 fn add_argument(lines: &mut Lines, command: &str, argument: &Arg) {
@@ -316,7 +285,7 @@ fn commands_and_flags_stay() {
     command.build();
     let mut lines = Lines::new();
     add_command(&mut lines, "dynamokv", &command);
-    keeps("commands.txt", &lines);
+    keeps("commands", &lines);
 }
 
 // -- HTTP
@@ -382,20 +351,16 @@ fn http_routes_stay() {
             lines.insert(format!("{name}.{field}: {}", about["type"]));
         }
     }
-    keeps("http.txt", &lines);
+    keeps("http", &lines);
 }
 
 // -- What is read from generated pages, which other tests hold to the code
-
-fn page(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).unwrap()
-}
 
 #[test]
 fn metrics_stay() {
     let mut of = "";
     let mut lines = Lines::new();
-    let page = page("docs/reference/metrics.md");
+    let page = read("docs/reference/metrics.md");
     for line in page.lines() {
         if let Some(heading) = line.strip_prefix("## ") {
             of = heading;
@@ -407,13 +372,13 @@ fn metrics_stay() {
             lines.insert(format!("{of}: {} {kind}", name.trim_end_matches('`')));
         }
     }
-    keeps("metrics.txt", &lines);
+    keeps("metrics", &lines);
 }
 
 #[test]
 fn json_of_the_command_line_stays() {
     let mut lines = Lines::new();
-    let samples = page("crates/cli/tests/output/json.md");
+    let samples = read("crates/cli/tests/output/json.md");
     for example in samples.split("<!-- ").skip(1) {
         let Some((command, rest)) = example.split_once(", json -->\n```json\n") else {
             continue;
@@ -425,5 +390,5 @@ fn json_of_the_command_line_stays() {
             &serde_json::from_str(document).unwrap(),
         );
     }
-    keeps("json.txt", &lines);
+    keeps("json", &lines);
 }

@@ -14,8 +14,8 @@ use crate::conditional::refusal;
 use crate::prepare::{Prepared, versions, written};
 use crate::probe::SLOW;
 use crate::retry::{Kind, Step};
-use crate::transport::{AttemptError, Cause, Reply};
-use crate::wire::{Completed, Received};
+use crate::transport::{AttemptError, Cause};
+use crate::wire::{Completed, Received, Reply};
 use crate::{Client, Context, NewValue, Result, Transport, Versions, Written};
 
 /// An operation of a batch or pipeline. Unlike [`Client::put`], it does not read the key first.
@@ -147,7 +147,7 @@ impl<T: Transport> Client<T> {
                 key,
                 value,
                 context,
-            } => self.prepare_put(key, value, &context, false),
+            } => self.prepare_put(key, value, &context),
             Operation::Delete { key, context } => self.prepare_delete(key, &context),
         };
         let mut started = self.shared.begin(&mut prepared, &self.options, now);

@@ -20,9 +20,9 @@ use crate::repeat::{Age, Unresolved};
 use crate::retry::{Attempt, Kind, RetryState, Step, retry};
 use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
-use crate::transport::{Answered, AttemptError, Cause, Request, Transport};
-use crate::wire::{Completed, Marks, Received, Stamped};
-use crate::{Error, Options, QuorumMode, Result, Topology, crdt, quiet, route, whole_key};
+use crate::transport::{AttemptError, Cause, Transport};
+use crate::wire::{Completed, Marks, Received, Reply, Request, Stamped};
+use crate::{Error, Options, QuorumMode, Result, Topology, crdt, quiet, route};
 
 /// Time after a degraded read for which the cluster may be partitioned.
 const DEGRADED_LASTS: Duration = Duration::from_secs(60);
@@ -93,8 +93,6 @@ impl<T: Transport> Shared<T> {
         options: &Options,
         now: Instant,
     ) -> Started {
-        prepared.protect_condition();
-
         let mut kind = prepared.kind;
         let mut ticket = None;
         let mut age = Age::new(None, now);
@@ -271,9 +269,6 @@ impl<T: Transport> Shared<T> {
                     self.answered(node, started);
                     return Ok(self.complete(started, prepared, received).await);
                 }
-                Err(failed) if whole_key::is_unsupported(&prepared.request, &failed) => {
-                    self.failed(started, node, whole_key::unsupported());
-                }
                 Err(failed) => self.resend_or_fail(started, node, failed),
             }
         }
@@ -345,11 +340,10 @@ impl<T: Transport> Shared<T> {
             return started.operation.refuse(failed);
         }
 
-        let is_correctable = clock_ms.is_some() || failed.needs_fallback;
-        if is_correctable && started.operation.resend(node, Instant::now().into()) {
-            if let Some(clock_ms) = clock_ms {
-                started.deadlines.note_refusal(clock_ms);
-            }
+        if let Some(clock_ms) = clock_ms
+            && started.operation.resend(node, Instant::now().into())
+        {
+            started.deadlines.note_refusal(clock_ms);
             return;
         }
 
@@ -420,11 +414,11 @@ impl<T: Transport> Shared<T> {
         timeout: Duration,
         is_first: bool,
     ) -> Result<Received, AttemptError> {
-        if let Request::Topology(_) = stamped.request {
+        if let Request::Ping = stamped.request {
             // Boxed, so that this rare path does not enlarge the future of each attempt.
-            let asked = Box::pin(self.ask(node, address, stamped.request, timeout));
+            Box::pin(self.ping(node, address, timeout)).await?;
             return Ok(Received {
-                reply: asked.await?.reply,
+                reply: Reply::Pong,
                 marks: Marks::default(),
             });
         }
@@ -464,25 +458,28 @@ impl<T: Transport> Shared<T> {
         result
     }
 
-    /// Sends a request, and records the topology version in the response.
-    pub(crate) async fn ask(
+    /// Asks a node for its topology, and records the version.
+    async fn ping(
         &self,
         node: NodeId,
         address: &str,
-        request: Request,
         timeout: Duration,
-    ) -> Result<Answered, AttemptError> {
-        let result = self.transport.attempt(address, request, timeout).await;
-        let topology = match &result {
-            Ok(answered) => answered.topology,
-            Err(failed) => failed.topology,
-        };
-        self.note_topology(node, topology);
-        match &result {
-            Ok(_) => self.silences.heard(node, Instant::now().into_std()),
-            Err(_) => self.silences.failed(node),
+    ) -> Result<(), AttemptError> {
+        let known = Some(self.topology().version());
+        let request = pb::TopologyRequest { known };
+
+        match self.transport.topology(address, request, timeout).await {
+            Ok(response) => {
+                self.note_topology(node, Some(response.version));
+                self.silences.heard(node, Instant::now().into_std());
+                Ok(())
+            }
+            Err(failed) => {
+                self.note_topology(node, failed.topology);
+                self.silences.failed(node);
+                Err(failed)
+            }
         }
-        result
     }
 
     /// Records a successful attempt.

@@ -292,7 +292,7 @@ impl<T: Transport> Client<T> {
         value: impl Into<NewValue>,
         context: &Context,
     ) -> Result<Written> {
-        let prepared = self.prepare_put(key.into(), value.into(), context, false);
+        let prepared = self.prepare_put(key.into(), value.into(), context);
         self.write(prepared).await
     }
 

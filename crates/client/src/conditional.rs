@@ -4,7 +4,8 @@ use bytes::Bytes;
 use dynamokv_api::versions::context_of_absent;
 
 use crate::prepare::{Prepared, written};
-use crate::{Client, Context, Error, NewValue, Reason, Reply, Request, Result, Transport, Written};
+use crate::wire::{Reply, Request};
+use crate::{Client, Context, Error, NewValue, Reason, Result, Transport, Written};
 
 impl<T: Transport> Client<T> {
     /// Writes a key if it does not exist.
@@ -45,7 +46,7 @@ impl<T: Transport> Client<T> {
         value: Option<NewValue>,
     ) -> Result<Written> {
         let mut prepared = match value {
-            Some(value) => self.prepare_put(key.into(), value, &Context::new(), false),
+            Some(value) => self.prepare_put(key.into(), value, &Context::new()),
             None => self.prepare_delete(key.into(), &Context::new()),
         };
         prepared.require(version);
@@ -95,17 +96,6 @@ impl Prepared {
             Request::Delete(delete) => delete.if_version = Some(version),
             _ => {}
         }
-    }
-
-    /// Gives a conditional write an invalid context. Releases that know conditions ignore it, and the
-    /// others refuse the write instead of ignoring its condition.
-    pub(crate) fn protect_condition(&mut self) {
-        let context = match &mut self.request {
-            Request::Put(put) if put.if_version.is_some() => &mut put.context,
-            Request::Delete(delete) if delete.if_version.is_some() => &mut delete.context,
-            _ => return,
-        };
-        *context = Bytes::from_static(b"if");
     }
 
     /// Lets the context of a linearizable key without a value stand for the version 0. Nodes of

@@ -40,7 +40,7 @@ pub struct ClientConfig {
     /// Greatest response in bytes. A large key is read in several responses; the read ends when its
     /// values reach this size, and reports that there is [more](crate::Versions::more).
     pub message_bytes_max: usize,
-    /// Greatest number of merges and writes in an [update](crate::Client::modify).
+    /// Greatest number of writes that an [update](crate::Client::modify) sends while its key changes.
     pub update_rounds_max: u32,
 }
 

@@ -58,13 +58,6 @@ pub enum Error {
     /// a certificate or token that has the role.
     #[error("{0}")]
     Denied(Details),
-    /// The update was applied, but a concurrent write came each time, so the key has siblings.
-    /// Update again.
-    #[error("update applied, but concurrent writes remain after {rounds} attempts; update again")]
-    Contended {
-        /// The number of merges and writes.
-        rounds: u32,
-    },
     /// The key has another version than the write requires. Nothing was done: read it again.
     #[error("{}", dynamokv_quorum::Error::VersionDiffers { present: *.present })]
     VersionDiffers {
@@ -78,8 +71,9 @@ pub enum Error {
         /// Their number, as far as the read has come.
         count: usize,
     },
-    /// A value of the key is not the JSON of the caller's type. Nothing was written: read it with a
-    /// type that fits, or replace it by [`Client::put`](crate::Client::put).
+    /// A value of the key is not the JSON of the caller's type, or has fields that a write of that
+    /// type would lose. Nothing was written: read it with a type that fits, or replace it by
+    /// [`Client::put`](crate::Client::put).
     #[error(
         "a value of the key is no `{expected}`: {reason}; read it with a type that fits, or \
          replace it by the untyped `Client::put`"
@@ -118,8 +112,6 @@ pub struct Details {
 /// The effect of a failed call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was applied.
-    Applied,
     /// It was not applied, and will not be.
     NotApplied,
     /// It may be applied now or later.
@@ -134,7 +126,6 @@ impl Error {
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Unknown(_) => Outcome::Unknown,
-            Self::Contended { .. } => Outcome::Applied,
             _ => Outcome::NotApplied,
         }
     }
@@ -144,7 +135,6 @@ impl Error {
         match self {
             Self::Config { .. } | Self::Invalid(_) => ErrorKind::Invalid,
             Self::Precondition(_)
-            | Self::Contended { .. }
             | Self::VersionDiffers { .. }
             | Self::Siblings { .. }
             | Self::Undecodable { .. } => ErrorKind::Precondition,
@@ -170,7 +160,6 @@ impl Error {
             | Self::Denied(details) => Some(details),
             Self::Config { .. }
             | Self::NoSeed { .. }
-            | Self::Contended { .. }
             | Self::VersionDiffers { .. }
             | Self::Siblings { .. }
             | Self::Undecodable { .. } => None,

@@ -5,33 +5,25 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_proto::pb::{
-    self, items_client::ItemsClient, kv_client::KvClient, store_client::StoreClient,
-};
-use dynamokv_proto::{attach_request_id, endpoint, topology_version};
+use dynamokv_proto::pb::{self, kv_client::KvClient, store_client::StoreClient};
+use dynamokv_proto::{attach_request_id, endpoint};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use tokio::sync::mpsc::Receiver;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 use crate::cluster::{self, CLUSTER, attach_cluster_id};
-use crate::fallback::{self, Fallback};
 use crate::lone::{LoneCalls, LoneStream};
 use crate::mutex::Mutex;
-use crate::progress::{Progress, TrackedChannel};
+use crate::progress::Progress;
 use crate::security::ClientSecurity;
 use crate::sharing::fits_a_stream;
-use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
-use crate::wire::{Received, failed, is_get};
-use crate::{defaults, whole_key};
+use crate::transport::{AttemptError, Cause, Transport};
+use crate::wire::{failed, is_get};
 
 /// One connection to each node, made at its first use and again after a failure.
 ///
 /// From 16 small gets and writes a second to one node on, they take turns on an open stream. The
 /// node counts that stream as one request in progress. It is closed after 1 s.
-///
-/// If a node lacks the service `Store`, its calls fail as [not sent](Cause::NotSent), and those of
-/// the next second use `Kv`. The client sends them again at once.
 #[derive(Debug)]
 pub struct Grpc {
     connect_timeout: Duration,
@@ -47,7 +39,6 @@ pub struct Grpc {
 struct Connection {
     channel: Channel,
     lone: Mutex<LoneCalls>,
-    fallback: Fallback,
 }
 
 impl Grpc {
@@ -128,7 +119,6 @@ impl Grpc {
         let connection = Arc::new(Connection {
             channel: self.security.channel(&endpoint),
             lone: Mutex::new(LoneCalls::new()),
-            fallback: Fallback::default(),
         });
         connections.insert(address.to_owned(), Arc::clone(&connection));
         Ok(connection)
@@ -152,72 +142,6 @@ impl Grpc {
             CLUSTER.scope(cluster::current(), open)
         })?;
         LoneStream::attempt(&slot, call, timeout).await
-    }
-
-    /// Sends a request to the service `Kv` or `Items`.
-    async fn over_kv(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, AttemptError> {
-        let connection = self.connection(address)?;
-        let progress = Progress::new();
-        let channel = progress.watch(connection.channel.clone());
-        let bytes_max = self.message_bytes_max;
-        let kv = |channel| KvClient::new(channel).max_decoding_message_size(bytes_max);
-        let items = |channel| ItemsClient::new(channel).max_decoding_message_size(bytes_max);
-        let asked = async {
-            match request {
-                Request::Topology(message) => {
-                    let reply = kv(channel).topology(self.request(message, timeout)).await;
-                    answered(reply, Reply::Topology)
-                }
-                Request::Get(message) => answered(
-                    kv(channel).get(self.request(message, timeout)).await,
-                    Reply::Get,
-                ),
-                Request::Put(message) => answered(
-                    kv(channel).put(self.request(message, timeout)).await,
-                    Reply::Put,
-                ),
-                Request::Delete(message) => answered(
-                    kv(channel).delete(self.request(message, timeout)).await,
-                    Reply::Delete,
-                ),
-                Request::Batch(message) => answered(
-                    kv(channel).batch(self.request(message, timeout)).await,
-                    Reply::Batch,
-                ),
-                Request::ListKeys(message) => {
-                    list_keys(kv(channel), self.request(message, timeout)).await
-                }
-                Request::Range(message) => answered(
-                    kv(channel).range(self.request(message, timeout)).await,
-                    Reply::Range,
-                ),
-                Request::DeleteRange(message) => {
-                    let request = self.request(message, timeout);
-                    answered(
-                        items(channel).delete_range(request).await,
-                        Reply::DeleteRange,
-                    )
-                }
-                Request::Crdt(_) => Err(AttemptError::unsupported("counters, sets and maps")),
-                Request::DeleteKey(_) | Request::ListKeysWithTypes(_) => {
-                    Err(whole_key::unsupported())
-                }
-                Request::ListPartitionKeys(message) => {
-                    let request = self.request(message, timeout);
-                    answered(
-                        items(channel).list_partition_keys(request).await,
-                        Reply::ListKeys,
-                    )
-                }
-            }
-        };
-        self.await_answer(address, &progress, timeout, pin!(asked))
-            .await
     }
 
     /// Waits for the answer to a call, unless nothing arrives for `timeout`.
@@ -246,39 +170,6 @@ impl Grpc {
 }
 
 impl Transport for Grpc {
-    async fn ask(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, Failed> {
-        Ok(self.attempt(address, request, timeout).await?)
-    }
-
-    async fn attempt(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, AttemptError> {
-        let mut call = request.clone().into_call();
-        let is_wrapped = call.operation.is_some() && defaults::restore_deadline(&mut call);
-        let needs_store = matches!(
-            request,
-            Request::Crdt(_) | Request::DeleteKey(_) | Request::ListKeysWithTypes(_)
-        );
-        if is_wrapped || needs_store {
-            let exchanged = Box::pin(self.exchange(address, vec![call].into(), timeout));
-            return answered_alone(exchanged.await);
-        }
-
-        let connection = self.connection(address)?;
-        match self.over_stream(&connection, &call, timeout).await {
-            Some(answer) => answered_alone(answer),
-            None => self.over_kv(address, request, timeout).await,
-        }
-    }
-
     async fn exchange(
         &self,
         address: &str,
@@ -286,12 +177,6 @@ impl Transport for Grpc {
         timeout: Duration,
     ) -> Result<pb::Replies, AttemptError> {
         let connection = self.connection(address)?;
-        if connection.fallback.is_needed() {
-            let attempt = |request| self.over_kv(address, request, timeout);
-            // Boxed, so that this rare path does not enlarge the future of each call.
-            let answer = Box::pin(fallback::exchange(calls, attempt)).await;
-            return answer.inspect_err(|error| connection.fallback.kv_failed(error));
-        }
         if let [call] = calls.calls.as_slice()
             && let Some(answer) = self.over_stream(&connection, call, timeout).await
         {
@@ -302,10 +187,8 @@ impl Transport for Grpc {
         let store = StoreClient::new(progress.watch(connection.channel.clone()));
         let mut store = store.max_decoding_message_size(self.message_bytes_max);
         let asked = async {
-            match store.batch(self.request(calls, timeout)).await {
-                Ok(response) => Ok(response.into_inner()),
-                Err(status) => Err(connection.fallback.store_failed(&status)),
-            }
+            let response = store.batch(self.request(calls, timeout)).await;
+            Ok(response.map_err(|status| failed(&status))?.into_inner())
         };
         self.await_answer(address, &progress, timeout, pin!(asked))
             .await
@@ -316,43 +199,32 @@ impl Transport for Grpc {
         address: &str,
         calls: Receiver<pb::Calls>,
     ) -> BoxStream<'static, Result<pb::Replies, AttemptError>> {
-        let connection = match self.connection(address) {
-            Ok(connection) => connection,
-            Err(error) => return stream::iter([Err(error)]).boxed(),
-        };
-        if connection.fallback.is_needed() {
-            return fallback::open_stream(self, address, calls);
-        }
-
-        let store = StoreClient::new(connection.channel.clone());
-        let mut store = store.max_decoding_message_size(self.message_bytes_max);
+        let store = self.channel(address).map(StoreClient::new);
+        let store = store.map(|store| store.max_decoding_message_size(self.message_bytes_max));
         let calls = self.streaming(calls);
         let replies = async move {
-            match store.pipeline(calls).await {
-                Ok(response) => Ok(response.into_inner().map_err(|status| failed(&status))),
-                Err(status) => Err(connection.fallback.store_failed(&status)),
-            }
+            let opened = store?.pipeline(calls).await;
+            let replies = opened.map_err(|status| failed(&status))?.into_inner();
+            Ok::<_, AttemptError>(replies.map_err(|status| failed(&status)))
         };
         stream::once(replies).try_flatten().boxed()
     }
 
-    fn pipeline(
+    async fn topology(
         &self,
         address: &str,
-        requests: Receiver<pb::PipelineRequest>,
-    ) -> BoxStream<'static, Result<pb::PipelineResponse, Failed>> {
-        let kv = self.channel(address).map(KvClient::new);
-        let kv = kv.map(|kv| kv.max_decoding_message_size(self.message_bytes_max));
-        let requests = self.streaming(requests);
-        let opened = kv.map(|mut kv| async move {
-            let opened = kv.pipeline(requests).await;
-            opened.map_err(|status| failed(&status))
-        });
-        let responses = async move {
-            let responses = opened?.await?.into_inner();
-            Ok::<_, AttemptError>(responses.map_err(|status| failed(&status)))
+        request: pb::TopologyRequest,
+        timeout: Duration,
+    ) -> Result<pb::TopologyResponse, AttemptError> {
+        let progress = Progress::new();
+        let kv = KvClient::new(progress.watch(self.channel(address)?));
+        let mut kv = kv.max_decoding_message_size(self.message_bytes_max);
+        let asked = async {
+            let response = kv.topology(self.request(request, timeout)).await;
+            Ok(response.map_err(|status| failed(&status))?.into_inner())
         };
-        stream::once(responses).try_flatten().err_into().boxed()
+        self.await_answer(address, &progress, timeout, pin!(asked))
+            .await
     }
 
     fn keep_only(&self, addresses: &[&str]) {
@@ -375,45 +247,6 @@ fn is_from_node<A>(answer: &Result<A, AttemptError>) -> bool {
         Ok(_) => true,
         Err(failed) => matches!(failed.cause, Cause::Said(_)),
     }
-}
-
-/// Reads the first page of a listing. The next page is another request with its own timeout.
-async fn list_keys(
-    mut kv: KvClient<TrackedChannel>,
-    request: tonic::Request<pb::ListKeysRequest>,
-) -> Result<Answered, AttemptError> {
-    let response = kv.list_keys(request).await;
-    let (metadata, mut pages, _) = response.map_err(|status| failed(&status))?.into_parts();
-    let page = pages.message().await.map_err(|status| failed(&status))?;
-    Ok(Answered {
-        topology: topology_version(&metadata),
-        reply: Reply::ListKeys(page.unwrap_or_default()),
-    })
-}
-
-fn answered<M>(
-    reply: Result<Response<M>, Status>,
-    wrap: impl FnOnce(M) -> Reply,
-) -> Result<Answered, AttemptError> {
-    match reply {
-        Ok(response) => Ok(Answered {
-            topology: topology_version(response.metadata()),
-            reply: wrap(response.into_inner()),
-        }),
-        Err(status) => Err(failed(&status)),
-    }
-}
-
-/// Converts the response to a message with one call.
-fn answered_alone(answer: Result<pb::Replies, AttemptError>) -> Result<Answered, AttemptError> {
-    let topology = answer.as_ref().ok().and_then(|replies| replies.topology);
-    let received = answer.and_then(Received::of_single);
-    defaults::keep_outcome(&received);
-
-    Ok(Answered {
-        topology,
-        reply: received?.reply,
-    })
 }
 
 /// The server may be behind a proxy. Many proxies close a connection with more frequent probes, or
@@ -456,8 +289,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let grpc = Grpc::new(Duration::from_secs(1), 1_000);
-        let question = Request::Topology(pb::TopologyRequest::default());
-        let asked = grpc.ask(&address, question, Duration::from_secs(1));
+        let question = pb::TopologyRequest::default();
+        let asked = grpc.topology(&address, question, Duration::from_secs(1));
         let server = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             // An empty SETTINGS frame, and no response.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Failure, Increment, Reason};
 
-use crate::transport::Reply;
+use crate::wire::Reply;
 use crate::{Client, Details, Error, Result, Transport};
 
 /// The result of an increment.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::prepare::{Prepared, mismatched_response};
 use crate::resolver::resolve_siblings;
 use crate::retry::Kind;
-use crate::transport::{Reply, Request};
+use crate::wire::{Reply, Request};
 use crate::{Client, Context, Idempotency, Result, Transport, Value};
 
 /// A range of sort keys.

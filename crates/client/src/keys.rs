@@ -11,8 +11,8 @@ use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use crate::prepare::{Prepared, mismatched_response};
 use crate::retry::Kind;
 use crate::shared::Shared;
-use crate::transport::{Reply, Request};
-use crate::{Client, Details, Error, Options, Result, Transport, defaults};
+use crate::wire::{Reply, Request};
+use crate::{Client, Options, Result, Transport};
 
 /// A page of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -168,8 +168,7 @@ impl<T: Transport> Shared<T> {
         let mut page = Keys::from(page);
         page.types = completed.marks.types.into_iter().map(Into::into).collect();
         if has_types && page.types.len() != page.keys.len() {
-            let details = Details::of(defaults::missing("exchange"), completed.attempts);
-            return Err(Error::Precondition(details));
+            return Err(mismatched_response(completed.attempts));
         }
         Ok(page)
     }

@@ -169,10 +169,7 @@ async fn run<T: Transport>(
     drop(incoming);
     jobs.close();
     let refuse = |sent: Queued| {
-        let never = AttemptError {
-            needs_fallback: reason.needs_fallback,
-            ..AttemptError::new(Cause::NotSent, reason.failure.message.clone())
-        };
+        let never = AttemptError::new(Cause::NotSent, reason.failure.message.clone());
         let _ = sent.answer.send(Err(never));
     };
     first.map(refuse);

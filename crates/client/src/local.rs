@@ -7,15 +7,11 @@ use std::time::Duration;
 use dynamokv_api::Failure;
 use dynamokv_proto::pb;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::mpsc::Receiver;
 
 use crate::shared::Shared;
-use crate::wire::Received;
-use crate::{
-    Answered, AttemptError, Client, ClientConfig, Failed, Reply, Request, Result, Topology,
-    Transport, defaults,
-};
+use crate::{AttemptError, Client, ClientConfig, Result, Topology, Transport};
 
 /// The name of the node in errors.
 const NAME: &str = "local";
@@ -75,37 +71,6 @@ impl Local {
 }
 
 impl Transport for Local {
-    async fn ask(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, Failed> {
-        Ok(self.attempt(address, request, timeout).await?)
-    }
-
-    async fn attempt(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, AttemptError> {
-        let reply = if let Request::Topology(_) = request {
-            // A ping must fail if the node has stopped.
-            self.exchange(address, pb::Calls::default(), timeout)
-                .await?;
-            Reply::Topology(proxy_topology())
-        } else {
-            let calls = vec![request.into_call()].into();
-            Received::of_single(self.exchange(address, calls, timeout).await?)?.reply
-        };
-
-        Ok(Answered {
-            reply,
-            topology: None,
-        })
-    }
-
     async fn exchange(
         &self,
         _: &str,
@@ -123,13 +88,16 @@ impl Transport for Local {
         self.0.pipeline(calls).map_err(said).boxed()
     }
 
-    /// The client never calls this: it serves only the default of `open_stream`.
-    fn pipeline(
+    async fn topology(
         &self,
-        _: &str,
-        _: Receiver<pb::PipelineRequest>,
-    ) -> BoxStream<'static, Result<pb::PipelineResponse, Failed>> {
-        stream::iter([Err(said(defaults::missing("pipeline")).into())]).boxed()
+        address: &str,
+        _: pb::TopologyRequest,
+        timeout: Duration,
+    ) -> Result<pb::TopologyResponse, AttemptError> {
+        // A ping must fail if the node has stopped.
+        self.exchange(address, pb::Calls::default(), timeout)
+            .await?;
+        Ok(proxy_topology())
     }
 
     fn keep_only(&self, _: &[&str]) {}

@@ -50,7 +50,7 @@ type Released = oneshot::Sender<Result<()>>;
 
 impl Lock {
     /// Waits until the lock is free, and takes it. It watches the key, and waits through any outage.
-    /// Waiters have no order. With nodes of an earlier release it reads the key every 20 to 40 ms.
+    /// Waiters have no order.
     ///
     /// # Errors
     /// Those of [`try_acquire`](Self::try_acquire) that no retry can correct.

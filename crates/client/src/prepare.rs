@@ -8,8 +8,8 @@ use dynamokv_proto::pb;
 use dynamokv_ring::Token;
 
 use crate::retry::Kind;
-use crate::transport::{Reply, Request};
 use crate::wire::Completed;
+use crate::wire::{Reply, Request};
 use crate::{
     Client, Context, Details, Error, Idempotency, NewValue, Result, Transport, Versions, Written,
 };
@@ -42,13 +42,7 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    pub(crate) fn prepare_put(
-        &self,
-        key: Bytes,
-        value: NewValue,
-        context: &Context,
-        return_values: bool,
-    ) -> Prepared {
+    pub(crate) fn prepare_put(&self, key: Bytes, value: NewValue, context: &Context) -> Prepared {
         let token = self.token(&key);
         let if_version = context.condition(self.keyspace(), &key);
         let (key, item) = self.name(key);
@@ -60,14 +54,13 @@ impl<T: Transport> Client<T> {
             context: context.as_bytes().clone(),
             w: self.options.w,
             mode: mode(self.options.mode),
-            return_values,
             if_version,
             ttl_ms: self.ttl.map(millis),
             keep_ttl: self.keeps_ttl,
             item,
             ..pb::PutRequest::default()
         };
-        self.prepare_write(token, Request::Put(put.guarded()))
+        self.prepare_write(token, Request::Put(put))
     }
 
     /// Prepares a put that sends no value; `complete` says what it does instead.
@@ -78,7 +71,7 @@ impl<T: Transport> Client<T> {
     ) -> Prepared {
         let mut client = self.clone();
         client.keeps_ttl = false;
-        let mut prepared = client.prepare_put(key, NewValue::default(), &Context::new(), false);
+        let mut prepared = client.prepare_put(key, NewValue::default(), &Context::new());
         if let Request::Put(put) = &mut prepared.request {
             *put = complete(std::mem::take(put));
         }

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use crate::cluster::CLUSTER;
 use crate::shared::Shared;
-use crate::transport::{AttemptError, Cause, Request, Transport};
+use crate::transport::{AttemptError, Cause, Transport};
+use crate::wire::{Received, Request};
 
 /// Time within which a healthy node answers most requests.
 pub(crate) const SLOW: Duration = Duration::from_millis(200);
@@ -112,7 +113,12 @@ impl<T: Transport> Shared<T> {
             ..pb::GetRequest::default()
         });
         let timeout = self.config.attempt_timeout.max(SLOW);
-        let asked = self.ask(node, &member.address, request, timeout);
+        let asked = async {
+            let calls = vec![request.into_call()];
+            let replies = self.exchange(node, &member.address, calls, timeout).await;
+            let answer = replies.and_then(Received::of_single);
+            answer.inspect_err(|_| self.silences.failed(node))
+        };
         let mut asked = pin!(CLUSTER.scope(topology.cluster_id(), asked));
         let answer = match tokio::time::timeout(timeout / 2, &mut asked).await {
             Ok(answer) => answer,

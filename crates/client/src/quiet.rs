@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use crate::Topology;
 use crate::shared::Shared;
-use crate::transport::{Request, Transport};
+use crate::transport::Transport;
+use crate::wire::Request;
 
 /// Returns the kind of a request that may leave a quiet node. Additions, and commands of Redis that
 /// write, stay until the node is avoided: with siblings they are exact only at one node.

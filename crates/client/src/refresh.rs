@@ -12,7 +12,7 @@ use tokio::time::{Duration, Instant};
 use crate::error::Details;
 use crate::retry::Pauses;
 use crate::shared::Shared;
-use crate::transport::{AttemptError, Cause, Reply, Request, Transport};
+use crate::transport::{AttemptError, Cause, Transport};
 use crate::{ClientConfig, Error, Result, Topology, cluster};
 
 /// The cluster that a client has chosen when it connected.
@@ -303,19 +303,13 @@ async fn fetch<T: Transport>(
     seeds: &[String],
     config: &ClientConfig,
 ) -> Result<Option<Topology>, AttemptError> {
-    let request = Request::Topology(pb::TopologyRequest { known });
-    let answered = transport
-        .attempt(address, request, config.attempt_timeout)
+    let request = pb::TopologyRequest { known };
+    let response = transport
+        .topology(address, request, config.attempt_timeout)
         .await?;
-    match answered.reply {
-        Reply::Topology(received) => Ok(received
-            .topology
-            .map(|topology| Topology::received(received.version, topology, seeds))),
-        _ => Err(AttemptError::new(
-            Cause::Lost,
-            "the response does not match the request",
-        )),
-    }
+    Ok(response
+        .topology
+        .map(|topology| Topology::received(response.version, topology, seeds)))
 }
 
 /// Time for which only another cluster must answer. A seed may be a load balancer, with one foreign

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::prepare::{millis, written};
-use crate::{Client, Error, Idempotency, Request, Result, Transport, Written, crdt};
+use crate::wire::Request;
+use crate::{Client, Error, Idempotency, Result, Transport, Written, crdt};
 
 impl<T: Transport> Client<T> {
     /// Returns a handle for one write with the caller's own [idempotency key](Idempotency::Key),

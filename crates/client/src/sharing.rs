@@ -7,7 +7,7 @@ use dynamokv_quorum::RequestId;
 
 use crate::lanes::Lanes;
 use crate::security::is_forwarded;
-use crate::transport::Reply;
+use crate::wire::Reply;
 use crate::wire::{bytes_of, is_get};
 
 /// The streams that calls share, and what decides on their use.

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use dynamokv_proto::pb;
 use dynamokv_ring::Token;
 
 use crate::prepare::Prepared;
 use crate::retry::{Kind, Sent};
 use crate::shared::Shared;
-use crate::transport::{Request, Transport};
+use crate::transport::Transport;
+use crate::wire::Request;
 use crate::{Client, Options, Result};
 
 /// What a client has done since it connected, and its current view of the nodes.
@@ -77,12 +77,11 @@ impl<T: Transport> Client<T> {
     /// Fails if no node answers. See [`Error`](crate::Error).
     pub async fn ping(&self) -> Result<()> {
         let random = self.shared.state.lock().random.u64(..);
-        let known = Some(self.topology().version());
         let prepared = Prepared {
             // Any node will do.
             token: Token(random),
             kind: Kind::Read,
-            request: Request::Topology(pb::TopologyRequest { known }),
+            request: Request::Ping,
         };
         let options = Options {
             hedge: false,

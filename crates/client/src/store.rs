@@ -10,8 +10,8 @@ use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use crate::prepare::Prepared;
 use crate::retry::Kind;
 use crate::security::on_behalf_of;
-use crate::transport::{Reply, Request, Transport};
-use crate::wire::Completed;
+use crate::transport::Transport;
+use crate::wire::{Completed, Reply, Request};
 use crate::{Client, Options, crdt, whole_key};
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
@@ -39,10 +39,6 @@ impl<T: Transport> Store for Client<T> {
             };
             on_behalf_of(caller, outcome).await
         })
-    }
-
-    fn takes_mutations(&self) -> bool {
-        true
     }
 
     fn cluster_id(&self) -> Option<u64> {

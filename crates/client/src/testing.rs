@@ -7,16 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dynamokv_api::Probe;
-use dynamokv_proto::pb;
-use dynamokv_proto::pb::operation::Operation as Asked;
-use dynamokv_proto::pb::operation_result::Result as Told;
+use dynamokv_proto::pb::{self, call::Operation, reply::Outcome};
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::Receiver;
 
 use crate::mutex::Mutex;
-use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
-use crate::wire::Received;
+use crate::transport::{AttemptError, Cause, Transport};
 use crate::{Client, ClientConfig, Topology};
 
 pub(crate) fn topology_message(members: u64) -> pb::Topology {
@@ -70,8 +67,8 @@ pub(crate) enum Behavior {
 pub(crate) struct Fake {
     pub(crate) topology: Mutex<(u64, pb::Topology)>,
     pub(crate) behaviors: Mutex<BTreeMap<NodeId, Behavior>>,
-    /// Requests by node, without probes and those for the topology.
-    pub(crate) asked: Mutex<Vec<(NodeId, Request)>>,
+    /// The calls of each exchange by node, without probes.
+    pub(crate) asked: Mutex<Vec<(NodeId, Vec<pb::Call>)>>,
     pub(crate) kept: Mutex<Vec<String>>,
     /// Messages of pipelines.
     pub(crate) messages: AtomicUsize,
@@ -106,97 +103,83 @@ impl Fake {
         let asked = self.asked.lock();
         asked.iter().map(|(node, _)| *node).collect()
     }
-}
 
-impl Transport for Arc<Fake> {
-    async fn ask(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, Failed> {
-        let node = node_at(address);
-        let is_topology = matches!(request, Request::Topology(_));
-        let is_probe =
-            matches!(&request, Request::Get(get) if get.program == Probe::Health.program());
-        if !is_topology && !is_probe {
-            self.asked.lock().push((node, request.clone()));
-        }
+    /// Waits and fails as the node does.
+    async fn reach(&self, node: NodeId, timeout: Duration) -> Result<(), AttemptError> {
         let behavior = self.behaviors.lock().get(&node).cloned();
         let (after, cause) = match behavior {
             None => (Duration::ZERO, None),
             Some(Behavior::Good(after)) => (after, None),
             Some(Behavior::Bad(after, cause)) => (after, Some(cause)),
         };
+
+        tokio::time::sleep(after.min(timeout)).await;
         if after >= timeout {
-            tokio::time::sleep(timeout).await;
-            return Err(AttemptError::new(Cause::Lost, "too slow").into());
+            return Err(AttemptError::new(Cause::Lost, "too slow"));
         }
-        tokio::time::sleep(after).await;
-        let (version, topology) = self.topology.lock().clone();
-        if let Some(cause) = cause {
-            return Err(AttemptError::new(cause, "injected failure").into());
-        }
-        let reply = match request {
-            Request::Topology(asked) => Reply::Topology(pb::TopologyResponse {
-                version,
-                topology: (asked.known != Some(version)).then_some(topology),
-            }),
-            Request::Batch(batch) => {
-                let each = batch.operations.into_iter();
-                let results = each.map(|operation| response_to(node, operation));
-                Reply::Batch(pb::BatchResponse {
-                    results: results.collect(),
-                })
-            }
-            Request::ListKeys(_) => Reply::ListKeys(pb::ListKeysResponse::default()),
-            Request::Range(_) => Reply::Range(pb::RangeResponse::default()),
-            operation => {
-                let result = response_to(node, operation.into());
-                Received::of(result.into()).expect("an answer").reply
-            }
-        };
-        Ok(Answered {
-            reply,
-            topology: Some(version),
+        cause.map_or(Ok(()), |cause| {
+            Err(AttemptError::new(cause, "injected failure"))
         })
     }
 
-    fn pipeline(
+    fn replies(&self, node: NodeId, calls: impl IntoIterator<Item = pb::Call>) -> pb::Replies {
+        let replies = calls.into_iter().map(|call| reply_to(node, call));
+        pb::Replies::new(replies.collect(), Some(self.topology.lock().0))
+    }
+}
+
+impl Transport for Arc<Fake> {
+    async fn exchange(
         &self,
         address: &str,
-        requests: Receiver<pb::PipelineRequest>,
-    ) -> BoxStream<'static, Result<pb::PipelineResponse, Failed>> {
+        message: pb::Calls,
+        timeout: Duration,
+    ) -> Result<pb::Replies, AttemptError> {
+        let node = node_at(address);
+        if !message.calls.iter().any(is_probe) {
+            self.asked.lock().push((node, message.calls.clone()));
+        }
+        self.reach(node, timeout).await?;
+        Ok(self.replies(node, message.calls))
+    }
+
+    fn open_stream(
+        &self,
+        address: &str,
+        calls: Receiver<pb::Calls>,
+    ) -> BoxStream<'static, Result<pb::Replies, AttemptError>> {
         let fake = Arc::clone(self);
         let node = node_at(address);
-        let stream = stream::unfold((requests, false), move |(mut requests, broken)| {
+        let stream = stream::unfold((calls, false), move |(mut calls, broken)| {
             let fake = Arc::clone(&fake);
             async move {
-                let request = requests.recv().await.filter(|_| !broken)?;
+                let message = calls.recv().await.filter(|_| !broken)?;
                 let behavior = fake.behaviors.lock().get(&node).cloned();
                 if let Some(Behavior::Bad(_, cause)) = behavior {
-                    return Some((
-                        Err(AttemptError::new(cause, "broken").into()),
-                        (requests, true),
-                    ));
+                    return Some((Err(AttemptError::new(cause, "broken")), (calls, true)));
                 }
                 fake.messages.fetch_add(1, Ordering::Relaxed);
+
                 // In reverse, because clients must not rely on an order.
-                let results = request.operations.into_iter().rev().map(|numbered| {
-                    let result = response_to(node, numbered.operation.unwrap_or_default());
-                    pb::NumberedResult {
-                        id: numbered.id,
-                        result: Some(result),
-                    }
-                });
-                let response = pb::PipelineResponse {
-                    results: results.collect(),
-                    topology: fake.topology.lock().0,
-                };
-                Some((Ok(response), (requests, false)))
+                let replies = fake.replies(node, message.calls.into_iter().rev());
+                Some((Ok(replies), (calls, false)))
             }
         });
         stream.boxed()
+    }
+
+    async fn topology(
+        &self,
+        address: &str,
+        request: pb::TopologyRequest,
+        timeout: Duration,
+    ) -> Result<pb::TopologyResponse, AttemptError> {
+        self.reach(node_at(address), timeout).await?;
+        let (version, topology) = self.topology.lock().clone();
+        Ok(pb::TopologyResponse {
+            version,
+            topology: (request.known != Some(version)).then_some(topology),
+        })
     }
 
     fn keep_only(&self, addresses: &[&str]) {
@@ -209,31 +192,35 @@ fn node_at(address: &str) -> NodeId {
     NodeId(id.expect("an address of a fake"))
 }
 
-/// Returns the key of the request as the context.
-fn response_to(node: NodeId, operation: pb::Operation) -> pb::OperationResult {
+fn is_probe(call: &pb::Call) -> bool {
+    matches!(&call.operation, Some(Operation::Get(get)) if get.program == Probe::Health.program())
+}
+
+/// Returns the key of the call as the context.
+fn reply_to(node: NodeId, call: pb::Call) -> pb::Reply {
     let coordinator = node.to_string();
-    let result = match operation.operation {
-        Some(Asked::Get(get)) => Told::Get(pb::GetResponse {
+    let outcome = match call.operation {
+        Some(Operation::Get(get)) => Outcome::Get(pb::GetResponse {
             coordinator,
             context: get.key,
             ..Default::default()
         }),
-        Some(Asked::Put(put)) => Told::Put(pb::PutResponse {
+        Some(Operation::Put(put)) => Outcome::Put(pb::PutResponse {
             coordinator,
             context: put.key,
             siblings: 1,
             ..Default::default()
         }),
-        Some(Asked::Delete(delete)) => Told::Delete(pb::DeleteResponse {
+        Some(Operation::Delete(delete)) => Outcome::Delete(pb::DeleteResponse {
             coordinator,
             context: delete.key,
             ..Default::default()
         }),
-        None => panic!("no operation"),
+        Some(Operation::ListKeys(_)) => Outcome::ListKeys(Default::default()),
+        Some(Operation::Range(_)) => Outcome::Range(Default::default()),
+        other => panic!("{other:?}"),
     };
-    pb::OperationResult {
-        result: Some(result),
-    }
+    pb::Reply::plain(call.id, outcome)
 }
 
 /// Returns settings for tests in real time, with which a slow machine causes no further request.

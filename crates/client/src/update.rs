@@ -1,11 +1,9 @@
-//! Updates: read, merge, write, and repeat if another client wrote at the same time.
+//! Updates: read, decide and write. Only a write that was refused is decided again.
 
 use bytes::Bytes;
 
 use crate::degraded::nothing_seen;
-use crate::prepare::mismatched_response;
 use crate::retry::Pauses;
-use crate::transport::Reply;
 use crate::{
     Client, Context, Error, NewValue, QuorumMode, Reason, Result, Transport, Value, Versions,
     Written,
@@ -15,7 +13,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// Replaces the values that were read.
+    /// Replaces the values that were read. Without a content type, it takes theirs.
     Put(NewValue),
     /// Deletes the values that were read. Where siblings are kept, a concurrent write stays.
     Delete,
@@ -33,20 +31,11 @@ pub struct Updated {
     pub deleted: bool,
     /// Covers everything that the update read and wrote: pass it to the next write.
     pub context: Context,
-    /// The number of merges and writes.
+    /// The number of writes that were sent. At most one was applied.
     pub rounds: u32,
     /// Whether a read was [degraded](Versions::degraded) or has failed, so that the key may have
     /// further siblings.
     pub degraded: bool,
-}
-
-/// How an update treats the values of its key.
-#[derive(Default)]
-pub(crate) struct Rules {
-    /// Whether a new value expires when those do that it replaces.
-    pub(crate) inherits_ttl: bool,
-    /// Whether the update ends with its first applied write, even if the key has siblings then.
-    pub(crate) leaves_siblings: bool,
 }
 
 /// What an update knows of its key.
@@ -55,11 +44,8 @@ struct Known {
     values: Vec<Value>,
     context: Context,
     version: Option<u64>,
-    siblings: u32,
     degraded: bool,
     inherits_ttl: bool,
-    /// Whether a write was refused because the key had changed.
-    is_outdated: bool,
 }
 
 impl Known {
@@ -68,11 +54,17 @@ impl Known {
         self.inherits_ttl && values.iter().any(|value| value.expires_ms.is_some())
     }
 
+    /// Returns the content type of the values, if they agree on one.
+    fn content_type(&self) -> Option<String> {
+        let mut types = self.values.iter().filter_map(|it| it.content_type.as_ref());
+        let first = types.next()?;
+        types.all(|other| other == first).then(|| first.clone())
+    }
+
     fn learn(&mut self, read: Versions) {
         self.values = read.values;
         self.context = read.context;
         self.version = read.version;
-        self.siblings = read.siblings;
         self.degraded |= read.degraded;
     }
 
@@ -90,32 +82,28 @@ impl Known {
 impl<T: Transport> Client<T> {
     /// Reads a key and makes the change that `decide` returns. `decide` gets no values if the key
     /// does not exist, and several after concurrent writes. The key keeps its TTL, unless the
-    /// handle [has one](Self::with_ttl). If another write came in between, both are merged again,
-    /// up to [`ClientConfig::update_rounds_max`](crate::ClientConfig::update_rounds_max) times.
+    /// handle [has one](Self::with_ttl).
     ///
-    /// So concurrent updates lose nothing and end in one value. If coordinators learn of each
-    /// other's writes too late, siblings remain until the next update.
-    ///
-    /// In a linearizable keyspace the write requires the version that was read, and so is atomic. The
-    /// error is [`Error::VersionDiffers`] if another client was faster each time.
+    /// The change is applied once. A concurrent write stays as a sibling, which the next update
+    /// merges. In a linearizable keyspace the write requires the version that was read, and so is
+    /// atomic. If another client was faster, `decide` runs again, up to
+    /// [`ClientConfig::update_rounds_max`](crate::ClientConfig::update_rounds_max) times. Then the
+    /// error is [`Error::VersionDiffers`].
     ///
     /// It goes on after a [degraded](Versions::degraded) read, and after a failed one if the handle
     /// [allows that](Self::allowing_unread). Neither holds where an unseen value could be lost:
     /// with a last-writer-wins keyspace or resolver, or if a TTL is to be kept.
     ///
     /// # Errors
-    /// Those of a read, with nothing written; those of [`put_with`](Self::put_with);
-    /// [`Error::Contended`]. A delete fails if a degraded read has found no value.
+    /// Those of a read, with nothing written; those of [`put_with`](Self::put_with). A delete fails
+    /// if a degraded read has found no value.
     pub async fn modify(
         &self,
         key: impl Into<Bytes>,
         mut decide: impl FnMut(&[Value]) -> Change,
     ) -> Result<Updated> {
-        let rules = Rules {
-            inherits_ttl: self.leaves_ttl_open(),
-            leaves_siblings: false,
-        };
-        self.run_update(key.into(), rules, |values| Ok(decide(values)))
+        let decide = |values: &[Value]| Ok(decide(values));
+        self.run_update(key.into(), self.leaves_ttl_open(), decide)
             .await
     }
 
@@ -124,11 +112,12 @@ impl<T: Transport> Client<T> {
         self.ttl.is_none() && !self.keeps_ttl
     }
 
-    /// An error of `decide` ends the update.
+    /// With `inherits_ttl`, a new value expires when those do that it replaces. An error of `decide`
+    /// ends the update.
     pub(crate) async fn run_update(
         &self,
         key: Bytes,
-        rules: Rules,
+        inherits_ttl: bool,
         mut decide: impl FnMut(&[Value]) -> Result<Change>,
     ) -> Result<Updated> {
         let seed = self.shared.state.lock().random.u64(..);
@@ -136,7 +125,7 @@ impl<T: Transport> Client<T> {
         let rounds_max = self.shared.config.update_rounds_max;
 
         let mut known = Known {
-            inherits_ttl: rules.inherits_ttl,
+            inherits_ttl,
             ..Known::default()
         };
         match self.first_read(&key, &known).await? {
@@ -144,53 +133,42 @@ impl<T: Transport> Client<T> {
             None => known.degraded = true,
         }
 
-        for rounds in 1..=rounds_max {
-            if rounds > 1 {
-                // Other clients merge too. After a random pause, one of them usually finds the
-                // merge done.
-                tokio::time::sleep(pauses.next()).await;
-                if known.is_outdated || known.version.is_some() {
-                    known.learn(self.read_for_update(&key, &known).await?);
+        let mut rounds = 0;
+        loop {
+            let (value, written) = match decide(&known.values)? {
+                Change::Put(mut value) => {
+                    value.content_type = value.content_type.or_else(|| known.content_type());
+                    let written = self.put_known(key.clone(), value.clone(), &known).await;
+                    (Some(value), written)
                 }
-            }
-
-            let merged = match decide(&known.values)? {
-                Change::Put(merged) => merged,
                 Change::Delete if !known.values.is_empty() => {
-                    known.context = match self.delete_known(key.clone(), &known).await {
-                        Err(Error::VersionDiffers { .. }) if rounds < rounds_max => continue,
-                        written => written?.context,
-                    };
-                    return Ok(Updated {
-                        deleted: true,
-                        ..known.into_result(None, rounds)
-                    });
+                    (None, self.delete_known(key.clone(), &known).await)
                 }
-                Change::Delete if known.degraded && rounds == 1 => return Err(nothing_seen()),
-                Change::Delete | Change::Keep => return Ok(known.into_result(None, rounds - 1)),
+                Change::Delete if known.degraded && rounds == 0 => return Err(nothing_seen()),
+                Change::Delete | Change::Keep => return Ok(known.into_result(None, rounds)),
             };
+            rounds += 1;
 
-            let inherits = known.inherits_from(&known.values);
-            let mut writer = self.clone();
-            writer.keeps_ttl |= inherits;
-            let written = writer.write_merged(&key, merged.clone(), &mut known).await;
-
-            known.is_outdated = match &written {
+            let is_outdated = match &written {
                 Err(Error::VersionDiffers { .. }) => true,
-                // The values have expired since the read.
-                Err(Error::Precondition(details)) => inherits && details.reason == Reason::NotFound,
+                // The values whose ttl was to be kept have expired since the read.
+                Err(Error::Precondition(details)) => {
+                    details.reason == Reason::NotFound && known.inherits_from(&known.values)
+                }
                 _ => false,
             };
-            if known.is_outdated && rounds < rounds_max {
-                continue;
+            if !is_outdated || rounds >= rounds_max {
+                known.context = written?.context;
+                return Ok(Updated {
+                    deleted: value.is_none(),
+                    ..known.into_result(value, rounds)
+                });
             }
 
-            written?;
-            if known.version.is_some() || known.siblings <= 1 || rules.leaves_siblings {
-                return Ok(known.into_result(Some(merged), rounds));
-            }
+            // Rivals start over too, and a random pause lets one of them come first.
+            tokio::time::sleep(pauses.next()).await;
+            known.learn(self.read_for_update(&key, &known).await?);
         }
-        Err(Error::Contended { rounds: rounds_max })
     }
 
     /// Returns `None` if the read has failed, and the update may go on without it.
@@ -227,31 +205,13 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Replaces the known values, and learns which the key has then.
-    async fn write_merged(&self, key: &Bytes, merged: NewValue, known: &mut Known) -> Result<()> {
-        if let Some(version) = known.version {
-            known.context = self.replace(key.clone(), version, merged).await?.context;
-            return Ok(());
+    async fn put_known(&self, key: Bytes, value: NewValue, known: &Known) -> Result<Written> {
+        let mut writer = self.clone();
+        writer.keeps_ttl |= known.inherits_from(&known.values);
+
+        match known.version {
+            Some(version) => writer.replace(key, version, value).await,
+            None => writer.put_with(key, value, &known.context).await,
         }
-
-        let prepared = self.prepare_put(key.clone(), merged, &known.context, true);
-        let completed = self.shared.call(prepared, &self.options).await?;
-        let Reply::Put(reply) = completed.reply else {
-            return Err(mismatched_response(completed.attempts));
-        };
-
-        known.values = reply.values.into_iter().map(Value::from).collect();
-        known.context = Context::from_bytes(reply.context);
-        known.siblings = reply.siblings;
-
-        // The coordinator does not always know the siblings.
-        if known.siblings == 0 {
-            match self.read_for_update(key, known).await {
-                Ok(read) => known.learn(read),
-                // The write is applied, which the error of the read would deny.
-                Err(_) => known.degraded = true,
-            }
-        }
-        Ok(())
     }
 }

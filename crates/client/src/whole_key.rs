@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use dynamokv_api::{DataType, Deleted, Failure};
-use dynamokv_proto::{older_peers, pb};
+use dynamokv_proto::pb;
 
 use crate::prepare::{invalid, mismatched_response, mode};
-use crate::wire::Completed;
-use crate::{AttemptError, Client, ItemRange, Reason, Reply, Request, Result, Transport};
+use crate::wire::{Completed, Reply, Request};
+use crate::{Client, ItemRange, Reason, Result, Transport};
 
 impl<T: Transport> Client<T> {
     /// Deletes all that reads find under a key. A concurrent write may stay. A large key takes
@@ -15,7 +15,7 @@ impl<T: Transport> Client<T> {
     ///
     /// # Errors
     /// See [`Error`](crate::Error). The outcome is *unknown* if a part may be deleted. The call can
-    /// be retried. Nodes of earlier releases refuse it with [`Reason::FeatureOff`].
+    /// be retried.
     pub async fn delete_all(&self, key: impl Into<Bytes>) -> Result<Deleted> {
         if self.partition_key.is_some() {
             let message =
@@ -79,11 +79,11 @@ impl<T: Transport> Client<T> {
     }
 }
 
-/// A keyspace or cluster that cannot hold a type of data has none of it.
+/// A keyspace that cannot hold a type of data has none of it.
 fn unless_unserved<A: Default>(found: Result<A>) -> Result<A> {
     found.or_else(
         |error| match error.details().map(|details| details.reason) {
-            Some(Reason::KeyspaceKind | Reason::FeatureOff) => Ok(A::default()),
+            Some(Reason::KeyspaceKind) => Ok(A::default()),
             _ => Err(error),
         },
     )
@@ -99,16 +99,4 @@ pub(crate) fn deleted(completed: Completed) -> Result<Deleted> {
     deleted.degraded = completed.marks.degraded;
     deleted.clock_ms = completed.marks.clock_ms;
     Ok(deleted)
-}
-
-/// Returns whether a server has refused a call on whole keys because it does not know it.
-pub(crate) fn is_unsupported(request: &Request, failed: &AttemptError) -> bool {
-    matches!(
-        request,
-        Request::DeleteKey(_) | Request::ListKeysWithTypes(_)
-    ) && older_peers::lacks_operation(&failed.failure)
-}
-
-pub(crate) fn unsupported() -> AttemptError {
-    AttemptError::unsupported("calls on whole keys")
 }

@@ -3,13 +3,48 @@
 use std::error::Error as _;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_api::{DataType, Method};
 use dynamokv_proto::pb::{self, call::Operation, reply::Outcome};
 use dynamokv_proto::{failure_in, topology_version};
 use dynamokv_quorum::ErrorKind;
 use tonic::{Code, ConnectError, Status};
 
-use crate::transport::{AttemptError, Cause, Reply, Request};
+use crate::crdt;
+use crate::transport::{AttemptError, Cause};
+
+/// A request to a node. Cheap to clone: keys and values are shared.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Request {
+    /// Asks for the topology, which every server answers.
+    Ping,
+    Get(pb::GetRequest),
+    Put(pb::PutRequest),
+    Delete(pb::DeleteRequest),
+    ListKeys(pb::ListKeysRequest),
+    Range(pb::RangeRequest),
+    DeleteRange(pb::DeleteRangeRequest),
+    /// Answered by [`Reply::ListKeys`].
+    ListPartitionKeys(pb::ListKeysRequest),
+    Crdt(pb::CrdtRequest),
+    /// Answered by [`Reply::DeleteRange`].
+    DeleteKey(pb::DeleteKeyRequest),
+    /// Answered by [`Reply::ListKeys`], beside which the types travel.
+    ListKeysWithTypes(pb::ListKeysRequest),
+}
+
+/// The response to a request, of the matching variant.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Reply {
+    Pong,
+    Get(pb::GetResponse),
+    Put(pb::PutResponse),
+    Delete(pb::DeleteResponse),
+    ListKeys(pb::ListKeysResponse),
+    Range(pb::RangeResponse),
+    DeleteRange(pb::DeleteRangeResponse),
+    Crdt(pb::CrdtResponse),
+}
 
 /// A response, and how often the request was sent.
 pub(crate) struct Completed {
@@ -30,7 +65,7 @@ pub(crate) struct Received {
     pub(crate) marks: Marks,
 }
 
-/// The fields of a [`pb::Reply`] that the responses of `Kv` lack.
+/// The fields of a [`pb::Reply`] beside its outcome.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Marks {
     pub(crate) degraded: bool,
@@ -44,13 +79,6 @@ impl Marks {
     pub(crate) fn into_remains(mut self) -> Vec<DataType> {
         self.types.pop().map(Into::into).unwrap_or_default()
     }
-
-    pub(crate) fn attach_to(self, reply: &mut pb::Reply) {
-        reply.degraded = self.degraded;
-        reply.last_writer = self.last_writer;
-        reply.clock_ms = self.clock_ms;
-        reply.types = self.types;
-    }
 }
 
 impl Stamped {
@@ -62,7 +90,46 @@ impl Stamped {
 }
 
 impl Request {
-    /// Returns a call without an operation for a batch, and for the topology.
+    /// The key of the request, which is the sort key of an item; empty if it has none or several.
+    pub(crate) fn key(&self) -> Bytes {
+        let (key, item) = match self {
+            Self::Get(get) => (&get.key, &get.item),
+            Self::Put(put) => (&put.key, &put.item),
+            Self::Delete(delete) => (&delete.key, &delete.item),
+            _ => return Bytes::new(),
+        };
+        item.as_ref().map_or(key, |item| &item.sort).clone()
+    }
+
+    /// Returns whether it removes what it reads, and so needs a deadline in every keyspace.
+    pub(crate) fn is_removal(&self) -> bool {
+        match self {
+            Self::Crdt(request) => crdt::needs_deadline(request),
+            other => matches!(other, Self::DeleteRange(_) | Self::DeleteKey(_)),
+        }
+    }
+
+    /// Returns whether it is an addition or an increment.
+    pub(crate) fn counts(&self) -> bool {
+        match self {
+            Self::Crdt(request) => matches!(request.action, Some(pb::crdt_request::Action::Add(_))),
+            Self::Put(put) => put.increment.is_some(),
+            _ => false,
+        }
+    }
+
+    /// The approximate size in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Get(get) => self.key().len() + get.after.len() + get.program.len(),
+            Self::Put(put) => self.key().len() + put.value.len() + put.context.len(),
+            Self::Delete(delete) => self.key().len() + delete.context.len(),
+            Self::Crdt(request) => crdt::bytes_of(request),
+            _ => 0,
+        }
+    }
+
+    /// Returns a call without an operation for a ping.
     pub(crate) fn into_call(self) -> pb::Call {
         pb::Call::from(match self {
             Self::Get(get) => Operation::Get(get),
@@ -75,7 +142,7 @@ impl Request {
             Self::Crdt(crdt) => Operation::Crdt(crdt),
             Self::DeleteKey(delete) => Operation::DeleteKey(delete),
             Self::ListKeysWithTypes(list) => Operation::ListKeysWithTypes(list),
-            Self::Topology(_) | Self::Batch(_) => return pb::Call::default(),
+            Self::Ping => return pb::Call::default(),
         })
     }
 }
@@ -195,7 +262,7 @@ mod tests {
         // As a proxy would report it.
         let unmarked = Status::unavailable("no backend");
         assert_eq!(failed(&unmarked).cause, Cause::Lost);
-        let older = Status::unimplemented("no such method");
-        assert_eq!(failed(&older).cause, Cause::Said(ErrorKind::Internal));
+        let unknown = Status::unimplemented("no such method");
+        assert_eq!(failed(&unknown).cause, Cause::Said(ErrorKind::Internal));
     }
 }

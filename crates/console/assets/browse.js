@@ -1,7 +1,7 @@
 // Lists the keys of a keyspace with their types, or the items of one key.
 
 /** @import { Child, Loaded, Page } from "./types.js" */
-import { Refusal, call, load } from "./api.js";
+import { call, load } from "./api.js";
 import { fromBase64, fromPercent, label, toBase64, toPercent, utf8 } from "./bytes.js";
 import { Crdts } from "./crdts.js";
 import { keyForm } from "./data.js";
@@ -80,23 +80,12 @@ export function browse(fields) {
     };
   }
   const query = `?prefix=${toPercent(utf8(prefix))}`;
-  let keys = new Listing(`${base}/keys${query}&types`);
-  /** @type {Listing | undefined} Nodes of earlier releases list the keys with items apart. */
-  let parents;
+  const keys = new Listing(`${base}/keys${query}&types`);
   const onsubmit = submitted((of) => (location.hash = address("browse", { keyspace, prefix: of("prefix") })));
   const ofKey = (/** @type {Uint8Array} */ name) => keyLink({ keyspace, key: toBase64(name), sort: "" });
-  const ofItems = (/** @type {Uint8Array} */ name) => h("a.key", { href: address("browse", { keyspace, key: toBase64(name) }) }, label(name));
   return {
     title: keyspace,
-    async load() {
-      await keys.begin();
-      const { value, error } = keys.pages;
-      if (parents || value || !(error instanceof Refusal && [400, 409].includes(error.status))) return;
-
-      keys = new Listing(`${base}/keys${query}`);
-      parents = new Listing(`${base}/items${query}`);
-      await Promise.all([keys.begin(), parents.begin()]);
-    },
+    load: () => keys.begin(),
     view: () => [
       crumbs.cloneNode(true),
       h("h1", {}, keyspace),
@@ -104,9 +93,8 @@ export function browse(fields) {
         "Keys",
         note("in the order of the ring"),
         h("form.row", { onsubmit }, field("Keys that begin with", h("input", { name: "prefix", value: prefix })), h("button", {}, "List")),
-        keys.view(ofKey, prefix ? "No key begins with this." : `This keyspace has no ${parents ? "plain " : ""}keys.`),
+        keys.view(ofKey, prefix ? "No key begins with this." : "This keyspace has no keys."),
       ),
-      parents && Boolean(parents.pages.value?.names.length) && card("Keys with items", note("also counters, sets and maps"), parents.view(ofItems, "")),
       card("Open or write a key", null, keyForm(keyspace)),
     ],
   };

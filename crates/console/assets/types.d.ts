@@ -23,7 +23,7 @@ export interface Member {
   version: string | null;
   uptime_ms: number | null;
   requests: number | null;
-  /** In bytes. A node of an earlier release reports none. */
+  /** In bytes. */
   resources: Record<"memory" | "memory_limit" | "disk" | "disk_free", number | null> | null;
   hints_for: number;
   partitions: number;

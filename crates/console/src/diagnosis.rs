@@ -84,6 +84,7 @@ impl Diagnosis {
             members: reports.len(),
             replicas: shares.replicas as usize,
             down: names("down"),
+            are_outdated: in_state("down").iter().all(|it| is_outdated(reports, it)),
             silent_zones: silent_zones(reports, &states),
             owners_left: ring
                 .filter(|_| !down.is_empty())
@@ -153,6 +154,7 @@ fn answers<'a>(
 fn states(reports: &[Report<'_>]) -> States {
     let cut_off = cut_off(reports);
     let state = |report: &Report<'_>| match report.answer {
+        _ if is_outdated(reports, report.member) => "down",
         Some(_) if cut_off.contains(report.member.node.as_str()) => "cut",
         None if !report.member.live => "down",
         None if report.is_silent => "silent",
@@ -165,11 +167,18 @@ fn states(reports: &[Report<'_>]) -> States {
         .collect()
 }
 
-/// Returns the nodes that have run long enough for the others to know it.
+/// Returns whether other nodes refuse a member for its release. It runs, but counts as down.
+fn is_outdated(reports: &[Report<'_>], member: &Member) -> bool {
+    let mut problems = answers(reports).flat_map(|(_, answer)| answer.problems.iter());
+    problems.any(|problem| problem.kind == "release-too-old" && problem.subject == member.node)
+}
+
+/// Returns the nodes that have run long enough for the others to know it, and are not refused.
 fn running<'a>(
     reports: &'a [Report<'a>],
 ) -> impl Iterator<Item = (&'a Member, &'a Answer<'a>)> + Clone {
-    answers(reports).filter(|(_, answer)| answer.uptime_ms > START_MS)
+    answers(reports)
+        .filter(|(member, answer)| answer.uptime_ms > START_MS && !is_outdated(reports, member))
 }
 
 /// Returns the ids of the nodes that run, and that the largest side of a cut takes to be down.
@@ -408,6 +417,25 @@ mod tests {
         let mut causes: Vec<&str> = causes.map(|it| it.what.as_str()).collect();
         causes.sort_unstable();
         assert_eq!(causes, ["disk-full: ", "hints: hints for b"]);
+    }
+
+    #[test]
+    fn a_member_that_is_refused_for_its_release_is_not_taken_for_cut_off() {
+        let of_others = || {
+            vec![
+                ("down", "c".to_owned()),
+                ("release-too-old", "c".to_owned()),
+            ]
+        };
+        let of_refused = vec![("down", "a".to_owned()), ("down", "b".to_owned())];
+        let diagnosis = diagnose(&[of_others(), of_others(), of_refused]);
+
+        assert_eq!(diagnosis.state("c"), "down");
+        assert_eq!(
+            diagnosis.health.sentence,
+            "c is refused for too old a release."
+        );
+        assert!(diagnosis.problems.iter().all(|it| it.help != CHECK_NETWORK));
     }
 
     #[test]

@@ -14,9 +14,9 @@ pub enum Error {
     /// The request is invalid, or impossible now: correct it.
     #[error("{0}")]
     Refused(String),
-    /// The node runs a release without the call: upgrade it.
-    #[error("it runs an earlier release")]
-    EarlierRelease,
+    /// The server lacks the call, as a gateway does: name a node of the cluster.
+    #[error("it does not support this request")]
+    Unsupported,
 }
 
 impl From<Status> for Error {
@@ -25,7 +25,7 @@ impl From<Status> for Error {
         match status.code() {
             Code::Unauthenticated | Code::PermissionDenied => Self::Denied(message),
             Code::InvalidArgument | Code::FailedPrecondition => Self::Refused(message),
-            Code::Unimplemented => Self::EarlierRelease,
+            Code::Unimplemented => Self::Unsupported,
             _ if std::error::Error::source(&status).is_some() => {
                 Self::Unreachable(root_cause(&status))
             }

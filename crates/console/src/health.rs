@@ -39,6 +39,8 @@ pub(crate) struct Findings<'a> {
     pub(crate) members: usize,
     pub(crate) replicas: usize,
     pub(crate) down: Vec<&'a str>,
+    /// Whether all of these are down only because the others refuse their release.
+    pub(crate) are_outdated: bool,
     /// The zones of several nodes that are all among these.
     pub(crate) silent_zones: Vec<&'a str>,
     /// The least number of owners that a key has without these.
@@ -60,6 +62,14 @@ impl Findings<'_> {
             let down = down.unwrap_or_default();
             let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
             ("bad", sentence, Some(CHECK_NETWORK.to_owned()))
+        } else if !self.down.is_empty() && self.are_outdated {
+            let (level, effect) = self.effect();
+            let sentence = format!("{} refused for too old a release{effect}.", are(&self.down));
+            (
+                level,
+                sentence,
+                Some(format!("upgrade {}", list(&self.down))),
+            )
         } else if !self.silent_zones.is_empty() {
             let zones = list(&self.silent_zones);
             let (level, effect) = self.effect();

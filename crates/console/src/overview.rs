@@ -37,7 +37,7 @@ pub(crate) struct Overview {
 struct Seen {
     /// Its last answer, without samples and events; `None` until it is asked.
     answer: Option<Result<ReadActivityResponse, Error>>,
-    /// `None` unless it has answered; a node of an earlier release does not.
+    /// `None` unless it has answered.
     resources: Option<pb::ReadResourcesResponse>,
     next: pb::ReadActivityRequest,
     /// Requests a second in its last sample.

@@ -373,7 +373,7 @@ impl IntoResponse for Error {
         let status = match self {
             Self::Denied(_) => StatusCode::FORBIDDEN,
             Self::Refused(_) => StatusCode::BAD_REQUEST,
-            Self::Unreachable(_) | Self::EarlierRelease => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unreachable(_) | Self::Unsupported => StatusCode::SERVICE_UNAVAILABLE,
         };
         (status, Json(json!({"detail": self.to_string()}))).into_response()
     }

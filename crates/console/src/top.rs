@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dynamokv_api::added_settings::AddedSettings;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::monitor_client::MonitorClient;
 use dynamokv_rpc::pb::{self, ClusterSetting, RankedKey, ReadUsageResponse, Traffic};
@@ -83,15 +83,15 @@ impl Top {
     fn of(answers: Vec<ReadUsageResponse>, settings: Vec<ClusterSetting>) -> Self {
         let mut sums = BTreeMap::from([("default".to_owned(), Sum::default())]);
         let listed = settings.iter().map(|of| (&*of.name, &*of.value));
-        let added = AddedSettings::by_keyspace(listed);
-        for setting in settings.iter().filter(|setting| setting.set) {
-            let Some(name) = setting.name.strip_prefix("keyspace/") else {
-                continue;
-            };
+        let listed = BTreeMap::from_iter(listed);
+        let value_of = |name: &str| listed.get(name).copied();
 
-            let added = added.get(name).copied().unwrap_or_default();
-            let words = format!("{} {added}", setting.value);
-            sums.entry(name.to_owned()).or_default().settings = Some(words.trim().to_owned());
+        for setting in settings.iter().filter(|setting| setting.set) {
+            if let Some(name) = KeyspaceSettings::keyspace_of(&setting.name) {
+                let all = KeyspaceSettings::from_listing(name, &setting.value, value_of);
+                let words = all.map_or_else(|_| setting.value.clone(), |all| all.to_string());
+                sums.entry(name.to_owned()).or_default().settings = Some(words);
+            }
         }
 
         for usage in answers.iter().flat_map(|answer| &answer.keyspaces) {

@@ -4,19 +4,16 @@
 
 mod config;
 mod coordinator;
-mod deprecated;
 #[cfg(feature = "serde")]
 pub mod engine_store;
 mod hint_log;
 mod idempotency;
-pub mod node_parts;
 mod object;
 mod object_store;
 #[cfg(feature = "repair")]
 pub mod repair;
 mod replica;
 mod request;
-pub mod state_machines;
 pub mod testing;
 #[cfg(all(test, feature = "repair"))]
 mod tier;
@@ -30,17 +27,18 @@ pub use coordinator::{Coordinator, WallClock};
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,
+    Terms,
 };
 pub use transport::{HintSink, ReplicaTransport};
 
 pub use dynamokv_quorum::{
-    Degrade, Error, ErrorKind, QuorumMode, Refusal, ReplicaAnswer, ReplicaError, View,
+    Answer, AnswerKind, Degrade, Error, ErrorKind, Fence, GetOp, LocalRole, PutOp, QuorumMode,
+    RECOVERING, ReadPlan, Refusal, ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry,
+    ScanAsk, Scanned, View, WritePlan,
 };
-pub use dynamokv_replication::{self as replication, Membership};
-
-// A glob that is not inlined takes one line of the front page, and keeps its names at the root.
-#[doc(no_inline)]
-pub use {deprecated::*, node_parts::*, state_machines::*};
+pub use dynamokv_replication::{
+    self as replication, Clock, Drain, DrainGuard, Membership, PauseDetector, RunPeriod, Scan,
+};
 
 // All that the signatures name, so that a caller needs no other dependency.
 pub use {

@@ -34,6 +34,17 @@ pub trait ReplicaTransport: Send + Sync + 'static {
         timeout: Duration,
     ) -> impl Future<Output = Result<ReplicaAnswer, ReplicaError>> + Send;
 
+    /// As [`read`](Self::read), for the repair of a damaged record. No client waits for it, so a
+    /// transport may keep it apart from their requests.
+    fn read_for_repair(
+        &self,
+        to: NodeId,
+        request: ReplicaRead,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<ReplicaAnswer, ReplicaError>> + Send {
+        self.read(to, request, timeout)
+    }
+
     /// Carries out a [`write`](Self::write) for each request, with its timeout. Returns the results
     /// as they come, each with the index of its request.
     fn write_all(

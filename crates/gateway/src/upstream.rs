@@ -34,7 +34,6 @@ struct Connected {
     topology: Arc<Topology>,
     /// The cluster that `topology` names.
     cluster_id: Option<u64>,
-    withholds_degraded: bool,
 }
 
 impl Upstream {
@@ -89,12 +88,7 @@ impl Upstream {
     pub(crate) async fn check_ready(&self) -> Result<(), Failure> {
         let mut probe = Probe::Readiness.request("");
         probe.timeout = Some(CONFIRM_MAX);
-        match self.send::<Response>(&Trusted, probe).await {
-            Ok(_) => Ok(()),
-            Err(failure) if Probe::is_negative(&failure) => Err(failure),
-            // A node of an earlier release can only tell that it accepts this gateway.
-            Err(_) => self.confirm(&Trusted).await,
-        }
+        self.send::<Response>(&Trusted, probe).await.map(drop)
     }
 
     pub(crate) fn stats(&self) -> Stats {
@@ -162,41 +156,27 @@ fn announcement(config: &GatewayConfig) -> Announcement {
     announcement
 }
 
-/// Publishes the client, and exchanges settings with the nodes for as long as the gateway runs.
+/// Publishes the client, and announces the gateway to the nodes for as long as the gateway runs.
 async fn follow(
     client: Client,
     announcement: Announcement,
     sender: watch::Sender<Option<Arc<Connected>>>,
 ) {
-    let publish = |withholds_degraded| {
+    let publish = || {
         let cluster_id = client.cluster_id();
         sender.send_replace(Some(Arc::new(Connected {
             client: client.clone(),
             topology: topology_of(cluster_id),
             cluster_id,
-            withholds_degraded,
         })));
     };
 
-    let mut withholds_degraded = true;
-    let mut due = Instant::now();
-    publish(withholds_degraded);
     loop {
-        if due <= Instant::now() {
-            match client
-                .send::<Values>(&Trusted, announcement.request())
-                .await
-            {
-                Ok(response) => withholds_degraded = Announcement::withholds_degraded(&response),
-                // A node of an earlier release counts or logs each announcement as an error.
-                Err(failure) if matches!(failure.kind, ErrorKind::Invalid | ErrorKind::Denied) => {
-                    due = Instant::now() + ANNOUNCE_AFTER_REFUSAL;
-                }
-                Err(_) => {}
-            }
-        }
-
-        publish(withholds_degraded);
+        publish();
+        // The next announcement makes up for a failed one.
+        let _ = client
+            .send::<Values>(&Trusted, announcement.request())
+            .await;
         tokio::time::sleep(ANNOUNCE_EVERY).await;
     }
 }
@@ -229,17 +209,8 @@ impl Store for Upstream {
         })
     }
 
-    fn takes_mutations(&self) -> bool {
-        true
-    }
-
     fn cluster_id(&self) -> Option<u64> {
         self.client.borrow().as_ref()?.client.cluster_id()
-    }
-
-    fn withholds_degraded(&self) -> bool {
-        let connected = self.client.borrow();
-        connected.as_ref().is_none_or(|it| it.withholds_degraded)
     }
 
     fn confirm<'a>(
@@ -262,7 +233,6 @@ impl Store for Upstream {
 }
 
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(3);
-const ANNOUNCE_AFTER_REFUSAL: Duration = Duration::from_secs(60);
 /// Time between attempts to connect.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter than the usual timeout of an orchestrator's readiness probe.

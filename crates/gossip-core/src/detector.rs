@@ -21,8 +21,8 @@ pub(crate) struct PeerLiveness {
     /// last two bytes is right, unless its message was in transit for hours.
     pub(crate) confirmed: u64,
     pub(crate) live: bool,
-    /// Whether the node has announced that its process is about to end.
-    pub(crate) stopping: bool,
+    /// Whether the node counts as down in any case: it is about to stop, or is outdated.
+    pub(crate) excluded: bool,
     /// Whether the heartbeat was seen to advance.
     has_advanced: bool,
     failures: u16,
@@ -62,7 +62,7 @@ impl PeerLiveness {
             heartbeat,
             confirmed: heartbeat,
             live: sent_at.is_some(),
-            stopping: false,
+            excluded: false,
             has_advanced: false,
             failures: 0,
             delay: HeartbeatDelay::default(),

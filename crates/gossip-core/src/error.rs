@@ -156,25 +156,11 @@ pub enum Error {
         /// Number of members.
         members: usize,
     },
-    /// A cluster setting has an invalid name or value. Correct it.
-    #[error("{name}: {reason}")]
-    BadSetting {
-        /// Name of the setting.
-        name: String,
-        /// The reason, or the allowed values.
-        reason: &'static str,
-    },
-    /// A feature cannot be switched on before all members support it. Upgrade the node, or remove
-    /// it if it is gone for good.
-    #[error(
-        "{feature}: node {node} does not support this feature, or was not seen since this node \
-         started: upgrade or start it, or remove it if it is permanently lost"
-    )]
-    FeatureUnknown {
-        /// Name of the feature.
-        feature: &'static str,
-        /// The first member that is not known to support it.
-        node: NodeId,
+    /// The peer lacks a feature that this node requires. Upgrade it.
+    #[error("node {id} runs too old a release for this cluster: upgrade it")]
+    Outdated {
+        /// The peer.
+        id: NodeId,
     },
     /// A generation must grow.
     #[error("generation {given} must be greater than {known}")]
@@ -245,7 +231,7 @@ impl Error {
             Error::WrongClusterName { .. } => Refusal::WrongClusterName,
             Error::WrongClusterId { .. } | Error::FactsDisagree { .. } => Refusal::WrongClusterId,
             Error::NewerFormat { .. } => Refusal::FormatTooNew,
-            Error::OlderFormat { .. } => Refusal::FormatTooOld,
+            Error::OlderFormat { .. } | Error::Outdated { .. } => Refusal::FormatTooOld,
             Error::IdConflict { .. } => Refusal::IdConflict,
             Error::MemberLeft { .. } => Refusal::MemberLeft,
             Error::LostMemory { .. } | Error::EarlierStart { .. } => Refusal::LostMemory,

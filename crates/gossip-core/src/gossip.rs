@@ -8,6 +8,7 @@ mod cluster_time;
 mod compare;
 mod contacts;
 mod exchange;
+mod features;
 mod forgetting;
 mod heartbeats;
 mod joint_removal;
@@ -36,10 +37,11 @@ use crate::node::too_long;
 use crate::node_table::{NodeTable, Row};
 use crate::timestamp::Timestamp;
 use crate::{
-    AddedSetting, ClusterFacts, Config, Error, Event, LocalNode, NodeState, Profile, Refusal,
-    Result, Seen, Snapshot, Status,
+    ClusterFacts, Config, Error, Event, LocalNode, NodeState, Profile, Refusal, Result, Seen,
+    Snapshot, Status,
 };
 
+pub use features::KEY_FEATURES;
 pub use joint_removal::KEY_JOINT_REMOVAL;
 
 use clock::Clocks;
@@ -103,10 +105,8 @@ pub struct Gossip {
     /// See [`set_absent`](Self::set_absent).
     absent: BTreeSet<NodeId>,
     held: HeldRequests,
-    /// See [`define_settings`](Self::define_settings).
-    pub(crate) added_settings: &'static [AddedSetting],
-    /// See [`set_local_setting`](Self::set_local_setting).
-    pub(crate) local_settings: BTreeMap<String, String>,
+    /// See [`require_feature`](Self::require_feature).
+    required_feature: Option<&'static str>,
     rng: ChaCha8Rng,
     /// A random number that tells this process from others with the same node id.
     process: u64,
@@ -195,8 +195,7 @@ impl Gossip {
             barrier: None,
             absent: BTreeSet::new(),
             held: HeldRequests::default(),
-            added_settings: &[],
-            local_settings: BTreeMap::new(),
+            required_feature: None,
             process: rng.next_u64(),
             rng,
             generation_reported: None,

@@ -6,7 +6,6 @@ mod change_planner;
 mod change_progress;
 mod collection;
 mod config;
-mod deprecated;
 mod detector;
 mod error;
 mod event;
@@ -17,7 +16,6 @@ mod message;
 mod node;
 mod node_table;
 mod own_keys;
-mod ring_rules;
 mod settings;
 mod snapshot;
 mod stage;
@@ -30,11 +28,10 @@ mod wire;
 pub use change_planner::{Candidate, ChangePlanner, MembershipRequest, PendingRequest, WaitReason};
 pub use change_progress::{ChangeProgress, ChangeView, StageRefusal};
 pub use config::Config;
-pub use deprecated::*;
 pub use error::{Error, Refusal};
 pub use event::Event;
 pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
-pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KnownNode, Outgoing};
+pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KEY_FEATURES, KnownNode, Outgoing};
 #[doc(hidden)]
 pub use gossip::{HeldRequests, KEY_JOINT_REMOVAL, Twin};
 pub use ids::{format_ids, parse_ids};
@@ -49,10 +46,7 @@ pub use node::{
     NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
 };
 pub use own_keys::KEY_STOPPING;
-pub use settings::{
-    AddedSetting, ClusterSettings, Definition, Feature, KEY_FEATURES, KEY_PURGED, KEY_SETTINGS,
-    KEY_USAGE, KeyspaceDrops, KeyspaceSettings, UsageReport,
-};
+pub use settings::{ClusterSettings, KEY_SETTINGS, KEY_USAGE, UsageReport};
 pub use snapshot::{Seen, Snapshot};
 pub use stage::{Stage, StageMark};
 pub use status::Status;

@@ -2,13 +2,10 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod deprecated;
 mod discovery;
 mod driver;
 mod problem;
-pub mod protocol;
 pub mod ring_changes;
-pub mod store_node;
 mod udp;
 mod updates;
 
@@ -23,11 +20,26 @@ pub use updates::{Update, Updates};
 pub use dynamokv_gossip_core::{
     Config, Error, Event, Gossip, LocalNode, Message, NodeId, NodeState, Profile, Refusal, Result,
 };
+
+// The parts of a message, and of the view that a node has of its cluster.
+#[doc(no_inline)]
+pub use dynamokv_gossip_core::{
+    Ack, ClockCheck, ClusterTime, Contact, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION,
+    FactsDigest, FactsPart, FactsState, Header, Heartbeat, HeartbeatBlock, HeartbeatBucket,
+    IndirectAck, KEY_STOPPING, KeySpan, KnownNode, News, Outgoing, PingRequest, Seen, Snapshot,
+    Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
+};
+
+// What only the nodes of DynamoKV gossip.
+#[doc(no_inline)]
+pub use dynamokv_gossip_core::{
+    ClusterSettings, KEY_FEATURES, KEY_SETTINGS, KEY_USAGE, UsageReport,
+};
 #[doc(hidden)]
 pub use dynamokv_gossip_core::{HeldRequests, KEY_JOINT_REMOVAL, KEY_RECOVERING};
 
 // A glob that is not inlined takes one line of the front page, and keeps its names at the root.
 #[doc(no_inline)]
-pub use {deprecated::*, protocol::*, ring_changes::*, store_node::*};
+pub use ring_changes::*;
 
 pub use dynamokv_ring as ring;

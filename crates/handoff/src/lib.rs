@@ -3,7 +3,6 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod delivery;
-mod deprecated;
 mod gained_partition;
 mod hint_cursor;
 mod hint_index;
@@ -11,17 +10,14 @@ mod hint_log;
 mod hint_page;
 mod marker;
 pub mod message;
-mod outbox_names;
 mod position;
 mod rate;
 mod slice;
 mod transfer;
 
 pub use delivery::{Delivered, Delivery, DeliveryJob};
-#[doc(no_inline)]
-pub use deprecated::*;
 pub use dynamokv_outbox as outbox;
-pub use dynamokv_outbox::{Backoff, DeliveryConfig, RateLimiter};
+pub use dynamokv_outbox::{Backoff, DeliveryConfig, Outbox, RateLimiter};
 pub use dynamokv_ring::{self as ring, NodeId};
 pub use dynamokv_storage::{self as storage, vclock};
 pub use gained_partition::{GainedPartition, gained_partitions};
@@ -30,8 +26,6 @@ pub use hint_log::{Held, HintBounds, HintLog, Released};
 pub use hint_page::{HintPage, PageLimits, Pending};
 #[doc(no_inline)]
 pub use message::*;
-#[doc(no_inline)]
-pub use outbox_names::*;
 pub use position::{Position, Positions};
 pub use slice::Slice;
 pub use transfer::{PageFetch, Progress, StoredPage, Stream, Transfer, TransferConfig};

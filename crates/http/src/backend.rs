@@ -6,15 +6,12 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use dynamokv_api::{
-    ErrorKind, Failure, Method, Operation, Reason, Request, Response, Slots, Store, Values,
-    adapt_store,
+    ErrorKind, Failure, Operation, Reason, Request, Response, Slots, Store, Values,
 };
 use dynamokv_security::Access;
 use dynamokv_serve::{Account, Charge, Freshness, Purpose};
-use tokio::time::Instant;
 
 use crate::Limits;
-use crate::older_clients::Withheld;
 use crate::problem::{Failed, Outcome, Problem};
 
 /// The state of the routes.
@@ -27,7 +24,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(store: Arc<dyn Store>, limits: Limits) -> Self {
         Self {
-            store: adapt_store(store),
+            store,
             limits,
             slots: Slots::new(RandomState::new().hash_one(0)),
         }
@@ -42,40 +39,15 @@ pub(crate) struct Backend {
     account: Option<Account>,
     store: Arc<dyn Store>,
     arrival: Freshness,
-    pub(crate) withheld: Withheld,
 }
 
 impl Backend {
-    pub(crate) async fn send<R>(&self, mut request: Request) -> Result<R, Failure>
+    pub(crate) async fn send<R>(&self, request: Request) -> Result<R, Failure>
     where
         R: TryFrom<Response, Error = Failure>,
     {
-        let withheld = match self.shared.store.withholds_degraded() {
-            true => self.withheld,
-            false => Withheld::Nothing,
-        };
-        if let Some(read) = withheld.read_before(&request) {
-            Box::pin(self.check_by(read, &mut request)).await?;
-        }
-
         self.arrival.admit(&request)?;
-        let method = request.method();
-        let response: Response = self.store.send(&self.caller, request).await?;
-        withheld.check(method, &response)?;
-        response.try_into()
-    }
-
-    /// Refuses a delete if the result of its read is withheld.
-    async fn check_by(&self, read: Request, delete: &mut Request) -> Result<(), Failure> {
-        let began = Instant::now();
-        // The delete reports other failures itself, and needs no read where the last writer wins.
-        if let Ok(found) = self.store.send::<Values>(&self.caller, read).await
-            && !found.last_writer
-        {
-            let checked = self.withheld.check(Method::Get, &found.into());
-            checked.map_err(|failure| delete.unsent(failure))?;
-        }
-        delete.charge(began.elapsed())
+        self.store.send(&self.caller, request).await
     }
 
     /// Sends a mutation of a linearizable key. If it has no idempotency key it gets one, so
@@ -135,7 +107,6 @@ impl FromRequestParts<Arc<Shared>> for Backend {
             },
             account,
             arrival: parts.extensions.remove().unwrap_or_default(),
-            withheld: Withheld::of_request(&parts.uri, &parts.headers),
             caller: parts.extensions.remove().ok_or_else(unknown)?,
             shared: Arc::clone(shared),
         })

@@ -253,7 +253,7 @@ impl Http {
                 let method = method_of(&request);
                 let id = request_id(request.headers());
                 return Box::pin(async move {
-                    let denied = refusal.into_failure(&method, id).await;
+                    let denied = refusal.report(&method, id).await;
                     Ok(Problem::from(denied).into_response())
                 });
             }

@@ -258,18 +258,12 @@ pub(crate) async fn delete_key(
     delete.context = context::of_request(&headers)?;
     delete.replace = options.replace;
     let conditions = conditions.with_context(&delete.context, &path);
-    let is_blind = delete.context.is_empty() && conditions.is_empty() && !delete.replace;
 
     let mutation = options.mutation(Action::Delete(delete), &headers)?;
     let request = options.request(path, mutation);
     match conditions.write(&backend, request).await {
         Ok(reply) => Ok(written(&reply, &headers)),
-        // Nodes of earlier releases name no reason.
-        Err(Failed { failure, .. })
-            if is_blind
-                && failure.kind == ErrorKind::Invalid
-                && matches!(failure.reason, Reason::ContextRequired | Reason::Other) =>
-        {
+        Err(Failed { failure, .. }) if failure.reason == Reason::ContextRequired => {
             Err(context_required().into())
         }
         Err(failed) => Err(failed.into()),
@@ -309,7 +303,7 @@ async fn delete_all(
 }
 
 /// The failure of a delete without a context, in the terms of HTTP.
-pub(crate) fn context_required() -> Failure {
+fn context_required() -> Failure {
     let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read, or `?replace=true` to delete all";
     Failure::new(ErrorKind::Invalid, Reason::ContextRequired, detail)
 }

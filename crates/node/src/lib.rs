@@ -26,8 +26,6 @@ mod process; // assembles, starts and stops a node
 #[doc(hidden)]
 pub mod cuttable_network; // the network of the demo and the playground
 
-mod deprecated; // former names of public items
-
 pub use dynamokv_antientropy as antientropy;
 pub use dynamokv_api as api;
 pub use dynamokv_client as client;
@@ -40,9 +38,6 @@ pub use dynamokv_rpc as rpc;
 pub use dynamokv_settings as settings;
 pub use dynamokv_storage as storage;
 pub use dynamokv_vclock as vclock;
-
-#[allow(deprecated)]
-pub use deprecated::asked_to_stop;
 
 pub use base::transport::{
     ExchangeTransport, HandoverTransport, ListingTransport, Network, Transport,

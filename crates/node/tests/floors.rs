@@ -1,6 +1,5 @@
 //! The modules of the node stand on floors, which `lib.rs` lists. None imports from its own floor
-//! or a higher one, so there are no cycles among them. The `deprecated` modules of all crates stand
-//! above the whole product.
+//! or a higher one, so there are no cycles among them.
 #![allow(clippy::unwrap_used)]
 
 #[path = "floors/message_texts.rs"]
@@ -31,67 +30,6 @@ fn imports_are_found_in_paths_and_groups_but_not_in_comments() {
     let code = "use crate::{Error, a::{b, c},\n d};\n/// [`crate::e`]\nfn f() -> crate::g::H {}";
     assert_eq!(imports(code, "crate::"), ["Error", "a", "d", "g"]);
     assert_eq!(imports(code, "crate::g::"), ["H"]);
-}
-
-/// The compiler warns of each use of a deprecated item, and a warning fails the lints. That guards
-/// the `deprecated` modules as long as they mark all their items, and no other module mutes it.
-#[test]
-fn the_product_uses_nothing_of_a_deprecated_module() {
-    for (name, code) in sources() {
-        if name.contains("deprecated") {
-            // The files of such a folder may share items among themselves.
-            let is_inner = name.contains("deprecated/") && !name.ends_with("mod.rs");
-            let code = if is_inner {
-                code.replace("pub(super) ", "")
-            } else {
-                code
-            };
-
-            let advice = "mark these as `#[deprecated]`, or move them out";
-            assert_eq!(unmarked_items(&code), [""; 0], "{name}: {advice}");
-        } else {
-            assert!(!mutes_deprecation(&code), "{name} allows deprecated items");
-        }
-    }
-}
-
-#[test]
-fn unmarked_items_and_muted_warnings_are_found() {
-    let code = "pub use a::B;\n#[deprecated]\n#[must_use]\npub fn c() {}\npub(crate) struct D;";
-    assert_eq!(unmarked_items(code), ["pub(crate) struct D;"]);
-
-    assert!(mutes_deprecation(
-        "#![allow(unused, deprecated)]\nuse a::B;"
-    ));
-    assert!(!mutes_deprecation("#[allow(deprecated)]\npub use a::B;"));
-}
-
-/// Returns the visible items that lack the attribute `deprecated`, except re-exports and fields.
-fn unmarked_items(code: &str) -> Vec<&str> {
-    let mut unmarked = Vec::new();
-    let mut is_marked = false;
-
-    for line in code.lines().map(str::trim) {
-        if line.starts_with("#[deprecated") {
-            is_marked = true;
-        } else if word(line) == "pub" && !line.starts_with("pub use ") && !line.ends_with(',') {
-            if !is_marked {
-                unmarked.push(line);
-            }
-            is_marked = false;
-        }
-    }
-    unmarked
-}
-
-/// Returns whether the code allows deprecated items, other than for a re-export, or for the crypto
-/// provider that rustls has deprecated.
-fn mutes_deprecation(code: &str) -> bool {
-    code.lines().zip(code.lines().skip(1)).any(|(line, next)| {
-        let mutes = line.contains("[allow(") || line.contains("[expect(");
-        let is_excused = next.starts_with("pub use ") || next.contains("provider()");
-        mutes && line.contains("deprecated") && !is_excused
-    })
 }
 
 /// Checks the modules of `folder`, whose paths begin with `prefix`, against the floors in `list`.

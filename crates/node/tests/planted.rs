@@ -1,7 +1,6 @@
 //! Deliberate bugs that the simulator finds too rarely. Each breaks a promise that holds without
 //! it. The nodes run in virtual time.
-// `KvService` takes and returns the states that these tests look at.
-#![allow(deprecated, clippy::unwrap_used)]
+#![allow(clippy::unwrap_used)]
 
 // Its sites are for other tests.
 #[expect(dead_code)]
@@ -16,17 +15,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster::{Network, members, put, set_keyspace, until};
-use dynamokv::coordinator::{Error, GetRequest, Options};
+use cluster::{Network, delete, get, members, put, set_keyspace, until};
+use dynamokv::coordinator::Error;
 use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
 use dynamokv::rpc::pb::RemoveRequest;
-use dynamokv::rpc::{AdminService, KvService, PeerService};
+use dynamokv::rpc::{AdminService, PeerService};
 use dynamokv::storage::planted::{self, Bug};
 use dynamokv::storage::{
     Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, visible_values,
 };
-use dynamokv::vclock::CausalContext;
 use dynamokv_api::{Outcome, Request, Store, Trusted, Write};
 use tokio::time::sleep;
 
@@ -39,11 +37,11 @@ async fn the_deleted_value_stays_deleted() -> bool {
     let keys = (0..).map(|n| ObjectKey::new("default", format!("key-{n}")).unwrap());
     let key = keys.into_iter().find(of_owner).unwrap();
     network.broken.store(true, Ordering::Relaxed);
-    let held = put(&holder, &key, Some("v"), CausalContext::new()).await;
+    let held = put(&holder, &key, "v").await;
     assert_eq!(held.coordinator, holder.id());
     network.keeps_hints.store(true, Ordering::Relaxed);
     network.broken.store(false, Ordering::Relaxed);
-    put(&owner, &key, None, held.context).await;
+    delete(&owner, &key, held.context).await;
     sleep(Duration::from_secs(40)).await;
     network.keeps_hints.store(false, Ordering::Relaxed);
     sleep(Duration::from_secs(60)).await;
@@ -61,7 +59,7 @@ async fn the_unseen_value_stays_replaced() -> bool {
     let key = ObjectKey::new("profiles", "key").unwrap();
 
     network.apart.lock().insert(absent.id());
-    put(absent, &key, Some("earlier"), CausalContext::new()).await;
+    put(absent, &key, "earlier").await;
     sleep(Duration::from_secs(1)).await;
 
     let mut later = Write::put("later");
@@ -107,7 +105,7 @@ async fn a_register_outlasts_removals(at_once: bool) -> bool {
     let cut_off = &owners[..2];
     let third = node(owners[2]).service();
     network.apart.lock().extend(cut_off);
-    put(node(cut_off[0]), &key, Some("v"), CausalContext::new()).await;
+    put(node(cut_off[0]), &key, "v").await;
     let other = nodes
         .iter()
         .find(|parts| !owners.contains(&parts.id()))
@@ -131,12 +129,13 @@ async fn a_register_outlasts_removals(at_once: bool) -> bool {
     sleep(Duration::from_secs(60)).await;
     network.apart.lock().clear();
 
-    let options = Options::default();
     let mut values = None;
-    let request = GetRequest { key, options };
     until(async || {
-        let read = third.get(request.clone()).await;
-        values = read.ok().map(|reply| visible_values(&reply.state).len());
+        let read = get(node(owners[2]), &key).await;
+        values = read
+            .ok()
+            .filter(|read| !read.degraded)
+            .map(|read| read.values.len());
         values.is_some()
     })
     .await;

@@ -99,12 +99,11 @@ impl Call {
             Self::DeleteKey(call) => &mut call.key,
             Self::Range(read) | Self::DeleteRange { read, .. } => &mut read.key,
             Self::List(listing) => {
-                let named = std::mem::replace(&mut listing.keyspace, keyspace.clone());
-                match &mut listing.after {
-                    // The cursor of an older release may be a key of any keyspace.
-                    Some(after) if *after.keyspace() == named => after,
-                    _ => return,
-                }
+                listing.keyspace = keyspace.clone();
+                let Some(after) = &mut listing.after else {
+                    return;
+                };
+                after
             }
         };
 

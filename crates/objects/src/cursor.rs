@@ -1,4 +1,4 @@
-//! The cursor of a listing: an encoded key of the listed keyspace, which every release accepts.
+//! The cursor of a listing: an encoded key of the listed keyspace.
 //!
 //! The keys of all keyspaces lie mixed on the ring, so a scan usually stops at a key that the
 //! caller may not read. Its token must stay hidden too, because a short key can be guessed from it.
@@ -39,24 +39,13 @@ pub(crate) fn decode(cursor: &Bytes, listed: &Keyspace) -> Result<Option<ObjectK
         let token = Token(u64::from_be_bytes(token));
         return Ok(key_at(listed, token).filter(|_| token > Token::MIN));
     }
-    let (keyspace, after) = match ObjectKey::decode(cursor) {
-        Ok(after) => (after.keyspace().clone(), after),
-        Err(_) => decode_foreign(cursor)
-            .ok_or("cursor: malformed; pass back the cursor of the last page")?,
-    };
-    if keyspace != *listed {
+    let after = ObjectKey::decode(cursor)
+        .map_err(|_| "cursor: malformed; pass back the cursor of the last page")?;
+    let keyspace = after.keyspace();
+    if keyspace != listed {
         return Err(format!("cursor: it belongs to keyspace {keyspace}"));
     }
     Ok(Some(after))
-}
-
-/// Decodes a cursor of an older release that stopped in another keyspace: `[length of the listed
-/// keyspace, 1 byte][listed keyspace][encoded key]`.
-fn decode_foreign(cursor: &Bytes) -> Option<(Keyspace, ObjectKey)> {
-    let (length, rest) = cursor.split_first()?;
-    let (listed, after) = rest.split_at_checked(usize::from(*length))?;
-    let listed = Keyspace::new(std::str::from_utf8(listed).ok()?).ok()?;
-    Some((listed, ObjectKey::decode(&cursor.slice_ref(after)).ok()?))
 }
 
 /// Returns a token in the last quarter between two others, with all lower bits zero.
@@ -120,9 +109,7 @@ mod tests {
                 prop_assert!(start < after && after < end);
                 prop_assert!(end.token().0 - after.token().0 <= span.div_ceil(4));
                 prop_assert!(after.token().0.trailing_zeros() + 3 >= span.ilog2());
-                // Older releases accept exactly the encoded keys of the listed keyspace.
-                let decoded = ObjectKey::decode(&after.encode()).unwrap();
-                prop_assert_eq!(decoded.keyspace(), &ours);
+                prop_assert_eq!(after.keyspace(), &ours);
 
                 let mut next = ListKeys::default();
                 next.cursor = after.encode();
@@ -132,17 +119,16 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_of_any_release_continues_the_listing_it_came_from_and_no_other() {
-        for (prefix, stopped_in) in [(&b""[..], "ours"), (b"\x04ours", "other")] {
-            let after = ObjectKey::new(stopped_in, "key").unwrap();
-            let cursor = Bytes::from([prefix, &after.encode()].concat());
-            assert_eq!(decode(&cursor, &keyspace("ours")), Ok(Some(after)));
-            let refused = decode(&cursor, &keyspace("other")).unwrap_err();
-            assert_eq!(refused, "cursor: it belongs to keyspace ours");
-            for cut in 1..cursor.len() {
-                let cut = cursor.slice(..cut);
-                assert!(decode(&cut, &keyspace("ours")).is_err(), "{cut:?}");
-            }
+    fn a_cursor_continues_the_listing_it_came_from_and_no_other() {
+        let after = ObjectKey::new("ours", "key").unwrap();
+        let cursor = after.encode();
+        assert_eq!(decode(&cursor, &keyspace("ours")), Ok(Some(after)));
+        let refused = decode(&cursor, &keyspace("other")).unwrap_err();
+        assert_eq!(refused, "cursor: it belongs to keyspace ours");
+
+        for cut in 1..cursor.len() {
+            let cut = cursor.slice(..cut);
+            assert!(decode(&cut, &keyspace("ours")).is_err(), "{cut:?}");
         }
         assert_eq!(decode(&Bytes::new(), &keyspace("ours")), Ok(None));
     }

@@ -14,7 +14,6 @@ mod visible;
 mod write;
 
 pub use pages::{ItemPage, ItemsRequest, KeyPage, KeysRequest};
-pub use register::version_dot;
 #[doc(hidden)]
 pub use {
     call::{Call, DeleteKeyCall},

@@ -151,7 +151,7 @@ fn mutate(
 
     let request = PutRequest {
         context: match mutation.if_version {
-            // Clients send an invalid context with a condition, which earlier releases refuse.
+            // Clients of 0.1.1 send an invalid context with a condition.
             Some(_) => CausalContext::new(),
             None => open("context", &change.context, &key)?,
         },

@@ -10,7 +10,7 @@ use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{CausalContext, Dot};
 
 /// Returns the dot that stands for a version in replies for a linearizable keyspace.
-pub fn version_dot(version: u64) -> Dot {
+fn version_dot(version: u64) -> Dot {
     // Counters begin at 1. A key without a version has no value either.
     Dot::new(REGISTER, version.max(1))
 }

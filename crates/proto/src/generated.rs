@@ -35,8 +35,7 @@ pub struct GetRequest {
     /// Names an item instead of a plain key; `key` is then empty.
     #[prost(message, optional, tag = "7")]
     pub item: ::core::option::Option<ItemKey>,
-    /// For gateways: commands of Redis that only read, as in `PutRequest.is_program`. `after` is then
-    /// the bytes `if`.
+    /// For gateways: commands of Redis that only read, as in `PutRequest.is_program`.
     #[prost(bytes = "bytes", tag = "8")]
     pub program: ::prost::bytes::Bytes,
 }
@@ -66,6 +65,11 @@ pub struct GetResponse {
     /// In a linearizable keyspace: the version of the key, or 0 if it does not exist.
     #[prost(uint64, optional, tag = "7")]
     pub version: ::core::option::Option<u64>,
+    /// Whether stand-ins without a copy made up the quorum, so that values may be missing or out of
+    /// date. Where the last writer wins, a write after such a read replaces the missing values too.
+    /// A strict read is never degraded.
+    #[prost(bool, tag = "8")]
+    pub degraded: bool,
 }
 /// A write.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -124,8 +128,7 @@ pub struct PutRequest {
     #[prost(bool, tag = "14")]
     pub repeated: bool,
     /// Replaces all values that the key has, without a context: the node reads the key first where it
-    /// must, from `w` replicas if that is set. Earlier releases ignore this field and the next one,
-    /// unless `context` begins with the bytes `if`: those make them refuse the write.
+    /// must, from `w` replicas if that is set.
     #[prost(bool, tag = "15")]
     pub replace: bool,
     /// Changes the value alone: the new one expires when the present one does, or the last of several.
@@ -134,8 +137,8 @@ pub struct PutRequest {
     #[prost(bool, tag = "16")]
     pub keep_ttl: bool,
     /// Changes the TTL alone: all values of this key get `ttl_ms`, or the TTL of the keyspace. `key`,
-    /// `item`, `value`, `content_type` and `context` are then empty, so earlier releases refuse the
-    /// write. For a key without a value the error is NOT_FOUND.
+    /// `item`, `value`, `content_type` and `context` are then empty. For a key without a value the
+    /// error is NOT_FOUND.
     #[prost(message, optional, tag = "17")]
     pub touch: ::core::option::Option<TouchKey>,
     /// Adds to the number in a linearizable key. The other fields are empty as for `touch`. Only a new
@@ -153,8 +156,7 @@ pub struct PutRequest {
     #[prost(uint64, optional, tag = "20")]
     pub age_ms: ::core::option::Option<u64>,
     /// For gateways: whether `value` is commands of Redis that run on the key, as the crate
-    /// `dynamokv-redis-core` encodes them. The only value of the response has their replies. `context`
-    /// is then the bytes `if`, so earlier releases refuse the write.
+    /// `dynamokv-redis-core` encodes them. The only value of the response has their replies.
     #[prost(bool, tag = "21")]
     pub is_program: bool,
 }
@@ -486,6 +488,9 @@ pub struct RangeResponse {
     /// Start of the next page: send it as `from`, or as `to` if `reverse` is set. Empty at the end.
     #[prost(bytes = "bytes", tag = "2")]
     pub next: ::prost::bytes::Bytes,
+    /// Whether stand-ins made up the quorum, so that items may be missing or out of date.
+    #[prost(bool, tag = "3")]
+    pub degraded: bool,
 }
 /// Deletes the items of a partition key; all of them without `from` and `to`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -849,9 +854,7 @@ pub mod kv_client {
     /// Metadata: if the node reported an error itself, the trailer `dynamokv-failure-bin` contains a
     /// `Failure`. A status without it comes from the transport; the outcome is then unknown, unless the
     /// request was never sent. Each response has `dynamokv-topology`, the version of the topology in 16
-    /// hexadecimal digits. That of a degraded `Get` has `dynamokv-degraded: true`. Such a `Get` fails
-    /// instead in a last-writer keyspace, or if it has a timeout and the user agent `tonic/`. All other
-    /// degraded reads fail: only the service `Store` returns them.
+    /// hexadecimal digits. That of a degraded read also has `dynamokv-degraded: true`.
     #[derive(Debug, Clone)]
     pub struct KvClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1203,9 +1206,7 @@ pub mod kv_server {
     /// Metadata: if the node reported an error itself, the trailer `dynamokv-failure-bin` contains a
     /// `Failure`. A status without it comes from the transport; the outcome is then unknown, unless the
     /// request was never sent. Each response has `dynamokv-topology`, the version of the topology in 16
-    /// hexadecimal digits. That of a degraded `Get` has `dynamokv-degraded: true`. Such a `Get` fails
-    /// instead in a last-writer keyspace, or if it has a timeout and the user agent `tonic/`. All other
-    /// degraded reads fail: only the service `Store` returns them.
+    /// hexadecimal digits. That of a degraded read also has `dynamokv-degraded: true`.
     #[derive(Debug)]
     pub struct KvServer<T> {
         inner: Arc<T>,
@@ -5435,8 +5436,7 @@ pub mod store_client {
     /// All operations of `Kv` and `Items`, with the fields for which their messages have no room.
     ///
     /// An operation that fails has a `Failure` as its reply. A status other than OK concerns the whole
-    /// message or stream, and is as for `Kv`. A node of an earlier release answers UNIMPLEMENTED and has
-    /// done nothing: use `Kv` there.
+    /// message or stream, and is as for `Kv`.
     #[derive(Debug, Clone)]
     pub struct StoreClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5599,8 +5599,7 @@ pub mod store_server {
     /// All operations of `Kv` and `Items`, with the fields for which their messages have no room.
     ///
     /// An operation that fails has a `Failure` as its reply. A status other than OK concerns the whole
-    /// message or stream, and is as for `Kv`. A node of an earlier release answers UNIMPLEMENTED and has
-    /// done nothing: use `Kv` there.
+    /// message or stream, and is as for `Kv`.
     #[derive(Debug)]
     pub struct StoreServer<T> {
         inner: Arc<T>,

@@ -5,7 +5,6 @@ mod address;
 mod call;
 mod convert;
 mod crdt;
-mod deprecated;
 mod error;
 #[doc(hidden)]
 pub mod gaps;
@@ -22,10 +21,7 @@ mod trace;
 mod watch;
 mod whole_key;
 
-#[doc(hidden)]
-pub use adapter::too_degraded_for_kv;
 pub use address::{AddressError, endpoint, host_port};
-pub use deprecated::*;
 pub use error::{Error, Result};
 pub use request::KvRequest;
 pub use status::{failure_in, failure_of, status, status_of};

@@ -49,12 +49,12 @@ impl TryFrom<Request> for KvRequest {
                 r: quorum,
                 mode,
                 timeout_ms,
-                after: guard(get.after, !get.program.is_empty()),
+                after: get.after,
                 program: get.program,
                 item,
             }),
             Operation::Write(write) => match write.value {
-                Some(value) => Self::Put(pb::PutRequest::guarded(
+                Some(value) => Self::Put(
                     pb::PutRequest {
                         keyspace,
                         key,
@@ -79,7 +79,7 @@ impl TryFrom<Request> for KvRequest {
                     .touching_if(write.touch)
                     .incrementing(write.increment)
                     .settling_if(write.settle),
-                )),
+                ),
                 None if write.touch => {
                     return Err(Failure::malformed("touch: a delete has no TTL"));
                 }
@@ -89,7 +89,7 @@ impl TryFrom<Request> for KvRequest {
                 None => Self::Delete(pb::DeleteRequest {
                     keyspace,
                     key,
-                    context: guard(write.context, write.replace),
+                    context: write.context,
                     w: quorum,
                     mode,
                     timeout_ms,
@@ -193,25 +193,6 @@ impl pb::PutRequest {
             || self.settle.is_some()
             || self.is_program
     }
-
-    /// Returns the put in a form that earlier releases refuse, if they would ignore a part of it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn guarded(mut self) -> Self {
-        self.context = guard(
-            self.context,
-            self.replace || self.keep_ttl || self.is_program,
-        );
-        self
-    }
-}
-
-fn guard(context: Bytes, is_needed: bool) -> Bytes {
-    if is_needed {
-        [GUARD, &context].concat().into()
-    } else {
-        context
-    }
 }
 
 fn unguard(context: Bytes, is_needed: bool) -> Bytes {
@@ -222,7 +203,7 @@ fn unguard(context: Bytes, is_needed: bool) -> Bytes {
     }
 }
 
-/// No valid context begins with these bytes.
+/// Clients and gateways of 0.1.1 put these bytes before some contexts. No valid context begins so.
 const GUARD: &[u8] = b"if";
 
 pub(crate) fn mode_of(request: &Request) -> i32 {
@@ -339,17 +320,6 @@ impl TryFrom<pb::DeleteRequest> for Request {
 
     fn try_from(message: pb::DeleteRequest) -> Result<Self, Failure> {
         of_delete(message, Operation::Write)
-    }
-}
-
-impl TryFrom<pb::Operation> for Request {
-    type Error = Failure;
-
-    fn try_from(message: pb::Operation) -> Result<Self, Failure> {
-        // As from the messages within it, callers expect a `Write`.
-        let mut request = Self::try_from(pb::Call::from(message))?;
-        request.operation = request.operation.into_flags();
-        Ok(request)
     }
 }
 

@@ -66,7 +66,7 @@ macro_rules! values {
 }
 
 values! {
-    GetResponse [version siblings more] {values}
+    GetResponse [version siblings more degraded] {values}
     PutResponse [version siblings] {values}
     DeleteResponse [version] {}
 }
@@ -82,6 +82,7 @@ impl From<Items> for pb::RangeResponse {
         Self {
             items: page.items.into_iter().map(item).collect(),
             next: page.next.unwrap_or_default(),
+            degraded: page.degraded,
         }
     }
 }
@@ -90,7 +91,9 @@ impl From<pb::RangeResponse> for Items {
     fn from(page: pb::RangeResponse) -> Self {
         let item = |item: pb::Item| Item::new(item.sort, all(item.values), item.context, item.more);
         let next = Some(page.next).filter(|next| !next.is_empty());
-        Self::new(page.items.into_iter().map(item).collect(), next)
+        let mut items = Self::new(page.items.into_iter().map(item).collect(), next);
+        items.degraded = page.degraded;
+        items
     }
 }
 

@@ -7,7 +7,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 use crate::convert::known_answers;
-use crate::{older_peers, pb};
+use crate::pb;
 
 /// Returns the message for clients that describes an error.
 pub fn failure_of(error: &Error) -> pb::Failure {
@@ -40,10 +40,6 @@ impl From<pb::Failure> for Failure {
         failure.limit = sent.limit;
         failure.present_version = sent.present_version;
         failure.answers = known_answers(sent.answers);
-
-        if sent.reason.is_empty() {
-            older_peers::complete(&mut failure);
-        }
         failure
     }
 }
@@ -75,10 +71,6 @@ pub fn failure_in(status: &Status) -> Option<pb::Failure> {
         .ok()?;
     let mut failure = pb::Failure::decode(bytes).ok()?;
     failure.message = status.message().to_owned();
-    // Earlier releases tell this by the code alone.
-    if status.code() == Code::Unauthenticated {
-        failure.reason = Reason::Unauthenticated.name().to_owned();
-    }
     Some(failure)
 }
 
@@ -153,21 +145,10 @@ mod tests {
     }
 
     #[test]
-    fn the_present_version_arrives_also_from_a_node_without_its_field() {
+    fn the_present_version_arrives() {
         let failure = Failure::from(Error::VersionDiffers { present: 7 });
         assert_eq!(failure.present_version, Some(7));
-        let sent = pb::Failure::from(failure.clone());
-        let wordless = pb::Failure {
-            message: String::new(),
-            ..sent.clone()
-        };
-        assert_eq!(Failure::from(wordless).present_version, Some(7));
-        let older = pb::Failure {
-            reason: String::new(),
-            present_version: None,
-            ..sent
-        };
-        assert_eq!(Failure::from(older), failure);
+        assert_eq!(Failure::from(pb::Failure::from(failure.clone())), failure);
     }
 
     #[test]

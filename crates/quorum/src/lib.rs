@@ -3,7 +3,6 @@
 
 mod answer;
 mod breakers;
-mod deprecated;
 mod error;
 mod key;
 mod merge;
@@ -11,7 +10,6 @@ mod node_error;
 #[cfg(feature = "storage")]
 mod objects;
 mod plan;
-mod present_version;
 mod put;
 mod read;
 mod recipients;
@@ -27,7 +25,6 @@ pub mod zones;
 
 pub use answer::{Answer, AnswerKind, Degrade, QuorumMode};
 pub use breakers::{Breakers, PeerHealth};
-pub use deprecated::*;
 pub use dynamokv_ring as ring;
 pub use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, Token, WriteRings};
 #[cfg(feature = "storage")]
@@ -39,7 +36,6 @@ pub use node_error::Error;
 #[cfg(feature = "storage")]
 pub use objects::{GetAction, GetOp, GetVerdict, ReplicaAnswer, ReplicaState};
 pub use plan::{Fallbacks, LocalRole, ReadPlan, WritePlan};
-pub use present_version::present_version;
 pub use put::{PutAction, PutOp, PutVerdict};
 pub use read::{Found, ReadAction, ReadOp, ReadVerdict};
 pub use request_id::RequestId;

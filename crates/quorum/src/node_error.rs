@@ -1,14 +1,13 @@
-//! The error of a DynamoKV node. Released programs name it here, and match its variants.
+//! The error of a DynamoKV node.
 //!
-//! The enum is frozen, so that this crate does not grow with the product. A new cause gets its name
-//! in `dynamokv-api`, and travels as [`Error::Reported`].
+//! A new cause gets its name in `dynamokv-api` and travels as [`Error::Reported`], so that this crate
+//! does not grow with the product.
 
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
 use crate::error::{counted, list};
-use crate::present_version::PRESENT;
 use crate::{Answer, ErrorKind, QuorumError, Refusal};
 
 /// Returns the advice for a field that linearizable keyspaces do not support.
@@ -16,6 +15,13 @@ fn instead_of(field: &str) -> &'static str {
     match field {
         "item" | "items" | "range" => "keep items in a keyspace of another kind",
         _ => "leave it out",
+    }
+}
+
+fn with_version(version: u64) -> String {
+    match version {
+        0 => "does not exist".to_owned(),
+        _ => format!("exists with another version, {version}"),
     }
 }
 
@@ -101,18 +107,6 @@ pub enum Error {
         "this node's clock differs from those of the other members, so it cannot handle values that expire; ask another node"
     )]
     ClockDiffers,
-    /// The cluster feature `expiry` is off, since a member may be unable to store values that
-    /// expire. Nothing was done. Upgrade all members first: an earlier release ignores the ttl.
-    #[error(
-        "ttl: the cluster setting `expiry` is off; `dynamokv settings` names members that do not support it"
-    )]
-    ExpiryOff,
-    /// The cluster feature `items` is off, since a member may be unable to store items. Nothing was
-    /// done. Upgrade all members first.
-    #[error(
-        "item: the cluster setting `items` is off; `dynamokv settings` names members that do not support it"
-    )]
-    ItemsOff,
     /// See [`QuorumError::Overloaded`].
     #[error("{}", QuorumError::Overloaded { limit: *limit })]
     Overloaded {
@@ -129,18 +123,8 @@ pub enum Error {
     #[cfg(feature = "storage")]
     #[error(transparent)]
     Storage(#[from] dynamokv_storage::Error),
-    /// The replica that coordinated the forwarded request returned an error.
-    #[error("{message} (reported by {node})")]
-    Relayed {
-        /// The node that coordinated.
-        node: NodeId,
-        /// What the error means for the caller.
-        kind: ErrorKind,
-        /// Its message.
-        message: String,
-    },
-    /// As [`Relayed`](Self::Relayed), from a node that names the cause for programs. This is also
-    /// the form of each cause that has no variant of its own.
+    /// The error of the replica that coordinated a forwarded request. This is also the form of each
+    /// cause that has no variant of its own.
     #[error("{message} (reported by {node})")]
     Reported {
         /// The node that coordinated.
@@ -149,22 +133,17 @@ pub enum Error {
         kind: ErrorKind,
         /// Its message.
         message: String,
-        /// The name of the cause.
+        /// The name of the cause; empty if it has none.
         reason: Box<str>,
         /// The limit that was exceeded.
         limit: Option<u64>,
     },
     /// The key has another version than the condition names. Nothing was done; read it again.
-    #[error("not applied: the key {} ({PRESENT}{present})", if *.present == 0 { "does not exist" } else { "exists with another version" })]
+    #[error("not applied: the key {}", with_version(*.present))]
     VersionDiffers {
         /// Its version; 0 if it does not exist.
         present: u64,
     },
-    /// The write has a condition, but its keyspace is an ordinary one. Nothing was done.
-    #[error(
-        "if_version: conditions need a linearizable keyspace; make one with `dynamokv keyspace create NAME --kind linearizable`"
-    )]
-    NotLinearizable,
     /// The request has a field that linearizable keyspaces do not support. Nothing was done.
     #[error(
         "{field}: not possible in a linearizable keyspace; {}",
@@ -225,14 +204,6 @@ pub enum Error {
     /// The write would keep the value or the ttl of a key that has no value. Nothing was done.
     #[error("not applied: the key does not exist, or has expired; write it with a value and a ttl")]
     NotFound,
-    /// The cluster feature `write-order` is off. Nothing was done. Upgrade all members first.
-    #[error(
-        "{field}: the cluster setting `write-order` is off; `dynamokv settings` names members that do not support it"
-    )]
-    WriteOrderOff {
-        /// The field that needs it.
-        field: &'static str,
-    },
     /// A field does not suit the server or the keyspace. Nothing was done; correct the request.
     #[error("{field}: {rule}")]
     Malformed {
@@ -247,14 +218,6 @@ pub enum Error {
     )]
     NeedsLinearizable {
         /// The field.
-        field: &'static str,
-    },
-    /// The cluster feature `receipts` is off. Nothing was done. Upgrade all members first.
-    #[error(
-        "{field}: the cluster setting `receipts` is off; `dynamokv settings` names members that do not support it"
-    )]
-    ReceiptsOff {
-        /// The field that needs it.
         field: &'static str,
     },
     /// The owner of the key has an earlier release. Nothing was done. Upgrade all members first.
@@ -328,13 +291,23 @@ impl From<QuorumError> for Error {
 }
 
 impl Error {
+    /// Returns the error of a node for a cause that has no name.
+    pub fn unnamed(node: NodeId, kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self::Reported {
+            node,
+            kind,
+            message: message.into(),
+            reason: Box::default(),
+            limit: None,
+        }
+    }
+
     /// What the error means for the caller.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Quorum { .. }
             | Self::Timeout { .. }
             | Self::ContextRequired
-            | Self::NotLinearizable
             | Self::NeedsLinearizable { .. }
             | Self::Linearizable { .. }
             | Self::TtlTooLong { .. }
@@ -352,15 +325,11 @@ impl Error {
             | Self::ExpiryInDoubt
             | Self::NoMajority { .. }
             | Self::Refused(_) => ErrorKind::NotApplied,
-            Self::ExpiryOff
-            | Self::ItemsOff
-            | Self::WriteOrderOff { .. }
-            | Self::NotFound
+            Self::NotFound
             | Self::NoValue
             | Self::NotANumber
             | Self::OutOfBounds { .. }
             | Self::Settled
-            | Self::ReceiptsOff { .. }
             | Self::KeyspaceUnknown
             | Self::VersionDiffers { .. }
             | Self::QuotaReached { .. } => ErrorKind::Precondition,
@@ -368,7 +337,7 @@ impl Error {
             Self::Overloaded { .. } | Self::RateLimited { .. } => ErrorKind::Overloaded,
             #[cfg(feature = "storage")]
             Self::Storage(error) => storage_kind(error),
-            Self::Relayed { kind, .. } | Self::Reported { kind, .. } => *kind,
+            Self::Reported { kind, .. } => *kind,
         }
     }
 

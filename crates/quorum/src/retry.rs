@@ -43,8 +43,6 @@ mod tests {
             | Error::Timeout { .. }
             | Error::ContextRequired
             | Error::IdempotencyKeyReused
-            | Error::ExpiryOff
-            | Error::NotLinearizable
             | Error::Linearizable { .. }
             | Error::VersionDiffers { .. }
             | Error::QuotaReached { .. }
@@ -56,10 +54,7 @@ mod tests {
             | Error::OutOfBounds { .. }
             | Error::Settled
             | Error::NeedsLinearizable { .. }
-            | Error::ReceiptsOff { .. }
-            | Error::WriteOrderOff { .. }
-            | Error::Malformed { .. }
-            | Error::ItemsOff => Retry::Never,
+            | Error::Malformed { .. } => Retry::Never,
             Error::TooLate
             | Error::DeadlinePassed { .. }
             | Error::Unavailable { .. }
@@ -78,7 +73,7 @@ mod tests {
             ) => Retry::Safe,
             Error::Unknown { .. } | Error::Interrupted | Error::Forgotten => Retry::IfIdempotent,
             Error::Storage(error) => meaning_of_storage(error),
-            Error::Relayed { kind, .. } | Error::Reported { kind, .. } => kind.retry(),
+            Error::Reported { kind, .. } => kind.retry(),
         }
     }
 
@@ -209,11 +204,7 @@ mod tests {
         errors.extend(refusals.map(Error::from));
         errors.extend(storage.into_iter().map(Error::from));
         // A forwarded error keeps its kind.
-        let relayed = |error: &Error| Error::Relayed {
-            node,
-            kind: error.kind(),
-            message: error.to_string(),
-        };
+        let relayed = |error: &Error| Error::unnamed(node, error.kind(), error.to_string());
         let passed_on: Vec<Error> = errors.iter().map(relayed).collect();
         errors.extend(passed_on);
         errors

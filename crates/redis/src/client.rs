@@ -95,7 +95,7 @@ impl<'a> Client<'a> {
         match self.session.authorize(Need::Identity, header) {
             Ok(access) => Ok(access),
             Err(refusal) => {
-                let mut denied = Box::pin(refusal.into_failure("redis", None)).await;
+                let mut denied = Box::pin(refusal.report("redis", None)).await;
                 let is_required = self.session.guard().clients == TlsMode::Required;
                 if is_required && !self.session.caller().is_encrypted() {
                     denied.message =

@@ -164,7 +164,7 @@ impl Keyspace<'_> {
                     .would_adopt(&self.front.config, facts.is_foreign) =>
             {
                 format!(
-                    "the keyspace {} has another use, or a node is of an earlier release; name the keyspace of this database in the setting `redis-databases`, as `{}=KEYSPACE`",
+                    "the keyspace {} has another use; name the keyspace of this database in the setting `redis-databases`, as `{}=KEYSPACE`",
                     self.name,
                     self.database.number.unwrap_or_default(),
                 )
@@ -182,7 +182,7 @@ impl Keyspace<'_> {
             {
                 failure.message
             }
-            // The command itself finds out. An earlier node denies inquiries to roles for a prefix.
+            // The command itself finds out.
             Err(fault)
                 if fault.kind() == Some(ErrorKind::Denied)
                     && !self.database.would_adopt(&self.front.config, true) =>

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Action, Failure, Get, Operation, Reason, Request};
+use dynamokv_api::{Action, Failure, Get, Operation, Request};
 use dynamokv_redis_core::{Answer, Change, Key, Program, Stamp};
 use dynamokv_serve::Purpose;
 use parking_lot::Mutex;
@@ -44,15 +44,8 @@ impl Keyspace<'_> {
 
     async fn inquire(&self, operation: Operation) -> Result<Facts, Fault> {
         let request = Request::new(self.name, Bytes::new(), operation);
-        match Box::pin(self.retry(request)).await {
-            Ok(response) => Ok(decode(response.try_into()?)?),
-            // A node of an earlier release has checked the role, and then missed the key.
-            Err(fault) if fault.reason() == Some(Reason::Length) => Ok(Facts {
-                is_foreign: true,
-                ..Facts::default()
-            }),
-            Err(fault) => Err(fault),
-        }
+        let response = Box::pin(self.retry(request)).await?;
+        Ok(decode(response.try_into()?)?)
     }
 
     /// Tells the operators that a command was refused, if a node answers soon.

@@ -1,4 +1,4 @@
-//! The facts that released nodes send only as text, since an error of Redis has no fields.
+//! The facts that nodes of 0.1.1 send only as text, since an error of Redis has no fields.
 
 use dynamokv_redis_core::Reply;
 

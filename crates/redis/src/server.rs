@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use dynamokv_api::{Slots, Store, adapt_store};
+use dynamokv_api::{Slots, Store};
 use dynamokv_security::Guard;
 use dynamokv_serve::ports::{Port, Ports, Tcp};
 use dynamokv_serve::time_slices::TimeSlices;
@@ -51,7 +51,7 @@ impl FrontEnd {
     /// process and start.
     pub fn new(store: Arc<dyn Store>, config: Config, random: u64) -> Self {
         Self {
-            store: adapt_store(store),
+            store,
             scripts: Scripts::default(),
             slices: TimeSlices::default(),
             overlapping: Limit::new(config.in_flight_max / 4, "requests overlap"),

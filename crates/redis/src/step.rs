@@ -62,13 +62,13 @@ impl Step {
     pub(crate) fn record_run(&mut self, result: Option<Result<Answer, Fault>>, is_final: bool) {
         self.state = match result {
             Some(Ok(answer)) if is_final => State::Done(Ok(answer.replies)),
-            Some(Ok(answer)) => match answer.stamp {
-                Some(stamp) => State::Read(answer.replies, stamp),
-                // A node of an earlier release has answered.
-                None => State::Alone,
-            },
+            Some(Ok(Answer {
+                replies,
+                stamp: Some(stamp),
+                ..
+            })) => State::Read(replies, stamp),
             Some(Err(fault)) => State::Done(Err(fault)),
-            None => State::Alone,
+            _ => State::Alone,
         };
     }
 

@@ -31,37 +31,37 @@ pub(crate) struct Content {
     /// Its body is the value.
     pub(crate) register: Register,
     pub(crate) lease: Option<Lease>,
-    /// `None` if the register was not packed.
-    pub(crate) receipts: Option<Receipts>,
+    pub(crate) receipts: Receipts,
 }
 
 impl Content {
-    pub(crate) fn unpack(mut register: Register) -> Result<Self, DecodeError> {
-        let mut lease = None;
-        let mut receipts = None;
-        if let Some(packed) = register.packed().transpose()? {
-            register.body = packed.value;
-            register.horizon = 0;
-            lease = packed.lease;
-            receipts = Some(Receipts::decode(packed.receipts)?);
-        }
+    /// `first_receipts` returns the receipts of a register that is not packed.
+    pub(crate) fn unpack(
+        mut register: Register,
+        first_receipts: impl FnOnce(&Register) -> Receipts,
+    ) -> Result<Self, DecodeError> {
+        let Some(packed) = register.packed().transpose()? else {
+            return Ok(Self {
+                receipts: first_receipts(&register),
+                lease: None,
+                register,
+            });
+        };
 
+        register.body = packed.value;
+        register.horizon = 0;
         Ok(Self {
             register,
-            lease,
-            receipts,
+            lease: packed.lease,
+            receipts: Receipts::decode(packed.receipts)?,
         })
     }
 
     pub(crate) fn pack(self) -> Register {
-        let Some(receipts) = self.receipts else {
-            return self.register;
-        };
-
         let packed = Packed {
             value: self.register.body,
             lease: self.lease,
-            receipts: receipts.encode_to_vec().into(),
+            receipts: self.receipts.encode_to_vec().into(),
         };
         Register {
             body: Some(packed.encode_to_vec().into()),
@@ -72,8 +72,8 @@ impl Content {
 }
 
 impl Register {
-    /// The bytes that readers get; `None` if the key does not exist. After a [`Round`](crate::Round)
-    /// with receipts, the body has more than these.
+    /// The bytes that readers get; `None` if the key does not exist. After a [`Round`](crate::Round),
+    /// the body has more than these.
     pub fn value(&self) -> Option<Bytes> {
         // Each vote asks several times. A value is the first field, so the rest is not decoded.
         if self.is_packed()

@@ -17,7 +17,6 @@ mod round;
 mod slot;
 mod standing;
 mod summary;
-mod write;
 
 pub use acceptor::Acceptor;
 #[doc(hidden)]
@@ -33,4 +32,3 @@ pub use round::Round;
 pub use slot::{RecentWrite, Register, Slot};
 pub use standing::Standing;
 pub use summary::Outline;
-pub use write::{Decision, Write};

@@ -9,9 +9,6 @@
 //!    Any other command runs its function on the value so far; a write leaves a receipt.
 //! 3. [`Round::finish`] returns the value to propose.
 //!
-//! Until all owners know receipts, a round has one command, and recognizes repeats by
-//! [`Register::recent`].
-//!
 //! Invariant: each write gets a version that is at least the ballot, and above all earlier versions
 //! of the key. Its receipt is part of the same value, so both are chosen or neither.
 
@@ -24,7 +21,7 @@ use crate::functions::{Call, Effect, Functions, Ttl};
 use crate::lease::{Lease, LeaseState};
 use crate::origin::Origin;
 use crate::receipts::{Receipts, UNDATED};
-use crate::{Command, Decision, Now, Outcome, Register, Verdict, Watch, Write};
+use crate::{Command, Now, Outcome, Register, Verdict, Watch};
 
 /// Applies commands in order, each with a version and an answer of its own. The answers hold once
 /// a quorum has accepted the [result](Self::finish).
@@ -63,32 +60,28 @@ struct NewValue {
 }
 
 impl Round {
-    /// Begins the round of `ballot`, and ends a ttl that is over. With `has_receipts` the result
-    /// needs owners that know them; a register that has receipts keeps them in any case.
+    /// Number of commands that a round may apply.
+    pub const COMMANDS_MAX: usize = 256;
+
+    /// Begins the round of `ballot`, and ends a ttl that is over.
     ///
     /// # Errors
     /// The register is not of this format.
     pub fn new(
         found: Register,
         ballot: u64,
-        has_receipts: bool,
         now: Now,
         watch: &mut Watch,
     ) -> Result<Self, DecodeError> {
-        let mut content = Content::unpack(found.clone())?;
+        let first_receipts = |old: &Register| Receipts::after(forgotten_before(old, &now));
+        let mut content = Content::unpack(found.clone(), first_receipts)?;
         let register = &mut content.register;
 
-        // Begin to keep receipts, and forget the old ones.
-        if has_receipts && content.receipts.is_none() {
-            content.receipts = Some(Receipts::after(forgotten_before(register, &now)));
-        }
-        if let Some(receipts) = &mut content.receipts {
-            receipts.age(&now);
-            // `recent` recognizes the writes from before the first receipt, so it stays for as long
-            // as their receipts would.
-            if receipts.has_outlasted_repeats(&now) {
-                register.recent.retain(Origin::is_entry);
-            }
+        // Forget the old receipts. `recent` recognizes the writes from before the first receipt, so
+        // it stays for as long as their receipts would.
+        content.receipts.age(&now);
+        if content.receipts.has_outlasted_repeats(&now) {
+            register.recent.retain(Origin::is_entry);
         }
 
         // Delete the value if its lease is over.
@@ -117,12 +110,6 @@ impl Round {
         })
     }
 
-    /// Number of commands that the round may apply. Owners that know no receipts promise only
-    /// `ballot + 1` when they accept, so a later round could reuse the version of a second write.
-    pub fn commands_max(&self) -> usize {
-        self.content.receipts.as_ref().map_or(1, |_| 256)
-    }
-
     /// Applies a command. `proposed` is the first ballot at which this proposer has sent it in phase
     /// 2: another proposer may have completed that round.
     pub fn apply(&mut self, command: &Command, proposed: Option<u64>) -> Outcome {
@@ -145,9 +132,7 @@ impl Round {
         // If an earlier attempt has fixed the answer, return that.
         let mut recent = self.content.register.recent.iter();
         let earlier = recent.find(|write| write.id == command.id);
-        let Some(receipts) = &mut self.content.receipts else {
-            return self.apply_without_receipts(command, proposed, functions);
-        };
+        let receipts = &mut self.content.receipts;
         if let Some(earlier) = earlier {
             return Outcome::new(Verdict::Applied, earlier.version);
         }
@@ -172,8 +157,10 @@ impl Round {
             Verdict::Applied => true,
             verdict => command.keeps_refusal() && !verdict.is_of_proposer(),
         };
-        if let Some(receipts) = self.content.receipts.as_mut().filter(|_| is_kept) {
-            receipts.keep(slot, command, outcome.clone(), &self.now);
+        if is_kept {
+            self.content
+                .receipts
+                .keep(slot, command, outcome.clone(), &self.now);
             self.is_changed = true;
         }
         outcome
@@ -192,7 +179,7 @@ impl Round {
         }
 
         let register = &mut self.content.register;
-        if register.body.is_none() && self.content.receipts.is_some() {
+        if register.body.is_none() {
             // A deleted register is forgotten two windows after `time_ms`. An older time would take
             // the receipts of this round with it too early.
             register.time_ms = self.now.ms;
@@ -215,37 +202,6 @@ impl Round {
             outcome: self.run(command, functions),
         });
         self.last_read.insert(read).outcome.clone()
-    }
-
-    /// Applies a write to a register that recognizes repeats only by its recent writes.
-    fn apply_without_receipts(
-        &mut self,
-        command: &Command,
-        proposed: Option<u64>,
-        functions: &mut Functions<'_>,
-    ) -> Outcome {
-        let write = Write {
-            id: command.id,
-            if_version: command.call.if_version(),
-            is_repeated: command.is_repeat,
-            ..Write::default()
-        };
-
-        match write.decide(&self.content.register, self.next_version, proposed) {
-            Decision::Applied(version) => Outcome::new(Verdict::Applied, version),
-            Decision::Unknown => Outcome::new(Verdict::Unknown, 0),
-            // The function checks the same condition, and words the refusal.
-            Decision::Refuse => self.run(command, functions),
-            Decision::Apply(after) => {
-                let outcome = self.run(command, functions);
-                if outcome.verdict() == Verdict::Applied {
-                    let register = &mut self.content.register;
-                    register.recent = after.recent;
-                    register.horizon = after.horizon;
-                }
-                outcome
-            }
-        }
     }
 
     /// Runs the function of a command, and carries out its effect.

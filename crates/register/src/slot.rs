@@ -31,7 +31,7 @@ pub struct Register {
     /// When the bytes expire, in milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "5")]
     pub expires_ms: Option<u64>,
-    /// The last writes, oldest first. An interrupted proposer finds its own write here.
+    /// The last writes from before the first receipt, oldest first. Their repeats find them here.
     #[prost(message, repeated, tag = "6")]
     pub recent: Vec<RecentWrite>,
     /// Every write with a greater version is in `recent`.
@@ -42,7 +42,7 @@ pub struct Register {
 /// A write that was applied.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Message)]
 pub struct RecentWrite {
-    /// See [`Write::id`](crate::Write::id).
+    /// Tells the write from all others to the key.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     /// The version that it made.

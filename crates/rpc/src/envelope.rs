@@ -45,7 +45,7 @@ impl Envelope {
         }
     }
 
-    /// Returns the envelope of a call; `None` from nodes of earlier releases.
+    /// Returns the envelope of a call; `None` if it has none.
     pub(crate) fn read(metadata: &MetadataMap) -> Result<Option<Self>, Status> {
         let Some(from) = text(metadata, FROM) else {
             return Ok(None);

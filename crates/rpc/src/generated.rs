@@ -29,16 +29,6 @@ pub struct FinishBackupRequest {
 /// The backup is recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishBackupResponse {}
-/// Records to restore.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RestoreRecordsRequest {
-    /// At most 1,024, as `ReadRecords` has returned them with `states`.
-    #[prost(message, repeated, tag = "1")]
-    pub records: ::prost::alloc::vec::Vec<::dynamokv_proto::pb::Record>,
-    /// How they are written.
-    #[prost(enumeration = "RestoreMode", tag = "2")]
-    pub mode: i32,
-}
 /// Tokens to add.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreTokensRequest {
@@ -263,31 +253,6 @@ pub mod backups_client {
                 .insert(GrpcMethod::new("dynamokv.v1.Backups", "FinishBackup"));
             self.inner.unary(req, path, codec).await
         }
-        /// Writes records of a backup. It also needs the role `write` for all of them.
-        pub async fn restore_records(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RestoreRecordsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<::dynamokv_proto::pb::WriteRecordsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/dynamokv.v1.Backups/RestoreRecords",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("dynamokv.v1.Backups", "RestoreRecords"));
-            self.inner.unary(req, path, codec).await
-        }
         /// Adds tokens, also those of another cluster. One that is revoked on either side stays revoked.
         pub async fn restore_tokens(
             &mut self,
@@ -393,14 +358,6 @@ pub mod backups_server {
             request: tonic::Request<super::FinishBackupRequest>,
         ) -> std::result::Result<
             tonic::Response<super::FinishBackupResponse>,
-            tonic::Status,
-        >;
-        /// Writes records of a backup. It also needs the role `write` for all of them.
-        async fn restore_records(
-            &self,
-            request: tonic::Request<super::RestoreRecordsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<::dynamokv_proto::pb::WriteRecordsResponse>,
             tonic::Status,
         >;
         /// Adds tokens, also those of another cluster. One that is revoked on either side stays revoked.
@@ -581,51 +538,6 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FinishBackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/dynamokv.v1.Backups/RestoreRecords" => {
-                    #[allow(non_camel_case_types)]
-                    struct RestoreRecordsSvc<T: Backups>(pub Arc<T>);
-                    impl<
-                        T: Backups,
-                    > tonic::server::UnaryService<super::RestoreRecordsRequest>
-                    for RestoreRecordsSvc<T> {
-                        type Response = ::dynamokv_proto::pb::WriteRecordsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RestoreRecordsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Backups>::restore_records(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RestoreRecordsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -2581,6 +2493,9 @@ pub struct InternalPutRequest {
     /// The replica for which the receiver stores a hint; unset if the receiver is the replica.
     #[prost(fixed64, optional, tag = "4")]
     pub hint_for: ::core::option::Option<u64>,
+    /// Identifies the client's write if it can be repeated, so that the receiver recognizes it.
+    #[prost(message, optional, tag = "5")]
+    pub write: ::core::option::Option<WriteId>,
 }
 /// The copy is stored unless there is a failure.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3511,7 +3426,8 @@ pub mod dynamo_rpc_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Stores a copy. Returns once it is as durable as `durability` of the node demands.
+        /// Stores a copy. Returns once it is as durable as `durability` of the node demands. Nodes
+        /// send copies of 256 KiB or more by this call, since those would delay a stream.
         pub async fn internal_put(
             &mut self,
             request: impl tonic::IntoRequest<super::InternalPutRequest>,
@@ -3536,7 +3452,7 @@ pub mod dynamo_rpc_client {
                 .insert(GrpcMethod::new("dynamokv.v1.DynamoRPC", "InternalPut"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the node's own copy.
+        /// Returns the node's own copy, in one message. Nodes call it to replace a damaged record.
         pub async fn internal_get(
             &mut self,
             request: impl tonic::IntoRequest<super::InternalGetRequest>,
@@ -3662,7 +3578,8 @@ pub mod dynamo_rpc_client {
                 .insert(GrpcMethod::new("dynamokv.v1.DynamoRPC", "CollectTombstones"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns hints that the node stores for another one. For tools; nodes do not call it.
+        /// Returns hints that the node stores for another one, whatever their age. A node asks the
+        /// other members after its start. The hints stay until their `SendHints` is acknowledged.
         pub async fn fetch_hints(
             &mut self,
             request: impl tonic::IntoRequest<super::FetchHintsRequest>,
@@ -3852,7 +3769,8 @@ pub mod dynamo_rpc_server {
     /// Generated trait containing gRPC methods that should be implemented for use with DynamoRpcServer.
     #[async_trait]
     pub trait DynamoRpc: std::marker::Send + std::marker::Sync + 'static {
-        /// Stores a copy. Returns once it is as durable as `durability` of the node demands.
+        /// Stores a copy. Returns once it is as durable as `durability` of the node demands. Nodes
+        /// send copies of 256 KiB or more by this call, since those would delay a stream.
         async fn internal_put(
             &self,
             request: tonic::Request<super::InternalPutRequest>,
@@ -3860,7 +3778,7 @@ pub mod dynamo_rpc_server {
             tonic::Response<super::InternalPutResponse>,
             tonic::Status,
         >;
-        /// Returns the node's own copy.
+        /// Returns the node's own copy, in one message. Nodes call it to replace a damaged record.
         async fn internal_get(
             &self,
             request: tonic::Request<super::InternalGetRequest>,
@@ -3904,7 +3822,8 @@ pub mod dynamo_rpc_server {
             tonic::Response<super::CollectTombstonesResponse>,
             tonic::Status,
         >;
-        /// Returns hints that the node stores for another one. For tools; nodes do not call it.
+        /// Returns hints that the node stores for another one, whatever their age. A node asks the
+        /// other members after its start. The hints stay until their `SendHints` is acknowledged.
         async fn fetch_hints(
             &self,
             request: tonic::Request<super::FetchHintsRequest>,
@@ -5810,7 +5729,7 @@ pub mod recovery_client {
                 .insert(GrpcMethod::new("dynamokv.v1.Recovery", "ReadClusterState"));
             self.inner.unary(req, path, codec).await
         }
-        /// As `Backups.RestoreRecords`, with the same roles, but with options and a finer count.
+        /// Writes records of a backup. It needs the role `operate`, and `write` for all of them.
         pub async fn restore_batch(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreBatchRequest>,
@@ -5855,7 +5774,7 @@ pub mod recovery_server {
             &self,
             request: tonic::Request<super::ReadClusterStateRequest>,
         ) -> std::result::Result<tonic::Response<super::ClusterState>, tonic::Status>;
-        /// As `Backups.RestoreRecords`, with the same roles, but with options and a finer count.
+        /// Writes records of a backup. It needs the role `operate`, and `write` for all of them.
         async fn restore_batch(
             &self,
             request: tonic::Request<super::RestoreBatchRequest>,

@@ -5,15 +5,12 @@ mod cluster_rings;
 mod connection;
 mod convert;
 mod deadline;
-mod deprecated;
 mod envelope;
 mod framing;
 mod gossiped_addresses;
 mod hint_delivery;
 mod keys;
-pub mod listings;
 mod monitor_service;
-pub mod node_parts;
 #[doc(hidden)]
 pub mod operator;
 pub mod pb;
@@ -27,22 +24,31 @@ mod slow_messages;
 mod status;
 mod visible;
 
+pub use clock::machine_clock;
 pub use cluster_rings::ClusterRings;
-pub use connection::Connector;
+pub use connection::{Connector, channel_over};
 pub use convert::{decode_facts, encode_facts};
+pub use deadline::less_response_time;
+pub use envelope::{Envelope, WrongNode};
+pub use keys::{KeyScan, KeyState, KeyStates};
+pub use monitor_service::MonitorService;
 pub use peers::{AddressBook, Peers, PeersConfig};
+pub use record_service::{RESTORE_HEADER, RecordService};
 pub use replica_service::ReplicaService;
-pub use server::{Health, KvFrontEnd, RunningServer, ServerBuilder, ServerConfig};
+pub use server::{Health, KvFrontEnd, Load, RunningServer, ServerBuilder, ServerConfig};
 #[doc(hidden)]
 pub use server::{LocalChannel, LocalServer};
-pub use service::PeerService;
+pub use service::{AdminError, AdminService, PeerService};
+pub use visible::{local_copy, values};
 
-pub use dynamokv_proto::{Error, Result};
-pub use dynamokv_serve::Listener;
-
-// A glob that is not inlined takes one line of the front page, and keeps its names at the root.
-#[doc(no_inline)]
-pub use {deprecated::*, listings::*, node_parts::*};
+pub use dynamokv_coordinator::repair::{ItemScan, ItemState, ItemStates};
+pub use dynamokv_coordinator::{PauseDetector, RequestId};
+pub use dynamokv_objects::{ItemPage, ItemsRequest, KeyPage, KeysRequest};
+pub use dynamokv_proto::{
+    AddressError, Error, REQUEST_ID_HEADER, RequestIds, Result, Topology, attach_request_id,
+    endpoint, failure_in, host_port, request_id, status_of, topology_version,
+};
+pub use dynamokv_serve::{Connection, Freshness, Listener, Usage};
 
 // All that the signatures name, so that a caller needs no other dependency.
 pub use dynamokv_antientropy as antientropy;

@@ -176,8 +176,8 @@ pub async fn remove_zone(
     }
 }
 
-/// Asks what the loss of each zone would cost: in the current ring, or after a change. The answer of
-/// an earlier release is empty. This is a method for [`Link::call`].
+/// Asks what the loss of each zone would cost: in the current ring, or after a change. This is a
+/// method for [`Link::call`].
 ///
 /// # Errors
 /// The status of the node or of the connection.
@@ -195,14 +195,9 @@ pub async fn survival(
         .run(call)
         .await;
 
-    match reply.map(|reply| reply.into_inner().outcome) {
-        Ok(Some(pb::control_reply::Outcome::Survival(response))) => Ok(Response::new(response)),
-        Ok(_) => Err(Status::unknown("the reply has no outcome")),
-        // An earlier release checks for the role `maintain` before it looks at the operation.
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            Ok(Response::new(pb::SurvivalResponse::default()))
-        }
-        Err(status) => Err(status),
+    match reply?.into_inner().outcome {
+        Some(pb::control_reply::Outcome::Survival(response)) => Ok(Response::new(response)),
+        _ => Err(Status::unknown("the reply has no outcome")),
     }
 }
 

@@ -23,13 +23,6 @@ pub trait RecordService: Send + Sync + 'static {
         request: pb::WriteRecordsRequest,
     ) -> impl Future<Output = Result<pb::WriteRecordsResponse, Failure>> + Send;
 
-    /// Writes records of a backup.
-    fn restore_records(
-        &self,
-        caller: &dyn Caller,
-        request: pb::RestoreRecordsRequest,
-    ) -> impl Future<Output = Result<pb::WriteRecordsResponse, Failure>> + Send;
-
     /// Records that a backup of all keyspaces is complete.
     fn finish_backup(
         &self,
@@ -61,19 +54,15 @@ pub trait RecordService: Send + Sync + 'static {
         request: pb::CheckpointRequest,
     ) -> impl Future<Output = Result<pb::CheckpointResponse, AdminError>> + Send;
 
-    /// Returns what a backup records beside keys and settings; by default `None`, for "unimplemented".
-    fn read_cluster_state(&self) -> impl Future<Output = Option<pb::ClusterState>> + Send {
-        async { None }
-    }
+    /// Returns what a backup records beside keys and settings.
+    fn read_cluster_state(&self) -> impl Future<Output = pb::ClusterState> + Send;
 
-    /// Writes records of a backup. By default it is refused.
+    /// Writes records of a backup.
     fn restore_batch(
         &self,
-        _caller: &dyn Caller,
-        _request: pb::RestoreBatchRequest,
-    ) -> impl Future<Output = Result<pb::RestoreBatchResponse, Failure>> + Send {
-        async { Err(Failure::malformed("this server has only `RestoreRecords`")) }
-    }
+        caller: &dyn Caller,
+        request: pb::RestoreBatchRequest,
+    ) -> impl Future<Output = Result<pb::RestoreBatchResponse, Failure>> + Send;
 }
 
 /// The gRPC metadata key of the checkpoint by which a restore starts or resumes. Its value says what

@@ -146,8 +146,10 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> PeerService for ReplicaSer
         Ok(page.into())
     }
 
-    async fn fetch_hints(&self, _: Fence, _: HintRequest) -> Result<Page, ReplicaError> {
-        Err(unsupported("fetching hints"))
+    async fn fetch_hints(&self, fence: Fence, request: HintRequest) -> Result<Page, ReplicaError> {
+        let repair = self.repair.as_deref();
+        let repair = repair.ok_or_else(|| unsupported("fetching hints"))?;
+        repair.fetch_hints(fence, &request).await
     }
 
     async fn fetch_keys(&self, _: Fence, _: KeyScan) -> Result<KeyStates, ReplicaError> {

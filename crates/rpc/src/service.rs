@@ -19,12 +19,17 @@ use crate::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, WrongNode, pb};
 /// Requests of other nodes. The node that asks gets a returned error unchanged.
 pub trait PeerService: Send + Sync + 'static {
     /// Checks that a call is meant for this node; called before each call, and once for a stream.
-    /// Nodes of earlier releases send no envelope.
     ///
     /// # Errors
     /// [`WrongNode`]: the sender then looks up the address again.
     fn check_envelope(&self, _envelope: Option<&Envelope>) -> Result<(), WrongNode> {
         Ok(())
+    }
+
+    /// Returns whether the sender of a call runs too old a release, so that the call is refused.
+    /// Gossip is not asked about, since it has a refusal of its own.
+    fn is_outdated(&self, _sender: &Envelope) -> bool {
+        false
     }
 
     /// Receives gossip that was meant for another node at this address and is refused.

@@ -128,16 +128,6 @@ impl Access {
         }
     }
 
-    /// Checks that the current caller has a role for a key, or for all keys with the prefix `key`.
-    ///
-    /// # Errors
-    /// Says which role it lacks.
-    #[deprecated(note = "allows everything outside a scope; use `dynamokv_api::Caller::authorize`")]
-    pub fn check_key(role: Role, keyspace: &str, key: &[u8]) -> Result<(), String> {
-        let identity = Self::current().identity;
-        identity.map_or(Ok(()), |identity| check(&identity, role, keyspace, key))
-    }
-
     /// Returns the headers by which a gateway names this caller to a node.
     pub fn headers(&self) -> impl Iterator<Item = (&'static str, String)> {
         let credential = dynamokv_api::Caller::credential(self);

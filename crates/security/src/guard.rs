@@ -7,9 +7,9 @@ use dynamokv_api::{ErrorKind, Failure, Reason};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::access::{CALLER_HEADER, SERIALS_HEADER, TOKEN_HEADER, bearer, naming, token_in};
-use crate::denied::{Denied, unknown};
 use crate::failures::Failures;
 use crate::presented::DENIED;
+use crate::refusals::unknown;
 use crate::{Access, Caller, Credentials, Identity, Protocol, Role, ServerStream, TlsMode, Tokens};
 
 /// What a request needs.
@@ -117,19 +117,8 @@ impl Guard {
     /// Checks a request. `header` returns a header of the request.
     ///
     /// # Errors
-    /// [`Denied`] says what is missing.
+    /// Says what is missing. A refusal of the kind `NotApplied` is no fault of the caller.
     pub fn check<'a>(
-        &self,
-        caller: &Caller,
-        header: impl Fn(&'static str) -> Option<&'a str> + Copy,
-        need: Need,
-    ) -> Result<Access, Denied> {
-        self.admit(caller, header, need).map_err(Denied::of)
-    }
-
-    /// As [`check`](Self::check). A refusal of the kind `NotApplied` is no fault of the caller.
-    #[doc(hidden)]
-    pub fn admit<'a>(
         &self,
         caller: &Caller,
         header: impl Fn(&'static str) -> Option<&'a str> + Copy,
@@ -186,7 +175,7 @@ impl Guard {
     pub fn revoked<'a>(
         &self,
         header: impl Fn(&'static str) -> Option<&'a str>,
-    ) -> Pin<Box<dyn Future<Output = Denied> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Failure> + Send>> {
         let tokens = self.tokens.clone().filter(|_| self.clients != TlsMode::Off);
         let token = header(TOKEN_HEADER).and_then(token_in).map(str::to_owned);
         let serials = header(SERIALS_HEADER).map(str::to_owned);
@@ -195,13 +184,13 @@ impl Guard {
             match (tokens, token, serials) {
                 (Some(tokens), Some(token), _) => {
                     tokens.ended(token).await;
-                    Denied::of(unknown("the token is not valid any more"))
+                    unknown("the token is not valid any more")
                 }
                 (Some(tokens), None, Some(serials)) => {
                     let is_denied = || serials.split(',').any(|serial| tokens.denies(serial));
                     let mut denials = tokens.denials.subscribe();
                     while !is_denied() && denials.changed().await.is_ok() {}
-                    Denied::of(unknown(DENIED))
+                    unknown(DENIED)
                 }
                 _ => std::future::pending().await,
             }
@@ -360,7 +349,7 @@ mod tests {
         ];
         for (caller, need, reason) in table {
             let checked = guard(TlsMode::Required).check(caller, |_| None, need);
-            let given = checked.map_or_else(|denied| denied.reason, |_| String::new());
+            let given = checked.map_or_else(|denied| denied.message, |_| String::new());
             assert!(
                 given.contains(reason) && given.is_empty() == reason.is_empty(),
                 "{need:?}: {given}"
@@ -395,7 +384,7 @@ mod tests {
             let checked = guard.check(&caller(None), of, Need::Identity);
             checked
                 .map(|access| access.identity().unwrap().to_string())
-                .map_err(|denied| denied.reason)
+                .map_err(|denied| denied.message)
         };
         tokens.replace(7, []);
         assert_eq!(check(token.secret()).unwrap_err(), "the token is unknown");
@@ -453,7 +442,7 @@ mod tests {
 
             tokens.replace(8, []);
             tokens.deny(["b2".to_owned()]);
-            assert!(!revoked.await.is_known);
+            assert_eq!(revoked.await.reason, Reason::Unauthenticated);
         }
     }
 
@@ -464,7 +453,7 @@ mod tests {
             let of = |name| (name == CALLER_HEADER).then_some(named);
             let checked = guard.check(&caller(Some(by)), of, Need::Identity);
             checked.map_or_else(
-                |denied| denied.reason,
+                |denied| denied.message,
                 |access| access.identity().unwrap().to_string(),
             )
         };

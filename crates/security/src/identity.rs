@@ -38,16 +38,6 @@ impl Role {
         Self::Node,
     ];
 
-    /// All roles but [`Maintain`](Self::Maintain).
-    #[deprecated(note = "an array cannot gain roles; use `Role::EVERY`")]
-    pub const ALL: [Self; 5] = [
-        Self::Read,
-        Self::Write,
-        Self::Operate,
-        Self::Gateway,
-        Self::Node,
-    ];
-
     /// Returns the name in certificates, tokens and settings.
     pub fn name(self) -> &'static str {
         match self {

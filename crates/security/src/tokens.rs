@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use dynamokv_api::Failure;
 use tokio::sync::watch;
 
-use crate::denied::{not_current, unknown};
+use crate::refusals::{not_current, unknown};
 use crate::{Error, Identity, Result, Token, TokenRecord};
 
 /// The tokens that identify callers, and the certificates that do not. Checking a token costs a

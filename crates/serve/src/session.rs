@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use dynamokv_api::{ErrorKind, Failure, Reason, RequestId};
-use dynamokv_security::{Access, Attempts, Caller, Denied, Guard, Need, audit};
+use dynamokv_security::{Access, Attempts, Caller, Guard, Need, audit};
 use tokio::sync::watch;
 
 use crate::backlog::OUTLASTS_MAX;
@@ -97,7 +97,7 @@ impl Session {
         if self.guard.is_open() {
             return Ok(self.unchecked.clone());
         }
-        let checked = self.guard.admit(&self.caller, header, need);
+        let checked = self.guard.check(&self.caller, header, need);
         if checked.is_ok() && !matches!(need, Need::Nothing) {
             self.slot.set_anonymous(false);
         }
@@ -160,9 +160,7 @@ impl Session {
         Box::pin(async move {
             tokio::select! {
                 biased;
-                denied = revoked => {
-                    Failure::new(ErrorKind::Denied, Reason::Unauthenticated, denied.reason)
-                }
+                denied = revoked => denied,
                 () = stopping => Failure::new(ErrorKind::NotApplied, Reason::NotMember, message),
             }
         })
@@ -198,13 +196,7 @@ pub struct Refusal {
 impl Refusal {
     /// Writes the audit record, waits if the caller's address has failed too often, and returns the
     /// reason for the response.
-    pub async fn report(self, method: &str, request: Option<RequestId>) -> Denied {
-        Denied::of(self.into_failure(method, request).await)
-    }
-
-    /// As [`report`](Self::report), for a protocol that answers with a [`Failure`].
-    #[doc(hidden)]
-    pub async fn into_failure(self, method: &str, request: Option<RequestId>) -> Failure {
+    pub async fn report(self, method: &str, request: Option<RequestId>) -> Failure {
         // Any other kind is no fault of the caller.
         if self.failure.kind == ErrorKind::Denied {
             let name = self.name.as_deref();

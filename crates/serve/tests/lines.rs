@@ -55,7 +55,7 @@ impl Work {
         let header = |name| token.as_deref().filter(|_| name == TOKEN_HEADER);
         let access = match session.authorize(Need::Role(Role::Write), header) {
             Ok(access) => access,
-            Err(refusal) => return refusal.report("work", None).await.reason,
+            Err(refusal) => return refusal.report("work", None).await.message,
         };
         let _permit = match self.limit.admit(1) {
             Ok(permit) => permit,

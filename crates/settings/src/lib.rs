@@ -2,7 +2,6 @@
 
 #[cfg(feature = "clap")]
 pub mod cli;
-mod deprecated;
 mod error;
 mod kind;
 mod layers;

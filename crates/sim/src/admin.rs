@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::Parts;
-use dynamokv::gossip::{Feature, KeyspaceSettings};
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::rpc::pb::{
     ChangeSettingsRequest, ClusterSetting, SettingChange, SettingsRequest, SettingsResponse,
 };
@@ -53,11 +53,6 @@ impl Admin {
         Some(Self { place, parts })
     }
 
-    /// The same, if it also uses the catalog.
-    pub(crate) fn with_catalog(world: &World, place: usize) -> Option<Self> {
-        Self::at(world, place).filter(Self::has_catalog)
-    }
-
     /// All nodes that would answer.
     pub(crate) fn all(world: &World) -> Vec<Self> {
         world
@@ -65,12 +60,6 @@ impl Admin {
             .into_iter()
             .filter_map(|place| Self::at(world, place))
             .collect()
-    }
-
-    pub(crate) fn has_catalog(&self) -> bool {
-        self.parts
-            .gossip()
-            .with(|gossip| gossip.settings().is_on(Feature::Catalog))
     }
 
     /// Whether this life of the node has not ended.
@@ -149,7 +138,6 @@ pub(crate) async fn create(world: &World, keyspace: &str, settings: &str) -> boo
             match admin.keyspace(keyspace).await {
                 Some(setting) if setting.value == settings => return true,
                 Some(_) => {}
-                // In an upgraded cluster it is refused until the feature is on.
                 None => drop(admin.order(world, keyspace, settings).await),
             }
         }

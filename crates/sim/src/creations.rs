@@ -61,7 +61,7 @@ impl Creations {
         while self.world.plan().has(Fault::KeyspaceDrop) && self.told.len() < KEYSPACES {
             sleep(self.dice.duration(Duration::ZERO, THINK_MAX)).await;
             let place = self.dice.index(self.world.places());
-            if let Some(admin) = Admin::with_catalog(&self.world, place) {
+            if let Some(admin) = Admin::at(&self.world, place) {
                 self.create_and_use(&admin).await;
             }
         }

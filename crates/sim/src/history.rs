@@ -227,8 +227,8 @@ pub struct History {
     acknowledged: BTreeSet<(Key, Dot)>,
     /// Whether tombstones can come and go without being [seen](Self::see).
     pub hides_tombstones: bool,
-    /// Whether nodes may take the attempts of a request for two: before an upgrade, or if most
-    /// clocks are so wrong that the attempts seem further apart than the idempotency window.
+    /// Whether nodes may take the attempts of a request for two, since most clocks are so wrong
+    /// that the attempts seem further apart than the idempotency window.
     pub splits_requests: bool,
 }
 

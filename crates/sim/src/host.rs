@@ -6,10 +6,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use dynamokv::coordinator::WallClock;
-use dynamokv::gossip::ClusterSettings;
 use dynamokv::gossip::Status;
 use dynamokv::ring::NodeId;
-use dynamokv::storage::{Batch, ObjectStore};
 use dynamokv::storage::{Engine, State, SyncMode};
 use dynamokv::{
     DurabilityMode, EngineKind, Error, NodeConfig, Parts, Restore, Surroundings, restore_on,
@@ -260,17 +258,6 @@ impl Host {
             error.to_string()
         })?;
         world.keep(self.disk.check());
-
-        if world.plan().has(Fault::Upgrade) && self.config.bootstrap && self.id.is_none() {
-            // A node that has settings of an earlier release begins no catalog.
-            let mut batch = Batch::new();
-            ObjectStore::stage_meta(
-                &mut batch,
-                "cluster/settings",
-                ClusterSettings::default().to_string(),
-            );
-            plug.write(batch).map_err(|error| error.to_string())?;
-        }
 
         let clock = Arc::clone(world);
         let around = Surroundings {

@@ -54,9 +54,7 @@ impl Incarnations {
         }
         for step in 0.. {
             sleep(self.dice.duration(Duration::ZERO, THINK_MAX)).await;
-            let Some(admin) =
-                Admin::with_catalog(&self.world, self.dice.index(self.world.places()))
-            else {
+            let Some(admin) = Admin::at(&self.world, self.dice.index(self.world.places())) else {
                 continue;
             };
             if self.world.plan().has(Fault::Registers) && self.dice.chance(500) {

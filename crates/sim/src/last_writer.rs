@@ -53,8 +53,7 @@ impl LastWriter {
             kv: Phone::new(Arc::clone(world), CLIENT),
             keys: Vec::new(),
         };
-        // Before an upgrade, replicas keep the earlier values.
-        if plan.has(Fault::LastWriter) && !world.lacks_features() {
+        if plan.has(Fault::LastWriter) {
             client.keys.resize_with(KEYS, Known::default);
             world.count(FURTHER_KEYS, KEYS as u64);
             if !create(world, KEYSPACE, "last-writer").await {

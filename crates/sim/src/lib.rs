@@ -29,7 +29,8 @@ mod deadline;
 pub mod dice;
 pub mod disk;
 mod down;
-mod dropping;
+#[allow(unreachable_pub)]
+mod earlier_release;
 pub mod end;
 mod expiry;
 mod filling;
@@ -42,6 +43,7 @@ pub mod invariants;
 pub mod kv;
 mod last_writer;
 mod limits;
+pub mod migration;
 pub mod nemesis;
 pub mod network;
 mod orders;

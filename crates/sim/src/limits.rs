@@ -160,12 +160,6 @@ limits! {
 
     // Operation
 
-    /// Receipts, the order of writes, aborts and other features, in runs that begin before their
-    /// switches.
-    FeatureOff: "guides/upgrades.md",
-        "A feature that older nodes would not understand stays off until every member supports \
-         it.";
-
     /// A change that lacks a majority or a leaver while a member is away.
     ChangeWaits: "guides/failures.md",
         "a majority of the nodes, a majority of the replicas of the data that moves, and any node \

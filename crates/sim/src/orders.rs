@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::rpc::pb::{
     CountKeyspacesRequest, CreateTokenRequest, PutRequest, RevokeTokenRequest, SettingsResponse,
     TokensRequest,
@@ -68,8 +68,7 @@ impl Orders {
             let now_ms = self.world.now().as_millis() as u64;
             sleep(Duration::from_millis(BEAT_MS - now_ms % BEAT_MS)).await;
             let beat = now_ms / BEAT_MS + 1;
-            let Some(admin) = Admin::with_catalog(&self.world, dice.index(self.world.places()))
-            else {
+            let Some(admin) = Admin::at(&self.world, dice.index(self.world.places())) else {
                 continue;
             };
             match beat % 3 {
@@ -182,8 +181,7 @@ impl Orders {
         let mut dice = Dice::new(self.world.plan().seed, "tenant");
         for key in 0.. {
             sleep(dice.duration(Duration::ZERO, Duration::from_millis(2 * BEAT_MS))).await;
-            let Some(admin) = Admin::with_catalog(&self.world, dice.index(self.world.places()))
-            else {
+            let Some(admin) = Admin::at(&self.world, dice.index(self.world.places())) else {
                 continue;
             };
             if admin.keyspace(TENANT).await.is_none() {

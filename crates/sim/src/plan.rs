@@ -108,7 +108,7 @@ pub enum Fault {
     Registers,
     /// Operators give rival orders for keyspaces and tokens, and a tenant exceeds its quota.
     Orders,
-    /// The cluster begins without the catalog, which the operator switches on at some time.
+    /// Before the clients begin, the cluster migrates from differing records to the catalog.
     Upgrade,
     /// A further client writes items, reads them by ranges, and deletes ranges.
     Ranges,
@@ -510,9 +510,9 @@ impl Plan {
         self.replicas / 2 + 1
     }
 
-    /// Returns whether there are keyspaces with `local` and `each-zone`, which need a feature switch.
+    /// Returns whether there are keyspaces with `local` and `each-zone`.
     pub(crate) fn has_named_quorums(&self) -> bool {
-        self.sites.is_some() && !self.has(Fault::Upgrade)
+        self.sites.is_some()
     }
 
     /// Returns whether two places are in different sites.

@@ -13,7 +13,6 @@ use dynamokv::rpc::pb::{
 use dynamokv::rpc::status_of;
 use dynamokv::storage::ItemRange;
 use tokio::time::sleep;
-use tonic::Code;
 
 use crate::deadline::{Deadline, travel_max};
 use crate::dice::Dice;
@@ -219,15 +218,11 @@ impl Ranges {
 
         let mut listed = Vec::new();
         loop {
-            let page = match self.kv.list_partition_keys(place, request.clone()).await {
-                // The operator of an upgrade may not have come that far.
-                Err(Unanswered::Status(status))
-                    if status.code() == Code::FailedPrecondition && self.world.lacks_features() =>
-                {
-                    return Ok(());
-                }
-                page => page?.into_inner(),
-            };
+            let page = self
+                .kv
+                .list_partition_keys(place, request.clone())
+                .await?
+                .into_inner();
             listed.extend(page.keys);
             request.cursor = page.cursor;
             if request.cursor.is_empty() {
@@ -306,9 +301,8 @@ impl Ranges {
             .chance(400)
             .then_some(self.world.plan().replicas as u32);
 
-        // The operator of an upgrade may not have switched the delete of a key on.
         let is_whole = range.from.is_empty() && range.to.is_empty();
-        if is_whole && dice.chance(400) && !self.world.lacks_features() {
+        if is_whole && dice.chance(400) {
             let mut request = pb::DeleteKeyRequest::default();
             request.key = name(at);
             request.timeout_ms = timeout_ms;

@@ -56,7 +56,7 @@ impl Record {
     ) -> Arc<Self> {
         let mut history = History::remembering(plan.grace);
         history.replicas = plan.replicas;
-        history.splits_requests = plan.has(Fault::Upgrade) || plan.has(Fault::ClockJump);
+        history.splits_requests = plan.has(Fault::ClockJump);
         Arc::new(Self {
             plan,
             clock: Box::new(clock),
@@ -200,11 +200,6 @@ impl Record {
             self.count(&format!("limit {limit:?}"), 1);
         }
         applies
-    }
-
-    /// Returns whether the run begins before the feature switches, and counts that excuse.
-    pub(crate) fn lacks_features(&self) -> bool {
-        self.excuses(Limit::FeatureOff, self.plan.has(Fault::Upgrade))
     }
 
     /// Returns whether no disk has been lost, or not yet made up for, from that time until now.

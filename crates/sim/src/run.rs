@@ -14,7 +14,6 @@ use crate::crdts::carts::{self, Carts};
 use crate::crdts::{self, Crdts};
 use crate::creations::Creations;
 use crate::dead_ends;
-use crate::dropping::Dropping;
 use crate::end::{End, HighWater};
 use crate::expiry::Expiring;
 use crate::filling::Filling;
@@ -23,6 +22,7 @@ use crate::incarnations::Incarnations;
 use crate::invariants::{self, Violation, no_stray_copies};
 use crate::kv::Kv;
 use crate::last_writer::LastWriter;
+use crate::migration;
 use crate::nemesis::Nemesis;
 use crate::network::Place;
 use crate::orders::Orders;
@@ -85,7 +85,6 @@ struct Beside {
     carts: Carts,
     crdts: Crdts,
     expiring: Expiring,
-    dropping: Dropping,
     incarnations: Incarnations,
     creations: Creations,
     last_writer: LastWriter,
@@ -104,7 +103,6 @@ async fn play(world: &Arc<World>) -> Report {
             let mut beside = Beside {
                 crdts: Crdts::new(world.record(), Arc::clone(world) as _),
                 expiring: Expiring::new(world),
-                dropping: Dropping::new(world),
                 incarnations: Incarnations::new(world),
                 creations: Creations::new(world),
                 orders: Orders::new(world),
@@ -173,6 +171,13 @@ pub(crate) async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
         world.start(place).map_err(|reason| vec![reason])?;
     }
     await_rest(world, FORMING_MAX).await?;
+
+    if world.plan().has(Fault::Upgrade)
+        && let Err(story) = migration::play(world).await
+    {
+        world.violate(migration::NAME, story.clone());
+        return Err(vec![story]);
+    }
     sites::create_keyspaces(world)
         .await
         .map_err(|reason| vec![reason])
@@ -218,7 +223,6 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         biased;
         () = faults => {}
         () = beside.expiring.work() => {}
-        () = beside.dropping.work() => {}
         () = beside.registers.work(Phone::new(Arc::clone(world), registers::CLIENT)) => {}
         () = beside.incarnations.work() => {}
         () = beside.creations.work() => {}
@@ -266,7 +270,6 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
         beside.carts.end().await;
     }
     beside.expiring.end().await;
-    beside.dropping.end().await;
     let phone = Phone::new(Arc::clone(world), registers::CLIENT);
     beside.registers.end(phone, world.occupied()).await;
     beside.orders.end().await;
@@ -309,10 +312,13 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
 
     // These scenarios check themselves. They may lose sites, which the history does not expect.
     if end.settled_after.is_some() {
-        tokio::select! {
+        let has_played = tokio::select! {
             biased;
-            () = dead_ends::play_one(world) => {}
+            has_played = dead_ends::play_one(world) => has_played,
             never = nemesis.keep_tending() => match never {},
+        };
+        if !has_played {
+            crdts::reuse::play(world).await;
         }
     }
     end

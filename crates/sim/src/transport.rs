@@ -10,7 +10,7 @@ use dynamokv::coordinator::{
     ReplicaTransport, ReplicaWrite, Terms,
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
-use dynamokv::handoff::{CollectRequest, CollectStep, Entry, Page, RangeRequest};
+use dynamokv::handoff::{CollectRequest, CollectStep, Entry, HintRequest, Page, RangeRequest};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::{
     AddressBook, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode, pb,
@@ -187,6 +187,16 @@ impl ReplicaTransport for Wires {
         Ok(answer)
     }
 
+    async fn read_for_repair(
+        &self,
+        to: NodeId,
+        request: ReplicaRead,
+        timeout: Duration,
+    ) -> Result<ReplicaAnswer, ReplicaError> {
+        self.world.count("reads for the repair of damage", 1);
+        self.read(to, request, timeout).await
+    }
+
     async fn ask_acceptor(
         &self,
         to: NodeId,
@@ -351,6 +361,25 @@ impl HandoverTransport for Wires {
         self.ask(to, asked, timeout, serve).await?
     }
 
+    async fn fetch_hints(
+        &self,
+        from: NodeId,
+        fence: Fence,
+        request: &HintRequest,
+        timeout: Duration,
+    ) -> Result<Page, ReplicaError> {
+        let asked = Request::new(
+            "fetch hints".to_owned(),
+            pb::FetchHintsRequest::from((fence, request)).encoded_len(),
+        );
+        let request = request.clone();
+        let serve = serve!(request => fetch_hints(fence, request));
+        let page = self.ask(from, asked, timeout, serve).await??;
+        self.see(&page.entries);
+        self.world.count("hints fetched", page.entries.len() as u64);
+        Ok(page)
+    }
+
     async fn collect_tombstones(
         &self,
         to: NodeId,
@@ -390,10 +419,6 @@ impl HandoverTransport for Wires {
         let page = self.ask(from, asked, timeout, serve).await??;
         self.see(&page.entries);
         Ok(page)
-    }
-
-    fn carries_catalog(&self) -> bool {
-        true
     }
 
     async fn ask_catalog(

@@ -78,10 +78,10 @@ impl Watchers {
         if plan.has(Fault::Registers) {
             all.push(watcher(registers::KEYSPACE, false));
         }
-        if plan.has(Fault::LastWriter) && !world.lacks_features() {
+        if plan.has(Fault::LastWriter) {
             all.push(watcher(last_writer::KEYSPACE, false));
         }
-        if plan.has(Fault::Ranges) && !world.lacks_features() {
+        if plan.has(Fault::Ranges) {
             all.push(watcher("watches", true));
         }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dynamokv::Parts;
 use dynamokv::coordinator::View;
-use dynamokv::gossip::{Feature, Gossip, Status};
+use dynamokv::gossip::{Gossip, Status};
 use dynamokv::ring::{NodeId, Placement};
 use dynamokv::storage::ObjectKey;
 use parking_lot::Mutex;
@@ -319,9 +319,7 @@ impl World {
     fn disks(&self, keys: &[Key]) -> Disks {
         self.look_at_outcomes();
         let is_joiner = |id| !self.outcomes.lock().has_admitted(id);
-        let counts = |place: &usize| {
-            !self.host(*place, |host| host.id).is_some_and(is_joiner) || self.lacks_features()
-        };
+        let counts = |place: &usize| !self.host(*place, |host| host.id).is_some_and(is_joiner);
 
         let power_may_go = self.plan().loses_power();
         (0..self.places())
@@ -466,18 +464,6 @@ impl Machines for World {
         let parts = |place| self.parts(place);
         let mut nodes = self.running().into_iter().filter_map(parts);
         nodes.any(|parts| parts.gossip().with(|gossip| knows_one(gossip)))
-    }
-
-    fn have_receipts(&self) -> bool {
-        let has_them = |place| {
-            self.parts(place).is_some_and(|parts| {
-                let gossip = parts.gossip();
-                gossip.with(|gossip| gossip.settings().is_on(Feature::Receipts))
-            })
-        };
-        let is_early =
-            self.plan().has(Fault::Upgrade) && !self.occupied().into_iter().all(has_them);
-        !self.excuses(Limit::FeatureOff, is_early)
     }
 }
 

@@ -37,13 +37,13 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ExpiryNotAwaited, [1, 2, 3]),
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
-    (Bug::LogRemovedEarly, [3, 20, 26]),
+    (Bug::LogRemovedEarly, [2, 10, 22]),
     (Bug::VoteNotSynced, [13, 3, 18]),
     (Bug::LearnerCounted, [186, 63, 194]),
     (Bug::CatchUpSkipped, [15, 13, 19]),
     (Bug::NextRingIgnored, [1, 2, 3]),
     (Bug::UndecidedValueRead, [10, 30, 39]),
-    (Bug::DigestIgnored, [1, 2, 3]),
+    (Bug::DigestIgnored, [4, 7, 10]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
     (Bug::StartTrusted, [26, 117, 120]),
     (Bug::RegisterCopied, [1, 3, 4]),
@@ -55,10 +55,12 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::OrderConfirmedAlone, [1, 2, 3]),
     (Bug::RivalOrderIgnored, [1, 2, 3]),
     (Bug::OrderNotAwaited, [1, 2, 3]),
+    (Bug::MajorityMigrates, [1, 2, 3]),
+    (Bug::UnfinishedDropForgotten, [1, 2, 3]),
     (Bug::OldIncarnationTaken, [2, 1, 3]),
     (Bug::CutLeftOut, [1, 3, 6]),
     (Bug::ClockTrusted, [1, 2, 3]),
-    (Bug::AttemptNotMarked, [10, 11, 13]),
+    (Bug::AttemptNotMarked, [3, 6, 15]),
     (Bug::DeadRunKept, [1, 2, 3]),
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [1, 2, 3]),
@@ -69,11 +71,12 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ForwardedOnce, [1, 2, 5]),
     (Bug::EmptyStandInIgnored, [1, 5, 7]),
     (Bug::RemovedTotalsDropped, [2, 4, 15]),
-    (Bug::TotalsByNode, [21, 36, 38]),
+    (Bug::TotalsByNode, [4, 15, 20]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
     (Bug::PresentMemberSkipped, [1, 2, 4]),
     (Bug::WakeUpLost, [1, 2, 3]),
     (Bug::LaterWriteExpired, [1, 2, 3]),
+    (Bug::EndedStringExtended, [1, 2, 3]),
     (Bug::QuickestTakenForLocal, [7, 8, 10]),
     (Bug::LoneLocalCopy, [1, 2, 3]),
     (Bug::ForeignStandInCounted, [1, 2, 3]),
@@ -219,10 +222,12 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         ],
         Bug::OrderConfirmedAlone => &[Fault::Orders, Fault::Partition],
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
+        Bug::MajorityMigrates | Bug::UnfinishedDropForgotten => &[Fault::Upgrade],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],
         Bug::LaterWriteExpired => &[Fault::KeyExpiry],
+        Bug::EndedStringExtended => &[Fault::KeyExpiry, Fault::RolledBackDisk],
         Bug::QuickestTakenForLocal
         | Bug::LoneLocalCopy
         | Bug::ForeignStandInCounted
@@ -284,7 +289,10 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     }
     if matches!(
         bug,
-        Bug::ExpiredTombstoneKept | Bug::ExpiryNotAwaited | Bug::LeaseEndedByClock
+        Bug::ExpiredTombstoneKept
+            | Bug::ExpiryNotAwaited
+            | Bug::LeaseEndedByClock
+            | Bug::EndedStringExtended
     ) {
         plan.grace = None;
     }

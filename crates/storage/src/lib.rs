@@ -2,7 +2,6 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod checksum;
-mod deprecated;
 pub mod engine;
 mod error;
 pub mod maintenance;
@@ -46,7 +45,7 @@ pub use {engine::DiskSpace, objects::store::Loan};
 
 // A glob that is not inlined takes one line of the front page, and keeps its names at the root.
 #[doc(no_inline)]
-pub use {deprecated::*, maintenance::*, replicas::*};
+pub use {maintenance::*, replicas::*};
 
 // All that the signatures name, so that a caller needs no other dependency.
 pub use bytes;

@@ -224,6 +224,10 @@ bugs! {
     RivalOrderIgnored = "rival-order-ignored",
     /// An order ends without a wait for the live members beyond a majority.
     OrderNotAwaited = "order-not-awaited",
+    /// The migration makes the catalog once a majority has the same record of settings.
+    MajorityMigrates = "majority-migrates",
+    /// The migration leaves an unfinished drop in the incarnation that has the data.
+    UnfinishedDropForgotten = "unfinished-drop-forgotten",
     /// Records of an earlier incarnation of a keyspace are taken from other nodes.
     OldIncarnationTaken = "old-incarnation-taken",
     /// The guard of linearizable keys checks each removal alone, where it is ordered.
@@ -270,6 +274,8 @@ bugs! {
     SurvivorEndless = "survivor-endless",
     /// A string is shown after its own end if its key has no lifetime.
     OwnEndIgnored = "own-end-ignored",
+    /// The old copy of an expired string takes the expiry of the next life of its key.
+    EndedStringExtended = "ended-string-extended",
     /// A node that is offered a state by its hash declines it if it has any state of the key.
     AnyHashAccepted = "any-hash-accepted",
     /// Background work gives up after a fixed time, although its bytes move.

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::rpc::pb::admin_client::AdminClient;
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{

@@ -3,6 +3,7 @@
 
 mod client;
 mod cluster;
+mod earlier_release;
 mod gateway;
 pub mod golden;
 pub mod http;
@@ -22,8 +23,9 @@ mod world;
 
 pub use client::{Client, bodies, on_all_replicas, read_as, setting_changes};
 pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
+pub use earlier_release::without_catalog;
 pub use gateway::{gateway_config, start_gateway};
-pub use node::{TestNode, config, is_recovering, loopback, memory, upgraded};
+pub use node::{TestNode, config, is_recovering, loopback, memory};
 pub use pipes::{PipeListener, Pipes};
 pub use port::reserved_address;
 pub use proxy::far_link;

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::gossip::ClusterSettings;
-use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey, ObjectStore, SyncMode};
+use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey, SyncMode};
 use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig};
 use tokio::sync::watch;
 
@@ -81,18 +80,6 @@ pub fn config(name: &str) -> NodeConfig {
 /// Returns an empty disk in memory.
 pub fn memory() -> Arc<dyn Engine> {
     Arc::new(MemoryEngine::new(Family::CLUSTER))
-}
-
-/// Makes an empty disk one whose node creates a cluster as an earlier release did: without the catalog.
-pub fn upgraded(disk: Arc<dyn Engine>) -> Arc<dyn Engine> {
-    let mut batch = Batch::new();
-    ObjectStore::stage_meta(
-        &mut batch,
-        "cluster/settings",
-        ClusterSettings::default().to_string(),
-    );
-    disk.write(batch).unwrap();
-    disk
 }
 
 impl TestNode {
@@ -259,6 +246,13 @@ impl TestNode {
     pub fn disk(&self) -> Arc<dyn Engine> {
         assert!(self.running.is_none());
         Arc::clone(self.engine())
+    }
+
+    /// Returns the data format of the node's disk.
+    pub fn data_format(&self) -> u64 {
+        // The entry begins with a checksum of four bytes.
+        let entry = self.engine().get(&Family::META, b"store/format").unwrap();
+        u64::from_be_bytes(entry.unwrap()[4..].try_into().unwrap())
     }
 
     fn engine(&self) -> &Arc<dyn Engine> {

@@ -7,7 +7,6 @@ extern crate alloc;
 
 mod actor;
 mod context;
-mod deprecated;
 mod dot;
 mod error;
 mod hybrid_time;
@@ -31,8 +30,6 @@ mod wire;
 
 pub use actor::{Actor, ActorId, Epoch};
 pub use context::CausalContext;
-#[doc(no_inline)]
-pub use deprecated::*;
 pub use dot::Dot;
 pub use error::Error;
 pub use hybrid_time::{HybridClock, HybridTime};

@@ -58,15 +58,14 @@ class Call:
     def wait_left(self) -> float:
         return max(self.waits_until - monotonic(), 0.0)
 
-    def attempt(self, to_older_node: bool) -> Fields:
+    def attempt(self) -> Fields:
         """Returns the fields of the next attempt."""
         fields = self.fields
         if self.is_watch:
             return fields | {"wait_ms": math.ceil(self.wait_left * 1000)}
 
         if self.open_attempts and "idempotency_key" in fields:
-            has_age = not to_older_node and not self.is_removal
-            age_ms = math.ceil((monotonic() - self.began) * 1000) if has_age else None
+            age_ms = None if self.is_removal else math.ceil((monotonic() - self.began) * 1000)
             fields = fields | {"repeated": True, "age_ms": age_ms}
         self.open_attempts += self.is_write
         return fields

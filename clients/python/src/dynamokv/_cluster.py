@@ -18,12 +18,11 @@ from ._addresses import PROBE_TIMEOUT_S, Addresses
 from ._call import NOT_SENT, Call
 from ._clock import later_ms
 from ._connection import Address, Exchange
-from ._errors import Error
 from ._http import CLUSTER_HEADER, Reply, Request, encode
 from ._identity import Identity
 from ._tls import Cert, File, own_context, system_context
 from ._values import Entry, Resolver, Seconds, as_value, seconds
-from .ops import Operation, get
+from .ops import Operation
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -251,9 +250,7 @@ class Cluster:
             if calls[0].is_watch:
                 exchange = yield from self._attempt_watch(calls[0], address, wait)
             elif calls[0].is_repeatable:
-                exchange = yield from self._attempt(calls, address, wait, to_older_node=False)
-                if (yield from self._adapt_to_older_node(calls)):
-                    yield from self._attempt(calls, address, wait, to_older_node=True)
+                exchange = yield from self._attempt(calls, address, wait)
             else:
                 exchange = yield from self._attempt_once(calls[0], address, wait, deadline)
 
@@ -278,15 +275,13 @@ class Cluster:
             yield rest
             yield from self._survey(deadline)
 
-    def _attempt(
-        self, calls: list[Call], address: Address, wait: float, to_older_node: bool
-    ) -> Plan[Exchange]:
+    def _attempt(self, calls: list[Call], address: Address, wait: float) -> Plan[Exchange]:
         """Asks one address. A write whose deadline it refuses is sent again, by its clock."""
         deadline_ms = self._identity.clock.deadline_ms(wait)
         ends = monotonic() + wait
 
         for _ in range(SENDS_MAX):
-            request = self._request(calls, wait, deadline_ms, to_older_node)
+            request = self._request(calls, wait, deadline_ms)
             exchange = Exchange(address, request, wait)
             clock_ms = yield from self._ask(exchange)
 
@@ -308,7 +303,7 @@ class Cluster:
         """Asks one address for an addition. Only the connection is given up after `wait`."""
         left = max(deadline - monotonic(), wait)
         # A node that fails for certain leaves time for another one.
-        request = self._request([call], left / 2, deadline_ms=0, to_older_node=False)
+        request = self._request([call], left / 2, deadline_ms=0)
         exchange = Exchange(address, request, left)
         exchange.is_repeatable = False
         return self._carry_out(call, exchange, wait)
@@ -316,7 +311,7 @@ class Cluster:
     def _attempt_watch(self, call: Call, address: Address, wait: float) -> Plan[Exchange]:
         """Asks one address for a change. It has `wait` beyond the wait of the watch."""
         call.address = address
-        request = self._request([call], wait, deadline_ms=0, to_older_node=False)
+        request = self._request([call], wait, deadline_ms=0)
         return self._carry_out(call, Exchange(address, request, call.wait_left + wait), wait)
 
     def _carry_out(self, call: Call, exchange: Exchange, connect_timeout: float) -> Plan[Exchange]:
@@ -344,21 +339,19 @@ class Cluster:
         return clock_ms
 
     def _accepted(self, reply: Reply) -> Reply:
-        """Older nodes refuse a range with a mode, so a strict client checks the answer instead."""
+        """A range has no mode, so a strict client checks the answer instead."""
         if self._quorums["mode"] == "strict" and reply.is_degraded and "items" in reply.body:
             detail = "too few replicas have answered for a strict range: try again later"
             problem = {"detail": detail, "outcome": "not_applied", "reason": "unreadable"}
             return Reply(503, {"problem": problem})
         return reply
 
-    def _request(
-        self, calls: list[Call], wait: float, deadline_ms: int, to_older_node: bool
-    ) -> Request:
+    def _request(self, calls: list[Call], wait: float, deadline_ms: int) -> Request:
         # The node gives up first, so that its answer arrives.
-        timeout_ms = None if to_older_node else min(math.ceil(wait * 800), 60_000)
-        fields = [call.attempt(to_older_node) for call in calls]
+        timeout_ms = min(math.ceil(wait * 800), 60_000)
+        fields = [call.attempt() for call in calls]
         options = self._quorums | {"timeout_ms": timeout_ms}
-        request = encode(calls[0].keyspace, fields, options, to_older_node)
+        request = encode(calls[0].keyspace, fields, options)
         request.headers |= self._headers_for(self._identity.of_call(calls[0].cluster_id))
         if any(call.is_removal or call.fields["op"] in ("put", "delete") for call in calls):
             request.headers["dynamokv-deadline-ms"] = str(deadline_ms)
@@ -366,22 +359,6 @@ class Cluster:
 
     def _headers_for(self, cluster_id: str) -> dict[str, str]:
         return self._headers | ({CLUSTER_HEADER: cluster_id} if cluster_id else {})
-
-    def _adapt_to_older_node(self, calls: list[Call]) -> Plan[bool]:
-        """Returns whether to ask again without what the release 40162e1 lacks: fields, batches."""
-        call = calls[0]
-        is_refused = call.reply.status in (400, 404) and call.reply.problem
-        if len(calls) > 1 or not is_refused or "reason" in call.reply.problem:
-            return False
-        if call.fields.get("replace"):
-            read = Call(call.keyspace, get(call.fields["key"], sort=call.fields.get("sort")).fields)
-            try:
-                context = (yield from self._one(read)).body["context"]
-            except Error:
-                call.reply = read.reply
-                return False
-            call.fields |= {"replace": None, "context": context}
-        return True
 
 
 def _checked(timeout: Seconds) -> float:

@@ -12,7 +12,7 @@ from ._values import Entry, Value, Written
 # Named as in a batch, but with `key`, `sort` and `value` as bytes. None is left out.
 Fields = dict[str, Any]
 
-# The second type also tells a node that this client knows degraded reads.
+# Without the second type, a node of 0.1.1 withholds degraded reads.
 ACCEPT = "application/json, application/problem+json"
 ROUTES = {
     "get": ("GET", "keys/"),
@@ -51,18 +51,11 @@ IN_BASE64 = {
 }
 ANSWERS = {"values", "keys", "items", "deleted", "applied"}
 CRDT_ANSWERS = {"number", "elements", "count", "types"}
-NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways"
-NO_WATCHES = "this server has no watches: upgrade all nodes and gateways"
-NO_CALL = "this server does not know the call: upgrade all nodes and gateways"
-UNKNOWN_CALL = re.compile("unknown (field|variant) `(all|delete_all|types|expire|persist|ttl)`")
-FEATURE_OFF = "feature_off"
 WRONG_SERVER = "wrong_server"
 WRONG_CLUSTER = "wrong_cluster"
 CLUSTER_HEADER = "dynamokv-cluster"
 # The status of a reply after which only another address can help.
 MISDIRECTED = 421
-# The release 40162e1 names no reasons.
-OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace"
 # Of target and headers; nginx takes lines of 8 KiB. A longer request goes as a batch of one.
 HEAD_BYTES_MAX = 7500
 
@@ -115,7 +108,7 @@ class Reply:
         return self.problem.get("reason") == "too_late" and self.clock_ms > 0
 
     def _context(self, has_value: bool) -> str:
-        """Older nodes ignore a linearizable key's context, so `ops` makes conditions of these."""
+        """Programs store these contexts, and `ops` makes conditions of them."""
         context = self.body.get("context") or ""
         # Without a value, it looks like a deleted key until a condition is refused.
         return str(
@@ -151,9 +144,7 @@ def listed_key(encoded: str) -> str:
     return unquote_to_bytes(encoded.removeprefix("?key=")).decode(errors="surrogateescape")
 
 
-def encode(
-    keyspace: str, operations: list[Fields], options: Fields, to_older_node: bool
-) -> Request:
+def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
     base, first = f"/v1/keyspaces/{quote(keyspace, safe='')}", _given(operations[0])
     op = first.pop("op")
     if op == "watch":
@@ -173,7 +164,7 @@ def encode(
     # In the query, no proxy takes the key `..` for a step in the path.
     target = f"{base}/{route}?{_query(query)}"
     fits = len(target) + sum(map(len, headers.values())) <= HEAD_BYTES_MAX
-    if len(operations) == 1 and (fits or to_older_node or route != "keys/"):
+    if len(operations) == 1 and (fits or route != "keys/"):
         headers.update(accept=ACCEPT, prefer="context-in-body")
         return Request(op, method, target, headers, body)
     return _posted("batch", base, options, {"operations": [*map(_as_json, operations)]})
@@ -203,16 +194,6 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
             problem = json.loads(body)
             if "outcome" not in problem:
                 raise ValueError
-            if OLDER_KIND_REFUSAL in problem["detail"]:
-                problem.setdefault("reason", "keyspace_kind")
-            if is_crdt and status == 404:
-                problem.update(detail=NO_CRDTS, reason=FEATURE_OFF)
-            if op == "watch" and status in (404, 501):
-                problem.update(detail=NO_WATCHES, reason=FEATURE_OFF)
-                status = MISDIRECTED
-            if status == 400 and UNKNOWN_CALL.search(problem["detail"]):
-                problem.update(detail=NO_CALL, reason=FEATURE_OFF)
-                status = MISDIRECTED
             fields["problem"] = problem
         elif op == "batch":
             return [Reply(result["status"], result) for result in json.loads(body)["results"]]

@@ -46,7 +46,7 @@ class Identity:
     def __init__(self, addresses: Iterable[Address]) -> None:
         self.id = self._first_id = ""
         self.clock = ClusterClock()
-        # By the last answer: empty from an earlier release, and None after a failure without an id.
+        # By the last answer: empty if a proxy has dropped the id, None after a failure without one.
         self._named: dict[Address, str | None] = dict.fromkeys(addresses)
         self._reported: set[tuple[Address, str]] = set()
         self._streak: Streak | None = None
@@ -100,11 +100,11 @@ class Identity:
         address = exchange.address
         # No answer to a probe is that of a read, so only its status counts.
         reply = Reply(exchange.replies[0].status) if exchange.is_probe else exchange.replies[0]
-        is_older = not exchange.cluster and Health.of(reply) is Health.GOOD
-        named = self._named[address] = "" if is_older else exchange.cluster or None
+        is_nameless = not exchange.cluster and Health.of(reply) is Health.GOOD
+        named = self._named[address] = "" if is_nameless else exchange.cluster or None
         if self.id:
             self._follow(address, named)
-        elif not self.needs_survey or (is_older and not exchange.is_probe):
+        elif not self.needs_survey or (is_nameless and not exchange.is_probe):
             self.end_survey()
         else:
             self._awaited.discard(address)
@@ -129,14 +129,14 @@ class Identity:
 
     def _choose(self) -> None:
         votes = self._votes()
-        older = votes.pop("", 0)
+        nameless = votes.pop("", 0)
         if not votes:
             return
 
-        # Among nodes of an earlier release, the few that name an id may be the foreign ones. After
-        # such a survey, the choice waits until most addresses are upgraded.
+        # Among addresses that name no id, the few that name one may be the foreign ones. After
+        # such a survey, the choice waits until most addresses name an id.
         [(chosen, count)] = votes.most_common(1)
-        if 2 * count > len(self._named) or (self.needs_survey and votes.total() >= older):
+        if 2 * count > len(self._named) or (self.needs_survey and votes.total() >= nameless):
             self._first_id = self._first_id or chosen
             self.id = self.id or self._first_id
 

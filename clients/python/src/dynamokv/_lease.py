@@ -22,16 +22,15 @@ from ._errors import (
     RefusedError,
     UnknownOutcomeError,
 )
-from ._http import FEATURE_OFF, WRONG_SERVER
+from ._http import WRONG_SERVER
 from ._values import Data
 from ._watch import watch
 from .ops import Key
 
 # Of one client. Each takes a connection, and waiters must leave file descriptors to the holder.
 WATCHING_MAX = 128
-# How long a waiter polls after a watch has failed, and after a node has said that it has none.
+# How long a waiter polls after a watch has failed.
 POLLING_S = 1.0
-POLLING_OLDER_NODE_S = 30.0
 
 
 class Lease:
@@ -52,7 +51,6 @@ class Lease:
         self._process = os.getpid()
         self._valid_until = 0.0
         self._polls_until = 0.0
-        self._is_node_older = False
         self._is_lost = False
         self._unresolved: Call | None = None
 
@@ -125,16 +123,14 @@ class Lease:
             try:
                 watching.add(self)
                 return (yield from self._watch())
-            except Error as error:
-                self._is_node_older = error.reason == FEATURE_OFF
-                polling = POLLING_OLDER_NODE_S if self._is_node_older else POLLING_S
-                self._polls_until = monotonic() + polling
+            except Error:
+                self._polls_until = monotonic() + POLLING_S
                 self._end_requests_by(self._deadline)
             finally:
                 watching.discard(self)
 
-        # Any other cause of polling is a sign of load.
-        yield pause(2 if self._is_node_older else 5)
+        # Whatever keeps a waiter from watching is a sign of load.
+        yield pause(5)
         return not (yield from self._cluster._perform(ops.get(self._key)))
 
     def _watch(self) -> Plan[bool]:

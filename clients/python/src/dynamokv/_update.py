@@ -38,7 +38,7 @@ def update(
     ttl: Seconds | None = None,
     allow_unread: bool = False,
 ) -> Plan[Entry]:
-    """Replaces the values of a key with the result of `merge`. By default, the TTL is kept.
+    """Replaces the values of a key with the result of `merge`. It keeps TTL and content type.
 
     `merge` can also return `DELETE`, which deletes these values, or `KEEP`, which writes nothing.
 
@@ -98,11 +98,20 @@ def _write(
         values = []
         write = ops.delete(key, sort=sort, context=entry.context)
     else:
-        values = [as_value(merged)]
-        write = ops.put(key, merged, sort=sort, context=entry.context, ttl=ttl, keep_ttl=keeps_ttl)
+        new = _in_place_of(entry.values, merged)
+        values = [new]
+        write = ops.put(key, new, sort=sort, context=entry.context, ttl=ttl, keep_ttl=keeps_ttl)
 
     written = yield from cluster._perform(write)
     return Entry(values, written.context, written.version, degraded=entry.degraded)
+
+
+def _in_place_of(old: list[Value], merged: Data) -> Value:
+    """Gives a result without a content type that of the old values, if they agree on one."""
+    new = as_value(merged)
+    types = {value.content_type for value in old if value.content_type}
+    has_own_type = isinstance(merged, Value) and merged.content_type
+    return new if has_own_type or len(types) != 1 else Value(new.data, types.pop())
 
 
 def _obstacle(cluster: Cluster, read: Reply, keeps_ttl: bool) -> NotAppliedError | None:

@@ -15,7 +15,7 @@ from ._call import Call
 from ._cluster import Cluster, Plan, pause
 from ._connection import Address
 from ._errors import Error, NotAppliedError
-from ._http import FEATURE_OFF, WRONG_SERVER, Fields, Reply
+from ._http import WRONG_SERVER, Fields, Reply
 from ._plans import Page
 from ._values import Entry, Item
 from .ops import Key
@@ -98,8 +98,8 @@ class Watcher(Generic[T]):
         if not self._token:
             return isinstance(error, NotAppliedError) and monotonic() < first_due
 
-        # A load balancer may be without nodes, or have chosen one of an earlier release.
-        return isinstance(error, NotAppliedError) or error.reason in (WRONG_SERVER, FEATURE_OFF)
+        # A load balancer may be without nodes.
+        return isinstance(error, NotAppliedError) or error.reason == WRONG_SERVER
 
 
 def _behind() -> Error:

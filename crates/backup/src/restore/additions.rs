@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_gossip_core::{ClusterSettings, Definition};
+use dynamokv_gossip_core::ClusterSettings;
 
 use crate::manifest::CERTIFICATE;
 use crate::{Catalog, Cluster, Manifest, Repository};
@@ -55,10 +55,12 @@ fn settings(all: &[&Manifest], backup: &Manifest) -> BTreeMap<String, String> {
     let denials = since
         .flat_map(|other| &other.catalog.settings)
         .filter(|(name, _)| name.starts_with(CERTIFICATE));
-    let chosen = Definition::KNOWN
-        .iter()
-        .filter(|known| known.feature.is_none() || known.name == ClusterSettings::REQUIRE_KEYSPACES)
-        .filter_map(|known| backup.catalog.settings.get_key_value(known.name));
+    let chosen = [
+        ClusterSettings::FEATURE_DELAY,
+        ClusterSettings::REQUIRE_KEYSPACES,
+    ]
+    .into_iter()
+    .filter_map(|name| backup.catalog.settings.get_key_value(name));
 
     denials
         .chain(chosen)

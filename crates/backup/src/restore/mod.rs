@@ -184,7 +184,7 @@ impl Restore {
             return Err(Error::Disturbed(reason).into());
         }
 
-        let sent = self.copy(cluster, &mut outcome, now.reads_notes()).await?;
+        let sent = self.copy(cluster, &mut outcome).await?;
         outcome.account = cluster.flush().await?;
         claim::check(cluster, &self.claims()).await?;
         self.check_account(sent, &outcome)?;
@@ -237,7 +237,6 @@ impl Restore {
         &self,
         cluster: &mut C,
         outcome: &mut Outcome<C::Error>,
-        reads_notes: bool,
     ) -> Result<u64, C::Error> {
         let mut sent = 0_u64;
         let mut spans = Spans::default();
@@ -280,13 +279,6 @@ impl Restore {
 
         if let Some(last) = spans.finish() {
             cluster.write(self.options.mode, last).await?;
-            if !reads_notes {
-                cluster.tell(&format!(
-                    "warning: nodes of an earlier release keep the members and fields that were \
-                     added since the backup; {}, and restore again",
-                    targets::UPGRADE
-                ));
-            }
         }
         Ok(sent)
     }

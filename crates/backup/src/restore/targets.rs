@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-use dynamokv_gossip_core::{ClusterSettings, KeyspaceSettings};
+use dynamokv_api::{KeyspaceQuorum, KeyspaceSettings};
+use dynamokv_gossip_core::ClusterSettings;
 use dynamokv_proto::pb::ReadRecordsRequest;
 use dynamokv_storage::crdt::LIFETIME_SORT;
 
@@ -13,8 +14,6 @@ use crate::{Catalog, Cluster, Description, Error, Manifest, Mode, Result, Usage}
 
 const OTHER_NAME: &str =
     "restore it under another name with --keyspaces OLD=NEW, or drop the keyspace first";
-pub(super) const UPGRADE: &str =
-    "upgrade all nodes, and wait or run `dynamokv settings format-9=on`";
 const HAS_DATA: &str = "add --overwrite to undo later writes and deletes, or --merge to keep them; \
     --keyspaces OLD=NEW restores under another name";
 
@@ -128,30 +127,6 @@ pub(super) fn of(
             return Err(Error::refused(reason, OTHER_NAME));
         }
 
-        if backup.has_key_expiry(&old) && !catalog.reads_notes() {
-            let reason = format!(
-                "counters, sets or maps of keyspace {old:?} expire, which this cluster cannot do yet"
-            );
-            return Err(Error::refused(reason, UPGRADE));
-        }
-
-        let is_stamped = backup.shards.iter().any(|it| it.stamped.contains(&old));
-        if is_stamped && !catalog.is_on("format-10") {
-            let reason = format!(
-                "strings or counters of keyspace {old:?} need a format that this cluster lacks"
-            );
-            let advice = "upgrade all nodes, and wait or run `dynamokv settings format-10=on`";
-            return Err(Error::refused(reason, advice));
-        }
-
-        let added = backup.catalog.added_of(&old);
-        if !exists && !added.is_empty() && !catalog.reads_notes() {
-            let reason = format!("keyspace {old:?} has `{added}`, which this cluster lacks");
-            let advice =
-                format!("create keyspace {name:?} with other settings first; or {UPGRADE}");
-            return Err(Error::refused(reason, advice));
-        }
-
         let needed = (needs_creation && name != "default").then(KeyspaceSettings::default);
         let creation = saved.or(needed).filter(|_| !exists);
         let must_be_empty = creation.is_some_and(|settings| settings.needs_new_keyspace());
@@ -162,8 +137,7 @@ pub(super) fn of(
         let target = Target {
             usage,
             mode: options.mode,
-            creation: creation
-                .map(|settings| words(fitted(settings, present.replicas), &backup.catalog, &old)),
+            creation: creation.map(|settings| fitted(settings, present.replicas).to_string()),
             replaces: false,
             is_linearizable,
             must_be_empty,
@@ -178,26 +152,17 @@ pub(super) fn of(
 }
 
 fn saved_settings(backup: &Manifest, name: &str) -> Result<Option<KeyspaceSettings>> {
-    let saved = backup
-        .catalog
-        .keyspaces
-        .get(name)
-        .map(|keyspace| keyspace.settings.parse());
-    saved.transpose().map_err(|error| {
+    backup.catalog.read_settings(name).map_err(|error| {
         Error::refused(format!("keyspace {name:?}: {error}"), "use a later release")
     })
-}
-
-/// Returns settings as an admin command has them, with those that a catalog keeps apart.
-fn words(settings: KeyspaceSettings, catalog: &Catalog, name: &str) -> String {
-    let added = catalog.added_of(name);
-    format!("{settings} {added}").trim().to_owned()
 }
 
 /// Lowers the quorums to the copies that the cluster keeps.
 fn fitted(mut settings: KeyspaceSettings, replicas: u32) -> KeyspaceSettings {
     for quorum in [&mut settings.read_quorum, &mut settings.write_quorum] {
-        *quorum = quorum.and_then(|quorum| NonZeroU32::new(quorum.get().min(replicas)));
+        if let Some(KeyspaceQuorum::Copies(copies)) = *quorum {
+            *quorum = NonZeroU32::new(copies.get().min(replicas)).map(KeyspaceQuorum::Copies);
+        }
     }
     settings
 }
@@ -295,12 +260,11 @@ pub(super) fn warn(
 ) {
     for (old, Target { name, .. }) in targets {
         let saved = backup.catalog.settings_of(old).unwrap_or_default();
-        let saved = words(saved, &backup.catalog, old);
         if present
             .settings_of(name)
-            .is_some_and(|existing| words(existing, present, name) != saved)
+            .is_some_and(|existing| existing != saved)
         {
-            let saved = match saved.as_str() {
+            let saved = match saved.to_string().as_str() {
                 "" => "the defaults".to_owned(),
                 text => format!("`{text}`"),
             };

@@ -1,11 +1,10 @@
 //! Options of commands for keyspaces.
 
-use std::num::{NonZeroU32, NonZeroU64};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use dynamokv::api::added_settings::{self, AddedSettings, ZoneQuorum};
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::{KeyspaceQuorum, KeyspaceSettings};
 
 use super::ConfirmArgs;
 use super::time::time;
@@ -18,9 +17,6 @@ pub(crate) enum KeyspaceCommand {
     Create(KeyspaceArgs),
     /// Changes the given settings, and keeps the others
     Update(UpdateKeyspaceArgs),
-    /// Deprecated: removes every setting that you do not pass; `update` keeps them
-    #[command(hide = true)]
-    Set(KeyspaceArgs),
     /// Deletes all keys of a keyspace, and keeps its settings
     Clear(DropKeyspaceArgs),
     /// Deletes all keys of a keyspace, and its settings
@@ -76,7 +72,7 @@ enum Setting {
 impl UpdateKeyspaceArgs {
     /// Returns the changes as a node takes them, such as `-strict` and `keys-max=5`.
     pub(crate) fn changes(&self) -> Result<Vec<String>, Error> {
-        let set = self.keyspace.words();
+        let set = self.keyspace.settings().to_string();
         let mut changes: Vec<String> = set.split_whitespace().map(str::to_owned).collect();
         for flag in self.unset.iter().filter_map(Setting::to_possible_value) {
             let name = flag.get_name().replace("ttl", "ttl-s");
@@ -118,12 +114,12 @@ pub(crate) struct KeyspaceArgs {
     ttl_max: Option<Duration>,
     /// Default number of replicas that must answer a read (R), or `local` for a majority of those
     /// in the zone that takes the request
-    #[arg(long, value_name = "QUORUM", value_parser = Quorum::of_reads)]
-    read_quorum: Option<Quorum>,
+    #[arg(long, value_name = "QUORUM", value_parser = KeyspaceQuorum::of_reads)]
+    read_quorum: Option<KeyspaceQuorum>,
     /// Default number of replicas that must store a write (W), `local`, or `each-zone` for a
     /// majority in every zone
-    #[arg(long, value_name = "QUORUM", value_parser = Quorum::of_writes)]
-    write_quorum: Option<Quorum>,
+    #[arg(long, value_name = "QUORUM", value_parser = KeyspaceQuorum::of_writes)]
+    write_quorum: Option<KeyspaceQuorum>,
     /// Use strict quorums: count only the replicas of a key, never stand-ins
     #[arg(long)]
     strict: bool,
@@ -154,39 +150,6 @@ pub(crate) struct KeyspaceArgs {
     pub(crate) yes: bool,
 }
 
-/// R or W of a keyspace.
-#[derive(Debug, Clone, Copy)]
-enum Quorum {
-    Number(NonZeroU32),
-    Name(ZoneQuorum),
-}
-
-impl Quorum {
-    fn of_reads(text: &str) -> Result<Self, &'static str> {
-        let number = text.parse().map(Self::Number);
-        number.or_else(|_| added_settings::read_quorum(text).map(Self::Name))
-    }
-
-    fn of_writes(text: &str) -> Result<Self, &'static str> {
-        let number = text.parse().map(Self::Number);
-        number.or_else(|_| added_settings::write_quorum(text).map(Self::Name))
-    }
-
-    fn number(self) -> Option<NonZeroU32> {
-        match self {
-            Self::Number(number) => Some(number),
-            Self::Name(_) => None,
-        }
-    }
-
-    fn name(self) -> Option<ZoneQuorum> {
-        match self {
-            Self::Name(name) => Some(name),
-            Self::Number(_) => None,
-        }
-    }
-}
-
 fn quota(text: &str) -> Result<NonZeroU64, &'static str> {
     let wrong = |_| "write a whole number, at least 1; leave the option out for no quota";
     text.parse().map_err(wrong)
@@ -201,33 +164,17 @@ pub(crate) enum KeyspaceKind {
     /// Supports compare-and-set and locks; needs a majority of each key's replicas. Only a new,
     /// empty keyspace can get this kind, and keeps it
     Linearizable,
-    /// Either of the eventually consistent kinds
-    #[value(hide = true)]
-    Ordinary,
 }
 
 impl KeyspaceArgs {
-    /// Returns all settings as a node takes them.
-    pub(crate) fn words(&self) -> String {
-        let words = format!("{} {}", self.settings(), self.added());
-        words.trim().to_owned()
-    }
-
-    pub(crate) fn added(&self) -> AddedSettings {
-        let mut added = AddedSettings::default();
-        added.crdt_ttl_s = self.crdt_ttl.map(|ttl| ttl.as_secs());
-        added.non_exclusive_nx = self.non_exclusive_nx;
-        added.read_quorum = self.read_quorum.and_then(Quorum::name);
-        added.write_quorum = self.write_quorum.and_then(Quorum::name);
-        added
-    }
-
     pub(crate) fn settings(&self) -> KeyspaceSettings {
         let mut settings = KeyspaceSettings::default();
         settings.linearizable = self.kind == Some(KeyspaceKind::Linearizable);
         settings.ttl_s = self.ttl.map(|ttl| ttl.as_secs());
-        settings.read_quorum = self.read_quorum.and_then(Quorum::number);
-        settings.write_quorum = self.write_quorum.and_then(Quorum::number);
+        settings.read_quorum = self.read_quorum;
+        settings.write_quorum = self.write_quorum;
+        settings.crdt_ttl_s = self.crdt_ttl.map(|ttl| ttl.as_secs());
+        settings.non_exclusive_nx = self.non_exclusive_nx;
         settings.strict = self.strict;
         settings.last_writer = self.last_writer || self.kind == Some(KeyspaceKind::LastWriter);
         settings.non_atomic = self.non_atomic;

@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use dynamokv::ring::Token;
 use dynamokv_rpc::pb::{
-    ErrorKind, Record, RestoreBatchRequest, RestoreBatchResponse, RestoreMode,
-    RestoreRecordsRequest, WriteRecordsRequest, WriteRecordsResponse,
+    ErrorKind, Record, RestoreBatchRequest, RestoreBatchResponse, RestoreMode, WriteRecordsRequest,
+    WriteRecordsResponse,
 };
 use tokio::task::{JoinError, JoinSet};
-use tonic::{Code, Response};
 
 use super::nodes::{Retries, Services};
 use super::{Nodes, Pace};
@@ -293,38 +292,12 @@ async fn send(
             batch.is_continued = is_continued;
             batch.restore = CHECKPOINT;
             batch.fence = format!("{fence} ");
-            restore(nodes, token, batch).await
+
+            let restore =
+                |node: Services, request| async { node.recovery().restore_batch(request).await };
+            nodes.call(Some(token), &batch, restore).await
         }
     }
-}
-
-/// A node of an earlier release gets the call that it knows, unless that would take a lease.
-async fn restore(
-    nodes: &Nodes,
-    token: Token,
-    batch: RestoreBatchRequest,
-) -> Result<RestoreBatchResponse> {
-    let call = |node: Services, request| async {
-        match node.recovery().restore_batch(request).await {
-            Err(status) if status.code() == Code::Unimplemented && !batch.keeps_leases => {
-                Ok(Response::new(None))
-            }
-            answer => answer.map(|response| response.map(Some)),
-        }
-    };
-    if let Some(response) = nodes.call(Some(token), &batch, call).await? {
-        return Ok(response);
-    }
-
-    let request = RestoreRecordsRequest {
-        records: batch.records,
-        mode: batch.mode,
-    };
-    let call = |node: Services, request| async { node.backups().restore_records(request).await };
-    nodes
-        .call(Some(token), &request, call)
-        .await
-        .map(with_none_kept)
 }
 
 fn with_none_kept(written: WriteRecordsResponse) -> RestoreBatchResponse {

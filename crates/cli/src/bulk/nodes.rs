@@ -1,7 +1,7 @@
 //! Sends requests that can be retried to whichever node answers, a replica if possible.
 
 use std::error::Error as _;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::ring::{Placement, Token};
@@ -48,8 +48,6 @@ pub(crate) struct Nodes {
     pub(crate) topology: Arc<Topology>,
     connect: Connect,
     first: String,
-    /// The addresses that are tried before all others.
-    preferred: OnceLock<Vec<String>>,
     links: Links,
     waits: Waits,
     /// Attempts share it. One that follows a timeout has it alone, and so has the whole link.
@@ -96,16 +94,10 @@ impl Nodes {
             first: admin.address,
             topology,
             connect: connect.clone(),
-            preferred: OnceLock::new(),
             links,
             waits: Waits::new(screen),
             turns: RwLock::default(),
         }))
-    }
-
-    /// Sends all further requests to these addresses, as long as one of them answers.
-    pub(crate) fn prefer(&self, addresses: Vec<String>) {
-        self.preferred.get_or_init(|| addresses);
     }
 
     /// Fetches the cluster settings, with those of all keyspaces.
@@ -202,15 +194,7 @@ impl Nodes {
         let owners = token.into_iter().flat_map(|token| self.owners(token));
         let given = [&self.first].into_iter().chain(self.connect.nodes());
         let members = self.topology.nodes().iter().map(|node| &node.address);
-        let preferred = self
-            .preferred
-            .get()
-            .into_iter()
-            .flatten()
-            .map(String::as_str);
-        let all = preferred
-            .chain(owners)
-            .chain(given.chain(members).map(String::as_str));
+        let all = owners.chain(given.chain(members).map(String::as_str));
 
         let known = all.filter(|address| !address.is_empty());
         self.links.choose(known).unwrap_or(&self.first)
@@ -219,7 +203,7 @@ impl Nodes {
     async fn open(&self, address: &str) -> Result<Link, String> {
         let admin = self.connect.admin_of(address).await?;
 
-        // A node of another cluster refuses the calls, unless it runs an earlier release.
+        // Another cluster may have taken over the address.
         let found = admin.status().await.map_err(|error| error.to_string())?;
         if found.cluster_id != self.status.cluster_id {
             return Err("the node at that address is not part of this cluster".to_owned());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv_client::{Client, Context, Done, Operation, Pipeline, Reason};
 use dynamokv_loadgen::{
     Failure, FailureKind, Meter, Processes, Progress, Results, Seen, Session, Target, compare,

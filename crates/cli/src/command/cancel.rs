@@ -3,7 +3,6 @@
 use dynamokv_rpc::operator::{self, cancel_call};
 use dynamokv_rpc::pb::CancelResponse;
 use dynamokv_rpc::pb::cancel_request::Scope;
-use tonic::Code;
 
 use super::change::{CHECK_RING, await_end, observer};
 use super::{outcome, printed};
@@ -69,15 +68,7 @@ fn maybe_gone(error: Error) -> Error {
 async fn preview(admin: &Admin, scope: Scope) -> Result<CancelResponse> {
     let method = |_, request| operator::cancel(admin.link.channel(), request);
     let answer = admin.call(cancel_call(scope, true), method).await;
-
-    let address = &admin.address;
-    answer.map_err(|status| match status.code() {
-        Code::Unimplemented => Error::Refused(format!(
-            "{address} runs an older release that cannot cancel a change"
-        ))
-        .with_hint("upgrade all nodes, then run `dynamokv settings format-9=on`"),
-        _ => Error::of_status(address, &status),
-    })
+    answer.map_err(|status| Error::of_status(&admin.address, &status))
 }
 
 async fn withdraw(admin: &Admin, scope: Scope) -> Result<CancelResponse> {

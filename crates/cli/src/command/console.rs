@@ -129,10 +129,8 @@ impl From<dynamokv_console::Error> for Error {
         use dynamokv_console::Error as Cause;
         match error {
             Cause::Unreachable(message) => Self::NotDone(message).with_hint(NO_NODE),
-            Cause::EarlierRelease => {
-                failed("the address is that of a gateway, or of a node without a console")
-                    .with_hint("name a node of the cluster with --node, or upgrade it")
-            }
+            Cause::Unsupported => failed("the address is that of a gateway or a standalone node")
+                .with_hint("name a node of the cluster with --node"),
             error => Self::Refused(error.to_string()),
         }
     }

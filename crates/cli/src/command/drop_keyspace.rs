@@ -1,12 +1,8 @@
 //! Drops or clears a keyspace: shows its size, asks, and sends the admin command.
 
-use dynamokv::gossip::{KEY_PURGED, KeyspaceDrops, KeyspaceSettings};
-use dynamokv_rpc::pb::Member;
+use dynamokv::api::KeyspaceSettings;
 
-use super::keyspace_state::{
-    CHECK, COUNT_MAX, is_refused, records, requires_keyspaces, settings_of, size,
-};
-use super::transfers::POLL;
+use super::keyspace_state::{CHECK, COUNT_MAX, is_refused, requires_keyspaces, settings_of, size};
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};
@@ -20,10 +16,6 @@ pub(super) async fn drop_keyspace(
     screen: &Screen,
 ) -> Result<()> {
     let admin = args.connect.admin().await?;
-    if keeps_settings {
-        order::require_catalog(&admin).await?;
-    }
-
     let size = size(&admin, &args.name, COUNT_MAX).await?;
     warn_if_full(&admin).await;
 
@@ -80,31 +72,8 @@ pub(super) async fn drop_keyspace(
     }
 
     dropped.ordered = true;
-    // With the catalog the name is free at once.
-    dropped.finished = order::catalog_in(&answer) == Some("on");
-    while args.confirm.wait && !dropped.finished {
-        tokio::time::sleep(POLL).await;
-        dropped.finished = is_finished(&admin, &args.name, answer.version).await?;
-    }
+    dropped.finished = true;
     printed(screen.show(&dropped))
-}
-
-/// Returns whether the name is free again on all live nodes.
-async fn is_finished(admin: &Admin, keyspace: &str, number: u64) -> Result<bool> {
-    let members = admin.members().await?;
-    let said = |member: &Member, key| member.details.get(key).cloned().unwrap_or_default();
-    if records(&members).any(|record| record.drops().number(keyspace) == Some(number)) {
-        return Ok(false);
-    }
-    let has_purged = |member: &Member| {
-        let purged = said(member, KEY_PURGED).parse::<KeyspaceDrops>();
-        purged.is_ok_and(|purged| purged.number(keyspace) == Some(number))
-    };
-    if members.iter().any(has_purged) {
-        return Ok(true);
-    }
-    let lost = "the cluster settings were changed at the same time, and the drop was not applied";
-    Err(Error::NotDone(lost.to_owned()).with_hint("retry the command"))
 }
 
 /// Warns if the node that has estimated the size refuses writes, and so may lack many keys.

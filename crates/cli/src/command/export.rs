@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::ring::Token;
 use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv_backup::Gaps;

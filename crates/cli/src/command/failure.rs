@@ -33,7 +33,7 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
         Cause::Precondition(details) if details.reason == Reason::FeatureOff => {
             Error::Refused(message).with_hint(hint_for_refusal(details.reason))
         }
-        Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
+        Cause::Precondition(_) => Error::Refused(message).with_hint(
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",
         ),
         Cause::VersionDiffers { .. } => Error::Refused(message)

@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use dynamokv::api::added_settings::{AddedSettings, ZoneQuorum, name_in};
-use dynamokv::gossip::{Feature, KeyspaceSettings};
+use dynamokv::api::{KeyspaceSettings, ZoneQuorum};
 use dynamokv::storage::Keyspace;
 use dynamokv_rpc::pb::{Member, SettingChange, SettingsResponse};
 
-use super::keyspace_state::{
-    CHECK, COUNT_MAX, added_of, count_within, records, settings_of, size, value_of,
-};
+use super::keyspace_state::{CHECK, COUNT_MAX, count_within, settings_of, size, value_of};
 use super::order;
 use super::transfers::POLL;
 use super::{drop_keyspace, late_keys, printed};
@@ -25,8 +22,9 @@ use crate::view::{Keyspaces, names_of};
 
 pub(super) async fn keyspace(command: &KeyspaceCommand, screen: &Screen) -> Result<()> {
     let shown = match command {
-        KeyspaceCommand::Create(args) => change(args, Change::Create, screen).await,
-        KeyspaceCommand::Set(args) => change(args, Change::Set, screen).await,
+        KeyspaceCommand::Create(args) => {
+            change(args, format!("create {}", args.settings()), screen).await
+        }
         KeyspaceCommand::Update(args) => update(args, screen).await,
         KeyspaceCommand::Drop(args) => {
             return drop_keyspace::drop_keyspace(args, false, screen).await;
@@ -87,12 +85,6 @@ async fn show(args: &ShowKeyspaceArgs) -> Result<Keyspaces> {
     Ok(shown)
 }
 
-enum Change {
-    Create,
-    Set,
-    Update(Vec<String>),
-}
-
 async fn update(args: &UpdateKeyspaceArgs, screen: &Screen) -> Result<Keyspaces> {
     let changes = args.changes()?;
     if changes.is_empty() {
@@ -100,10 +92,16 @@ async fn update(args: &UpdateKeyspaceArgs, screen: &Screen) -> Result<Keyspaces>
             "name a setting to change, such as --ttl 1h or --unset ttl".to_owned(),
         ));
     }
-    change(&args.keyspace, Change::Update(changes), screen).await
+    change(
+        &args.keyspace,
+        format!("update {}", changes.join(" ")),
+        screen,
+    )
+    .await
 }
 
-async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<Keyspaces> {
+/// Sends the command that creates or updates the keyspace.
+async fn change(args: &KeyspaceArgs, command: String, screen: &Screen) -> Result<Keyspaces> {
     Keyspace::new(&args.name).map_err(|error| Error::Usage(error.to_string()))?;
     if args.kind == Some(KeyspaceKind::Siblings) && args.settings().last_writer {
         return Err(Error::Usage(
@@ -114,12 +112,11 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
 
     // Fetch the members first: their failure must not look like a failure of the change.
     let members = admin.members().await?;
-    // A node without a catalog sends all keyspaces anyway.
-    let is_set = matches!(change, Change::Set);
-    let known = admin.settings(is_set || args.kind.is_some()).await?;
+    let known = admin.settings(args.kind.is_some()).await?;
+    check_kind(args, &known)?;
     let changes = vec![SettingChange {
         name: KeyspaceSettings::name_of(&args.name),
-        value: Some(command_for(args, &change, &known, &admin.address)?),
+        value: Some(command),
     }];
     order::stranded::confirm(&admin, &changes, args.yes, screen).await?;
 
@@ -131,33 +128,8 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
     let replaced = shown.find_map(|setting| setting.replaced.as_ref()?.parse().ok());
     let before = replaced.or(created_with(&known, &args.name));
     let after = settings_of(&answer, &args.name).unwrap_or_default();
-    let added = added_of(&answer, &args.name);
 
-    if is_set {
-        if before.is_none() {
-            note(&format!(
-                "warning: keyspace {:?} was not created before, so this command has created it",
-                args.name
-            ));
-        }
-        let had = format!(
-            "{} {}",
-            before.unwrap_or_default(),
-            added_of(&known, &args.name)
-        );
-        for setting in taken_away(&had, &format!("{after} {added}")) {
-            note(&format!(
-                "warning: {setting} is removed; `dynamokv keyspace update` changes only the \
-                 settings that you pass"
-            ));
-        }
-    }
-
-    if args.kind == Some(KeyspaceKind::Ordinary) && after.last_writer {
-        note("warning: with --kind ordinary, the last writer still wins; use --kind siblings");
-    }
-
-    if after.ttl_s.is_some() && added.crdt_ttl_s.is_some() {
+    if after.ttl_s.is_some() && after.crdt_ttl_s.is_some() {
         note(
             "warning: with --ttl, members and fields also expire one by one, and \
              additions to counters are refused; --crdt-ttl alone lets whole keys expire",
@@ -168,7 +140,7 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
         note("existing counters, sets and maps get this TTL with their next write, or by `expire`");
     }
 
-    if let Some(reason) = futile_quorums(args.added(), &known, &members) {
+    if let Some(reason) = futile_quorums(&args.settings(), &known, &members) {
         note(&format!("warning: {reason}"));
     }
 
@@ -190,14 +162,9 @@ async fn change(args: &KeyspaceArgs, change: Change, screen: &Screen) -> Result<
     Ok(Keyspaces::new(answer, &members))
 }
 
-/// Returns the command for the node at `address`, which has shown the settings `known`.
-fn command_for(
-    args: &KeyspaceArgs,
-    change: &Change,
-    known: &SettingsResponse,
-    address: &str,
-) -> Result<String> {
-    // The node would keep a kind in silence.
+/// Fails if the keyspace cannot get the kind that is asked for. The node would keep its kind in
+/// silence.
+fn check_kind(args: &KeyspaceArgs, known: &SettingsResponse) -> Result<()> {
     let before = created_with(known, &args.name);
     if args.kind.is_some()
         && before.is_some_and(|before| before.linearizable != args.settings().linearizable)
@@ -205,45 +172,16 @@ fn command_for(
         let message = format!("--kind: keyspace {:?} has another kind", args.name);
         return Err(Error::Refused(message).with_hint(NEW_NAME));
     }
-
-    // An earlier release would call the command malformed.
-    let added = args.added();
-    if !added.is_empty() && value_of(known, "format-9").is_none() {
-        let message = format!("{address} runs an older release without `{added}`");
-        return Err(Error::Refused(message)
-            .with_hint("upgrade all nodes, then run `dynamokv settings format-9=on`"));
-    }
-
-    let words = args.words();
-    match (change, order::catalog_in(known).is_some()) {
-        (Change::Create, true) => Ok(format!("create {words}")),
-        (Change::Update(changes), true) => Ok(format!("update {}", changes.join(" "))),
-        (Change::Create, false) if before.is_some() => {
-            let message = format!("keyspace {:?} exists already", args.name);
-            Err(Error::Refused(message).with_hint("change it with `dynamokv keyspace set`"))
-        }
-        (Change::Update(_), false) => {
-            let message = format!("the release of {address} cannot update a keyspace");
-            Err(Error::Failed(message)
-                .with_hint("upgrade the node, or name all settings to `dynamokv keyspace set`"))
-        }
-        (Change::Create, false) => Ok(words),
-        (Change::Set, _) => {
-            // The node keeps each added setting that a command does not name.
-            let had = added_of(known, &args.name);
-            let removals = had.names().map(|name| format!("-{name} "));
-            Ok(removals.chain([words]).collect())
-        }
-    }
+    Ok(())
 }
 
 /// Returns why the quorums by name that a command sets gain nothing with the present zones.
 fn futile_quorums(
-    added: AddedSettings,
+    settings: &KeyspaceSettings,
     known: &SettingsResponse,
     members: &[Member],
 ) -> Option<String> {
-    let name = added.read_quorum.or(added.write_quorum)?;
+    let name = settings.read_zones().or(settings.write_zones())?;
     let serving = members
         .iter()
         .filter(|member| member.in_ring || member.in_next_ring);
@@ -255,7 +193,7 @@ fn futile_quorums(
         ));
     }
 
-    let replicas: usize = value_of(known, Feature::Replicas.name())?.parse().ok()?;
+    let replicas: usize = value_of(known, "replicas")?.parse().ok()?;
     (name == ZoneQuorum::Local && replicas < 2 * zones).then(|| {
         format!(
             "`local` waits for another zone where a zone has fewer than two replicas of a key; \
@@ -283,20 +221,7 @@ pub(super) async fn create_linearizable(connect: &Connect, keyspace: &str) -> Re
     Ok(())
 }
 
-/// Returns the words of the settings that are set only before a change.
-fn taken_away(before: &str, after: &str) -> Vec<String> {
-    let stays = |word: &str| {
-        after
-            .split(' ')
-            .any(|other| name_in(other) == name_in(word))
-    };
-    let gone = before
-        .split_whitespace()
-        .filter(|word| !stays(word) && *word != "pending");
-    gone.map(|word| format!("`{word}`")).collect()
-}
-
-/// Waits until a pending keyspace is open on all live members. Its creation was sent at `began`.
+/// Waits until a pending keyspace is open. Its creation was sent at `began`.
 async fn created(
     admin: &Admin,
     keyspace: &str,
@@ -307,27 +232,18 @@ async fn created(
 
     loop {
         let answer = only(admin.settings(true).await?, keyspace);
-        let members = admin.members().await?;
-        let mut records = records(&members);
-        let is_pending = settings_of(&answer, keyspace).is_some_and(|settings| settings.pending);
-        if !is_pending
-            && !records.any(|record| {
-                record
-                    .pending_keyspaces()
-                    .iter()
-                    .any(|name| name == keyspace)
-            })
-        {
+        if !settings_of(&answer, keyspace).is_some_and(|settings| settings.pending) {
             if settings_of(&answer, keyspace).is_some_and(|settings| settings.needs_new_keyspace())
             {
                 return Ok(answer);
             }
             let message = format!(
-                "keyspace {keyspace:?} was not created: it has keys, or the cluster settings were changed at the same time"
+                "keyspace {keyspace:?} was not created: it has keys, or was dropped meanwhile"
             );
             return Err(Error::Refused(message).with_hint(NEW_NAME));
         }
 
+        let members = admin.members().await?;
         let down = members
             .iter()
             .filter(|member| !member.live)
@@ -366,7 +282,8 @@ fn only(mut answer: SettingsResponse, keyspace: &str) -> SettingsResponse {
         late_keys::name_of(keyspace),
     ];
     answer.settings.retain(|setting| {
-        names.contains(&setting.name) || AddedSettings::keyspace_of(&setting.name) == Some(keyspace)
+        names.contains(&setting.name)
+            || KeyspaceSettings::keyspace_of_part(&setting.name) == Some(keyspace)
     });
     answer
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv::api::added_settings::AddedSettings;
-use dynamokv::gossip::{ClusterSettings, KEY_SETTINGS, KeyspaceSettings};
-use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, Member, SettingsResponse};
+use dynamokv::api::KeyspaceSettings;
+use dynamokv::gossip::ClusterSettings;
+use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsResponse};
 
 use crate::error::Result;
 use crate::node::{Admin, Client};
@@ -16,23 +16,13 @@ pub(super) const CHECK: &str = "check with `dynamokv keyspace list` whether it w
 pub(super) const COUNT_MAX: Duration = Duration::from_millis(500);
 
 pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<KeyspaceSettings> {
-    let name = KeyspaceSettings::name_of(keyspace);
-    value_of(answer, &name)?.parse().ok()
-}
-
-pub(super) fn added_of(answer: &SettingsResponse, keyspace: &str) -> AddedSettings {
-    AddedSettings::of(keyspace, |name| value_of(answer, name))
+    let words = value_of(answer, &KeyspaceSettings::name_of(keyspace))?;
+    KeyspaceSettings::from_listing(keyspace, words, |name| value_of(answer, name)).ok()
 }
 
 pub(super) fn value_of<'a>(answer: &'a SettingsResponse, name: &str) -> Option<&'a str> {
     let known = answer.settings.iter().find(|known| known.name == name)?;
     Some(&known.value)
-}
-
-/// Returns the cluster settings that the live members gossip.
-pub(super) fn records(members: &[Member]) -> impl Iterator<Item = ClusterSettings> {
-    let live = members.iter().filter(|member| member.live);
-    live.filter_map(|member| member.details.get(KEY_SETTINGS)?.parse().ok())
 }
 
 /// Estimates the size of a keyspace. One that is too small for the node's sample is counted, if the

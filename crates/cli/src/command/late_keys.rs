@@ -1,7 +1,7 @@
 //! Tells of late keys, and discards them. They come from members that were down when their keyspace
 //! was created.
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv_rpc::pb::{ClusterSetting, KeyspaceSizeResponse, SettingsResponse};
 
 use super::{order, printed};

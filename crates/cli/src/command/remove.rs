@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use dynamokv_rpc::operator;
 use dynamokv_rpc::pb::{Member, PreviewChangeRequest, RemoveRequest, RemoveZoneRequest};
-use tonic::Code;
 
 use super::change::{CHECK_RING, Plan, finish};
 use super::outcome::{self, Outcome};
@@ -139,15 +138,7 @@ async fn nodes_of_zone(admin: &Admin, mut request: RemoveZoneRequest) -> Result<
     request.dry_run = true;
     let call = |_, request| operator::remove_zone(admin.link.channel(), request);
     let answer = admin.call(request, call).await;
-
-    let address = &admin.address;
-    let answer = answer.map_err(|status| match status.code() {
-        Code::Unimplemented => Error::Refused(format!(
-            "{address} runs an older release that cannot remove a zone"
-        ))
-        .with_hint("upgrade the remaining nodes first"),
-        _ => Error::of_status(address, &status),
-    });
+    let answer = answer.map_err(|status| Error::of_status(&admin.address, &status));
     Ok(answer?.nodes)
 }
 

@@ -1,8 +1,6 @@
 //! Creates, lists and revokes tokens.
 
-use dynamokv_rpc::pb::{
-    CreateTokenRequest, RevokeTokenRequest, TokenInfo, TokensRequest, TokensResponse,
-};
+use dynamokv_rpc::pb::{CreateTokenRequest, TokenInfo, TokensRequest, TokensResponse};
 use serde::Serialize;
 
 use super::keyspace_state::is_refused;
@@ -76,7 +74,6 @@ async fn list(connect: &Connect, screen: &Screen) -> Result<()> {
 
 async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
     let admin = args.connect.admin().await?;
-    let has_catalog = order::catalog_in(&admin.settings(false).await?) == Some("on");
     // Only this response names the members that lack it.
     let revoke_in_catalog = async |id| {
         let name = format!("token/{id}");
@@ -99,16 +96,14 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
         named.retain(|token| token.name == args.revoked);
         if named.iter().any(|token| !token.revoked) {
             named.retain(|token| !token.revoked);
-        } else if has_catalog {
+        } else {
             // An earlier revocation may have ended as unknown.
             for token in named.drain(named.len().min(1)..) {
                 revoke_in_catalog(token.id).await?;
             }
-        } else {
-            named.clear();
         }
     }
-    if named.is_empty() && id.is_some() && has_catalog {
+    if named.is_empty() && id.is_some() {
         // The node may only lack it, and then asks the others. It calls an unknown id invalid.
         match revoke_in_catalog(args.revoked.clone()).await {
             Ok(_) | Err(Error::Usage(_)) => named.extend(by_id().await),
@@ -133,13 +128,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
         }
     };
 
-    if has_catalog {
-        revoke_in_catalog(token.id.clone()).await?;
-    } else {
-        let id = token.id.clone();
-        let call = async |mut client: Client, request| client.revoke_token(request).await;
-        admin.change(RevokeTokenRequest { id }, call, CHECK).await?;
-    }
+    revoke_in_catalog(token.id.clone()).await?;
 
     let revoked = TokenInfo {
         revoked: true,

@@ -134,7 +134,7 @@ async fn query_transfers(connect: &Connect, members: &[Member]) -> Transfers {
         let call = async |mut client: Client, request| client.transfers(request).await;
         let transfers = admin.query(TransfersRequest {}, call).await?;
 
-        // An earlier release lacks the service, and holds nothing back.
+        // The rate only explains a wait, so its failure must not hide the transfers.
         let channel = admin.link.channel();
         let call = async |_, request| ResourcesClient::new(channel).read_resources(request).await;
         let resources = admin.query(ReadResourcesRequest::default(), call).await;

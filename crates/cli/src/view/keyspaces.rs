@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use dynamokv::api::added_settings::{AddedSettings, ZoneQuorum};
-use dynamokv::gossip::{KEY_USAGE, KeyspaceSettings, UsageReport};
+use dynamokv::api::{KeyspaceSettings, ZoneQuorum};
 use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
 
@@ -67,23 +66,12 @@ impl Keyspaces {
     /// Unreadable settings, of a later release, are left out.
     pub(crate) fn new(answer: SettingsResponse, members: &[Member]) -> Self {
         let listed = answer.settings.iter().map(|of| (&*of.name, &*of.value));
-        let added = AddedSettings::by_keyspace(listed);
+        let listed = BTreeMap::from_iter(listed);
+        let value_of = |name: &str| listed.get(name).copied();
 
         let shown = answer.settings.iter().filter_map(|setting| {
-            let settings: KeyspaceSettings = setting.value.parse().ok()?;
             let name = KeyspaceSettings::keyspace_of(&setting.name)?;
-            let added = added.get(name).copied().unwrap_or_default();
-
-            let reports = members
-                .iter()
-                .filter(|member| member.live)
-                .filter_map(|member| UsageReport::find(member.details.get(KEY_USAGE)?, name));
-            // An earlier release leaves the sum to the caller.
-            let total = setting
-                .keys
-                .zip(setting.bytes)
-                .or_else(|| UsageReport::total(&reports.collect::<Vec<_>>()));
-            let (keys, bytes) = total.unzip();
+            let settings = KeyspaceSettings::from_listing(name, &setting.value, value_of).ok()?;
 
             Some(Keyspace {
                 name: name.to_owned(),
@@ -92,21 +80,21 @@ impl Keyspaces {
                 estimated: false,
                 ttl_s: settings.ttl_s,
                 ttl_max_s: settings.ttl_max_s.map(Into::into),
-                crdt_ttl_s: added.crdt_ttl_s,
+                crdt_ttl_s: settings.crdt_ttl_s,
                 keys_max: settings.keys_max.map(Into::into),
                 bytes_max: settings.bytes_max.map(Into::into),
                 requests_per_second: settings.requests_per_second.map(Into::into),
-                keys,
-                bytes,
-                read_quorum: settings.read_quorum.map(Into::into),
-                write_quorum: settings.write_quorum.map(Into::into),
-                read_quorum_name: added.read_quorum.map(ZoneQuorum::as_str),
-                write_quorum_name: added.write_quorum.map(ZoneQuorum::as_str),
+                keys: setting.keys,
+                bytes: setting.bytes,
+                read_quorum: settings.read_copies().map(Into::into),
+                write_quorum: settings.write_copies().map(Into::into),
+                read_quorum_name: settings.read_zones().map(ZoneQuorum::as_str),
+                write_quorum_name: settings.write_zones().map(ZoneQuorum::as_str),
                 strict: settings.strict,
                 last_writer: settings.last_writer,
                 linearizable: settings.linearizable,
                 non_atomic: settings.non_atomic,
-                non_exclusive_nx: added.non_exclusive_nx,
+                non_exclusive_nx: settings.non_exclusive_nx,
                 pending: settings.pending,
                 value_bytes_max: settings.value_bytes_max,
                 dropped: settings.dropped,

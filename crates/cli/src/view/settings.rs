@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use dynamokv::gossip::{Feature, KeyspaceSettings};
+use dynamokv::api::KeyspaceSettings;
 use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
 
@@ -40,10 +40,6 @@ impl Setting {
         ["on", "off"].contains(&self.value.as_str())
             && !["require-keyspaces", "withhold-degraded"].contains(&self.name.as_str())
     }
-
-    fn is(&self, feature: Feature) -> bool {
-        self.name == feature.name()
-    }
 }
 
 impl ClusterSettings {
@@ -64,21 +60,15 @@ impl ClusterSettings {
         }
     }
 
-    /// Returns whether an upgrade switch is off. The default of `named-messages` does not count: a
-    /// new cluster starts with it, and the catalog already excludes the releases that it would.
     fn has_switch_off(&self) -> bool {
-        let has_catalog = self.settings.iter().any(|of| of.is(Feature::Catalog));
-        let is_implied = |of: &Setting| has_catalog && of.is(Feature::NamedMessages) && !of.set;
-
         let mut switches = self.settings.iter().filter(|of| of.is_switch());
-        switches.any(|switch| switch.value == "off" && !is_implied(switch))
+        switches.any(|switch| switch.value == "off")
     }
 }
 
 impl View for ClusterSettings {
     fn human(&self, ink: Ink) -> String {
-        let shows_switches = self.has_switch_off();
-        let is_shown = |setting: &&Setting| shows_switches || !setting.is_switch();
+        let is_shown = |setting: &&Setting| !setting.is_switch() || setting.value == "off";
 
         let mut table = ink.table(&["SETTING", "VALUE", "", "MEANING"]);
         for setting in self.settings.iter().filter(is_shown) {
@@ -108,7 +98,7 @@ impl View for ClusterSettings {
             }
         }
 
-        if !shows_switches {
+        if !self.has_switch_off() {
             text += "no upgrade switch is waiting; --output json lists them\n";
         }
         if self.writer.is_some() {

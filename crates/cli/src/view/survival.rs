@@ -7,8 +7,7 @@ use serde::Serialize;
 
 use crate::escape;
 
-/// The effects of the loss of each zone. It is empty if there is one zone and all nodes are up,
-/// or the node runs an earlier release.
+/// The effects of the loss of each zone. It is empty if there is one zone and all nodes are up.
 #[derive(Debug, Serialize)]
 pub(super) struct Survival {
     zone_losses: Vec<ZoneLoss>,

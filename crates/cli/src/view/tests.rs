@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dynamokv::gossip::{KEY_USAGE, Stage, UsageReport};
+use dynamokv::gossip::Stage;
 use dynamokv_loadgen::{
     Action, ActionResult, Contexts, CpuUse, Distribution, FailureCount, FailureKind, Pace, Plan,
     Results, RunResult, ValueSize, Window, compare,
@@ -414,9 +414,9 @@ fn settings() -> ClusterSettings {
     );
     delay.set = true;
     let mut feature = setting(
-        "named-messages",
+        "format-11",
         "off",
-        "on: messages without a sender are refused",
+        "on: nodes of 0.1.1 can no longer take part",
     );
     feature.unaware = vec![members()[2].node.clone()];
     let answer = SettingsResponse {
@@ -441,6 +441,8 @@ fn keyspaces() -> Keyspaces {
     let settings = known.map(|(name, value)| ClusterSetting {
         name: format!("keyspace/{name}"),
         value: value.to_owned(),
+        keys: (name == "carts").then_some(73_120),
+        bytes: (name == "carts").then_some(9_400_000),
         unaware: if value.ends_with("pending") || value.starts_with("dropped") {
             vec![members()[2].node.clone()]
         } else {
@@ -452,10 +454,7 @@ fn keyspaces() -> Keyspaces {
         settings: settings.into(),
         ..SettingsResponse::default()
     };
-    let mut members = members();
-    let usage = format!("carts {} 73120 9400000 0", UsageReport::WHOLE_RING);
-    members[0].details.insert(KEY_USAGE.to_owned(), usage);
-    Keyspaces::new(answer, &members)
+    Keyspaces::new(answer, &members())
 }
 
 fn dropped() -> DroppedKeyspace {

@@ -29,13 +29,8 @@ async fn update_changes_what_it_names_and_set_warns_of_what_it_takes_away() {
     );
     stderr(&shell, "keyspace update s", 2).await;
     stderr(&shell, "keyspace update s --ttl 1h --unset ttl", 2).await;
-    for mistyped in ["drop t --yes", "set t --strict"] {
-        assert!(
-            stderr(&shell, &format!("keyspace {mistyped}"), 0)
-                .await
-                .contains("was not created")
-        );
-    }
+    let mistyped = stderr(&shell, "keyspace drop t --yes", 0).await;
+    assert!(mistyped.contains("was not created"), "{mistyped}");
     stderr(&shell, "keyspace update s --kind linearizable --strict", 6).await;
     let said = stderr(&shell, "keyspace update s --keys-max 9 --unset strict", 0).await;
     assert!(without_waits(&said).is_empty(), "{said}");
@@ -43,13 +38,6 @@ async fn update_changes_what_it_names_and_set_warns_of_what_it_takes_away() {
     let values =
         ["ttl_s", "last_writer", "strict", "keys_max"].map(|name| updated[name].to_string());
     assert_eq!(values, ["1800", "true", "false", "9"]);
-    let warnings = stderr(&shell, "keyspace set s --keys-max 10", 0).await;
-    assert_eq!(without_waits(&warnings).len(), 2, "{warnings}");
-    assert!(
-        warnings.contains("`last-writer` is removed")
-            && warnings.contains("`ttl-s=1800` is removed")
-    );
-    assert!(shown().await["ttl_s"].is_null());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,10 +133,9 @@ async fn a_crdt_ttl_is_set_shown_and_removed_like_other_settings() {
     for (command, warning, ttl_s) in [
         ("create carts --crdt-ttl 1h", "", Some(3_600)),
         ("update carts --ttl 1h", "additions", Some(3_600)),
-        ("set carts --strict", "`crdt-ttl-s=3600` is removed", None),
         ("update carts --crdt-ttl 1m", "", Some(60)),
         ("update carts --unset crdt-ttl", "", None),
-        ("set carts --crdt-ttl 2m", "`strict` is removed", Some(120)),
+        ("update carts --crdt-ttl 2m", "", Some(120)),
     ] {
         let said = stderr(&shell, &format!("keyspace {command}"), 0).await;
         assert!(said.contains(warning), "{command}: {said}");
@@ -172,9 +159,8 @@ async fn a_setting_that_strands_data_needs_consent_whichever_nodes_have_it() {
     }
 
     for (command, warning) in [
-        ("keyspace set shop --ttl 1h", "use --crdt-ttl"),
+        ("keyspace create shop --ttl 1h", "use --crdt-ttl"),
         ("settings keyspace/shop=last-writer", "has counters"),
-        ("settings items=off", "has items"),
         ("settings require-keyspaces=on", "\"shop\" has keys"),
     ] {
         let said = stderr(&shell, command, 7).await;
@@ -209,15 +195,14 @@ async fn kind_takes_all_three_kinds() {
 
     for (command, code, last_writer) in [
         ("create s --kind last-writer", 0, true),
-        ("update s --kind ordinary --strict", 0, true),
+        ("update s --strict", 0, true),
         ("update s --kind siblings", 0, false),
         ("update s --kind siblings --last-writer", 2, false),
         ("update s --kind linearizable", 6, false),
         ("update s --kind last-writer", 0, true),
         ("update s --kind siblings --unset last-writer", 0, false),
     ] {
-        let said = stderr(&shell, &format!("keyspace {command}"), code).await;
-        assert_eq!(said.contains("still wins"), command.contains("ordinary"));
+        stderr(&shell, &format!("keyspace {command}"), code).await;
 
         let shown = shell.json(&["keyspace", "show", "s"]).await;
         assert_eq!(
@@ -225,10 +210,4 @@ async fn kind_takes_all_three_kinds() {
             "{command}"
         );
     }
-
-    let help = shell.text(&["keyspace", "--help"]).await;
-    assert!(
-        !help.contains("keyspace set") && !help.contains("Deprecated"),
-        "{help}"
-    );
 }

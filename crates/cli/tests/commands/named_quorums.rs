@@ -58,8 +58,8 @@ async fn names_are_set_shown_and_removed_like_numbers() {
             json!([1, null, null, "each-zone", true]),
         ),
         (
-            "set k --read-quorum local --non-exclusive-nx",
-            "`write-quorum=each-zone` is removed",
+            "update k --read-quorum local --unset write-quorum",
+            "in one zone",
             json!([null, "local", null, null, true]),
         ),
         (
@@ -81,14 +81,6 @@ async fn names_are_set_shown_and_removed_like_numbers() {
     ] {
         says(&shell, &format!("keyspace update k {flags}"), 2, reason).await;
     }
-
-    // A number in place of a name removes nothing.
-    let replaced = fails(&shell, "keyspace set k --write-quorum 1").await;
-    assert_eq!(replaced, (0, String::new()));
-    assert_eq!(
-        shown(&shell, "k").await,
-        json!([null, null, 1, null, false])
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,7 +152,8 @@ async fn a_change_that_would_lock_redis_clients_out_needs_consent() {
     let mut redis = Redis::connect(node.running().redis_address()).await;
     redis.check("SET a text", "+OK").await;
 
-    says(&shell, "keyspace set redis --strict", 7, "Redis clients").await;
+    let unset = "keyspace update redis --unset read-quorum,write-quorum,non-exclusive-nx";
+    says(&shell, unset, 7, "Redis clients").await;
 
     run(&shell, "keyspace update redis --unset non-exclusive-nx").await;
     redis

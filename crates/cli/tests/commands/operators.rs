@@ -1,9 +1,7 @@
 //! The operators' commands, run as a program against real nodes with the memory engine.
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{
-    TestNode, cluster, cluster_with, eventually, memory, reserved_address, settle,
-};
+use crate::support::{TestNode, cluster, eventually, reserved_address, settle};
 
 fn shell(nodes: &[TestNode]) -> Dynamokv {
     Dynamokv::through(nodes.iter().map(TestNode::address))
@@ -149,10 +147,10 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
         setting.unwrap()["value"].as_str().unwrap().to_owned()
     };
     let before = first.json(&["settings"]).await;
-    assert_eq!(value(&before, "named-messages"), "off");
+    assert_eq!(value(&before, "require-keyspaces"), "off");
     assert_eq!(value(&before, "catalog"), "on");
     let changed = first
-        .json(&["settings", "feature-delay-s=0", "named-messages=on"])
+        .json(&["settings", "feature-delay-s=0", "require-keyspaces=on"])
         .await;
     assert_eq!(changed["version"], 3, "each change counts: {changed}");
     for node in &mut nodes {
@@ -175,8 +173,8 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
     );
     for (wrong, code) in [
         ("colour=red", 2),
-        ("named-messages=maybe", 2),
-        ("named-messages", 2),
+        ("require-keyspaces=maybe", 2),
+        ("require-keyspaces", 2),
     ] {
         let answer = last.run(&["settings", wrong]).await;
         assert_eq!(exit(&answer), code, "{wrong}: {answer:?}");
@@ -184,14 +182,8 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_catalog_a_keyspace_is_dropped_after_a_confirmation() {
-    let nodes = cluster_with(3, |_, config| {
-        // A drop waits for a quarter of the grace time.
-        config.tombstone_grace_s = 4;
-        config.hint_age_max_s = 1;
-        dynamokv_testkit::upgraded(memory())
-    })
-    .await;
+async fn a_keyspace_is_dropped_after_a_confirmation() {
+    let nodes = cluster(3).await;
     let shell = shell(&nodes);
     let put = ["put", "-k", "old", "cart", "tea"];
     shell.text(&put).await;
@@ -201,10 +193,7 @@ async fn without_the_catalog_a_keyspace_is_dropped_after_a_confirmation() {
     assert_eq!((&dry["keys"], &dry["ordered"]), (&1.into(), &false.into()));
 
     let drop = ["keyspace", "drop", "old", "--yes", "--wait"];
-    eventually("keyspaces can be dropped", async || {
-        exit(&shell.run(&drop).await) == 0
-    })
-    .await;
+    shell.text(&drop).await;
     assert_eq!(exit(&shell.run(&["get", "-k", "old", "cart"]).await), 3);
     shell.text(&put).await;
 }

@@ -1,5 +1,7 @@
 //! An option takes effect or is named in a warning, and a default does no harm.
 
+use dynamokv_testkit::{TestNode, without_catalog};
+
 use crate::keyspaces::stderr;
 use crate::program::{Dynamokv, single};
 
@@ -71,18 +73,34 @@ async fn bench_has_its_own_keyspace_even_if_keyspaces_are_required() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_shows_the_upgrade_switches_only_while_one_is_off() {
+async fn settings_shows_a_switch_only_while_it_is_off() {
+    let switches = async |node: &TestNode| {
+        let table = Dynamokv::through([node.address()])
+            .text(&["settings"])
+            .await;
+        let rows = table.lines().filter(|row| row.contains(" on: "));
+        Vec::from_iter(rows.filter_map(|row| Some(row.split_once(' ')?.0.to_owned())))
+    };
+
+    let mut node = single().await;
+    assert_eq!(switches(&node).await, ["require-keyspaces"]);
+
+    node.stop().await;
+    without_catalog(node.disk().as_ref(), "0 0000000000000000").unwrap();
+    node.restart().await.unwrap();
+    assert_eq!(switches(&node).await, ["format-11", "require-keyspaces"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_json_of_settings_lists_switches_that_are_on() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
 
-    let new = shell.text(&["settings"]).await;
-    let switches = new.lines().filter(|row| row.contains(" on: "));
-    let names = Vec::from_iter(switches.filter_map(|row| row.split(' ').next()));
-    assert_eq!(names, ["require-keyspaces"]);
+    let table = shell.text(&["settings"]).await;
+    assert!(table.contains("\nrequire-keyspaces "), "{table}");
+    assert!(!table.contains("\ncatalog "), "{table}");
 
-    let all = shell.text(&["settings", "items=off"]).await;
-    assert!(
-        all.contains("\nitems ") && all.contains("\ncrdts "),
-        "{all}"
-    );
+    let json = shell.json(&["settings"]).await;
+    let mut settings = json["settings"].as_array().unwrap().iter();
+    assert!(settings.any(|it| it["name"] == "catalog" && it["value"] == "on"));
 }

@@ -1,8 +1,9 @@
-//! Admin commands against an imitated node, which loses responses, lacks calls or lacks disk space.
+//! Admin commands against an imitated node, which loses responses or lacks disk space.
 
 use std::future::pending;
 
 use dynamokv_rpc::pb::admin_server::{Admin, AdminServer};
+use dynamokv_rpc::pb::control_server::{Control, ControlServer};
 use dynamokv_rpc::pb::resources_server::{Resources, ResourcesServer};
 use dynamokv_rpc::pb::{self, NodeStatus};
 use tokio::net::TcpListener;
@@ -78,6 +79,26 @@ impl Resources for Disk {
     }
 }
 
+/// Has no zone to lose, and no data to strand.
+struct OneZone;
+
+#[tonic::async_trait]
+impl Control for OneZone {
+    async fn run(
+        &self,
+        call: Request<pb::ControlCall>,
+    ) -> Result<Response<pb::ControlReply>, Status> {
+        use pb::{control_call::Operation, control_reply::Outcome};
+
+        let mut reply = pb::ControlReply::default();
+        reply.outcome = Some(match call.into_inner().operation {
+            Some(Operation::Survival(_)) => Outcome::Survival(Default::default()),
+            _ => Outcome::FindStranded(Default::default()),
+        });
+        Ok(Response::new(reply))
+    }
+}
+
 macro_rules! node {
     (
         questions { $($question:ident($asked:ident) -> $answer:ident = $given:expr;)* }
@@ -146,6 +167,7 @@ async fn shell_with(instead: Option<Code>, disk: Option<Disk>) -> Dynamokv {
     };
     let server = Server::builder()
         .add_service(AdminServer::new(node))
+        .add_service(ControlServer::new(OneZone))
         .add_optional_service(disk.map(ResourcesServer::new));
     tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
     Dynamokv::through([address.as_str()])
@@ -156,7 +178,7 @@ const ORDERS: [&[&str]; 7] = [
     &["remove", "n2", "--yes"],
     &["set-place", "--weight", "200", "--yes"],
     &["set-replicas", "5", "--yes"],
-    &["settings", "named-messages=on"],
+    &["settings", "feature-delay-s=60"],
     &["snapshot", "monday"],
     &["token", "create", "shop", "--role", "read"],
 ];
@@ -192,25 +214,6 @@ async fn a_change_that_times_out_has_an_unknown_outcome() {
 async fn a_snapshot_has_no_timeout() {
     let ended = shell(None).await.run(&["snapshot", "monday"]).await;
     assert_eq!(exit(&ended), 0, "{ended:?}");
-}
-
-#[tokio::test]
-async fn workers_says_that_an_older_release_has_no_such_call() {
-    let ended = shell(None).await.run(&["workers"]).await;
-    assert_eq!(exit(&ended), 1, "{ended:?}");
-    let message = String::from_utf8(ended.stderr).unwrap();
-    assert!(message.contains("cannot list workers"), "{message}");
-}
-
-#[tokio::test]
-async fn cancel_says_that_an_older_release_has_no_such_call() {
-    let ended = shell(None).await.run(&["cancel", "--yes"]).await;
-    assert_eq!(exit(&ended), 6, "{ended:?}");
-    let message = String::from_utf8(ended.stderr).unwrap();
-    assert!(
-        message.contains("older release that cannot cancel"),
-        "{message}"
-    );
 }
 
 #[tokio::test]

@@ -82,6 +82,7 @@ async fn check_cluster(data: &Data) {
     eventually("the hints are delivered", async || n1.hints().await == 0).await;
 
     for node in [&n1, &n2] {
+        eventually("format 10 is on", async || node.is_on("format-10").await).await;
         for (line, before) in &expected.before {
             let latest = expected.after.get(line).unwrap_or(before);
             node.check(line, latest, &[]).await;
@@ -202,6 +203,12 @@ impl Node {
         for (command, reply) in &expected.redis {
             redis.check(command, reply).await;
         }
+    }
+
+    async fn is_on(&self, switch: &str) -> bool {
+        let answer = self.ask("settings").await;
+        let mut settings = answer["settings"].as_array().unwrap().iter();
+        settings.any(|setting| setting["name"] == switch && setting["value"] == "on")
     }
 
     /// Returns the number of keys that the node holds for its peer.

@@ -6,7 +6,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::*;
 use crate::testing::{Behavior, Fake, patient};
-use crate::{ClientConfig, Error, Idempotency, Options, Outcome, Request};
+use crate::{ClientConfig, Error, Idempotency, Options, Outcome};
 
 /// The fake returns the key of the request as its context.
 fn key_of(done: &Result<Done>) -> Bytes {
@@ -44,8 +44,8 @@ async fn a_batch_sends_one_message_to_each_node_and_keeps_the_order() {
     for done in client.batch((0..20).map(large)).await {
         done.unwrap();
     }
-    for (_, request) in fake.asked.lock().iter() {
-        assert!(matches!(request, Request::Put(_)), "one value a message");
+    for (_, calls) in fake.asked.lock().iter() {
+        assert_eq!(calls.len(), 1, "one value a message");
     }
 }
 

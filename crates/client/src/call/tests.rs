@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_proto::pb;
 use dynamokv_quorum::{ErrorKind, RequestId};
 use dynamokv_ring::NodeId;
 use dynamokv_security::{Caller, Guard, Need, TlsMode};
@@ -11,7 +12,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::testing::{Behavior, Fake, patient, topology_message};
-use crate::transport::{Cause, Request};
+use crate::transport::Cause;
 use crate::{Client, ClientConfig, Context, Error, Idempotency, Options, Outcome, Written};
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -207,8 +208,8 @@ async fn a_write_with_unknown_outcome_is_retried_only_with_its_idempotency_key()
         .asked
         .lock()
         .iter()
-        .map(|(_, request)| match request {
-            Request::Put(put) => put.idempotency_key.clone(),
+        .map(|(_, calls)| match &calls[0].operation {
+            Some(pb::call::Operation::Put(put)) => put.idempotency_key.clone(),
             other => panic!("{other:?}"),
         })
         .collect();

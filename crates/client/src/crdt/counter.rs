@@ -30,8 +30,7 @@ impl<T: Transport> Counter<T> {
     ///
     /// # Errors
     /// See [`Error`](crate::Error). The [reason](crate::Reason) is `WrongType` for a key of another
-    /// type, `KeyspaceKind` unless the keyspace keeps siblings, and `FeatureOff` until all nodes
-    /// are upgraded.
+    /// type, and `KeyspaceKind` unless the keyspace keeps siblings.
     pub async fn get(&self) -> Result<i64> {
         let counter = self.0.get(Bytes::new()).await?;
         Ok(counter.and_then(|counter| counter.number).unwrap_or(0))

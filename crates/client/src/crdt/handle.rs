@@ -13,9 +13,8 @@ use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use super::ElementPage;
 use super::request::{elements, prepare};
 use crate::prepare::invalid;
-use crate::{
-    Client, Details, Error, ErrorKind, Idempotency, Reason, Result, Transport, Watch, defaults,
-};
+use crate::prepare::mismatched_response;
+use crate::{Client, Details, Error, ErrorKind, Idempotency, Reason, Result, Transport, Watch};
 
 /// Bytes of names after which the next request begins.
 const REQUEST_BYTES: usize = 512 << 10;
@@ -129,8 +128,7 @@ impl<T: Transport> Handle<T> {
             return Ok(None);
         };
 
-        let no_clock = || Error::Precondition(Details::of(defaults::missing("exchange"), 1));
-        let clock_ms = found.clock_ms.ok_or_else(no_clock)?;
+        let clock_ms = found.clock_ms.ok_or_else(|| mismatched_response(1))?;
         Ok(Some(Duration::from_millis(
             expires_ms.saturating_sub(clock_ms),
         )))

@@ -10,8 +10,8 @@ use dynamokv_ring::Token;
 
 use crate::prepare::{Prepared, mismatched_response};
 use crate::retry::Kind;
-use crate::wire::Completed;
-use crate::{Idempotency, Options, Reply, Request, Result};
+use crate::wire::{Completed, Reply, Request};
+use crate::{Idempotency, Options, Result};
 
 /// Elements that a node writes in one round.
 const ROUND_ELEMENTS: usize = 64;

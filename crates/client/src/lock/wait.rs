@@ -14,8 +14,8 @@ const OVERLOAD_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Time after a failed watch for which the key is polled.
 const POLL_FOR: Duration = Duration::from_secs(1);
 
-/// Watches the key, and polls it while that fails: nodes of an earlier release, and those at their
-/// limit of waiters, still answer reads.
+/// Watches the key, and polls it while that fails: nodes at their limit of waiters still answer
+/// reads.
 pub(super) async fn until_free<T: Transport>(client: &Client<T>, key: &Bytes) -> Result<()> {
     while let Err(error) = watch(client, key).await {
         tracing::debug!(%error, "watching a lock failed");

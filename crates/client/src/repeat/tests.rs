@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use dynamokv_api::{ErrorKind, Store, Ticket, Trusted, Values, Write};
 use dynamokv_proto::pb;
-use dynamokv_proto::pb::operation::Operation as Asked;
+use dynamokv_proto::pb::call::Operation as Asked;
 
 use super::*;
 use crate::testing::{Behavior, Fake};
@@ -13,15 +13,12 @@ const MILLI: Duration = Duration::from_millis(1);
 /// Takes the puts that the nodes have got, also in batches.
 fn puts(fake: &Fake) -> Vec<pb::PutRequest> {
     let asked = std::mem::take(&mut *fake.asked.lock());
-    let operations = asked.into_iter().flat_map(|(_, request)| match request {
-        Request::Batch(batch) => batch.operations,
-        request => vec![request.into()],
-    });
-    let put = |operation: pb::Operation| match operation.operation {
+    let calls = asked.into_iter().flat_map(|(_, calls)| calls);
+    let put = |call: pb::Call| match call.operation {
         Some(Asked::Put(put)) => Some(put),
         _ => None,
     };
-    operations.filter_map(put).collect()
+    calls.filter_map(put).collect()
 }
 
 fn slot(key: &[u8]) -> Vec<u8> {

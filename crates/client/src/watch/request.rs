@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::{Failure, Request, Response, Watch, Watched};
-use dynamokv_proto::{older_peers, pb};
+use dynamokv_proto::pb;
 use dynamokv_quorum::{PeerHealth, Retry};
 use dynamokv_ring::Token;
 use prost::Message;
@@ -55,19 +55,13 @@ impl<T: Transport> Shared<T> {
 
             let failed = match reply.and_then(|reply| decode(reply, mode)) {
                 Ok(watched) => return Ok(watched),
-                Err(failed) if is_of_earlier_release(&failed) => {
-                    AttemptError::unsupported("watches")
-                }
                 Err(failed) => failed,
             };
             // The stream may have ended for a reason of its own, so a probe judges the node.
             self.note_failure(node.id, failed.cause, Duration::ZERO);
 
             // The order of the nodes is always the same, so these refusals must not hide the rest.
-            if !matches!(
-                failed.failure.reason,
-                Reason::TooManyWatches | Reason::FeatureOff
-            ) {
+            if failed.failure.reason != Reason::TooManyWatches {
                 attempts_left -= 1;
             }
             if Weight::of(&failed) >= Weight::of(&told) {
@@ -111,7 +105,6 @@ impl<T: Transport> Shared<T> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Weight {
     Unanswered,
-    Unsupported,
     Transient,
     Final,
 }
@@ -120,7 +113,6 @@ impl Weight {
     fn of(failed: &AttemptError) -> Self {
         match failed.cause {
             Cause::NotSent | Cause::Lost => Self::Unanswered,
-            _ if failed.failure.reason == Reason::FeatureOff => Self::Unsupported,
             cause if retry(cause) == Retry::Never => Self::Final,
             Cause::Said(_) => Self::Transient,
         }
@@ -155,9 +147,4 @@ fn decode(reply: pb::Reply, mode: QuorumMode) -> Result<Watched, AttemptError> {
         }
         _ => Ok(watched),
     }
-}
-
-/// Such a node lacks the service `Store`, or takes a watch for a call without an operation.
-fn is_of_earlier_release(failed: &AttemptError) -> bool {
-    failed.needs_fallback || older_peers::lacks_operation(&failed.failure)
 }

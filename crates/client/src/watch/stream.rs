@@ -21,8 +21,7 @@ use crate::{Client, Details, Error, ErrorKind, Reason, Result, Transport};
 /// may arrive as one. Made by [`Client::watch`]; dropping it ends the wait.
 ///
 /// It moves to another node if its own dies, stops, freezes or is cut off, and waits through any
-/// outage. It ends only after an error that no retry corrects, such as [`Error::Denied`], or
-/// [`Reason::FeatureOff`] from nodes of an earlier release.
+/// outage. It ends only after an error that no retry corrects, such as [`Error::Denied`].
 #[must_use = "a watch does nothing until its next state is awaited"]
 pub struct Watch<S> {
     states: BoxStream<'static, Result<S>>,
@@ -148,7 +147,7 @@ impl<T: Transport, S> Follower<T, S> {
         let seed = self.client.shared.state.lock().random.u64(..);
         let mut pauses = Pauses::new(&self.client.shared.config, seed);
 
-        while self.may_pass(&error) {
+        while error.is_transient() {
             tracing::debug!(%error, "watch interrupted");
             // A node at its limit of waiters may answer each request that does not wait.
             let is_overloaded = matches!(error, Error::Overloaded(_));
@@ -186,12 +185,6 @@ impl<T: Transport, S> Follower<T, S> {
             false => Condition::Current,
         };
         Ok(state)
-    }
-
-    /// During an upgrade, the only nodes that can watch may be away.
-    fn may_pass(&self, error: &Error) -> bool {
-        let reason = error.details().map(|details| details.reason);
-        error.is_transient() || (reason == Some(Reason::FeatureOff) && !self.token.is_empty())
     }
 }
 

@@ -90,6 +90,60 @@ async fn concurrent_changes_are_each_applied_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_older_type_keeps_the_fields_that_it_lacks_or_writes_nothing() {
+    #[derive(serde::Serialize, serde::Deserialize, Debug)]
+    struct User {
+        #[serde(alias = "visits")]
+        logins: u32,
+    }
+
+    let (_nodes, exact) = exact().await;
+    let client = exact.in_keyspace("default");
+    let users = client.json(|_: User, later| later);
+    let log_in = async |stored: &[&'static str]| {
+        let key = stored.concat();
+        for text in stored {
+            client
+                .put_with(key.clone(), *text, &Context::new())
+                .await
+                .unwrap();
+        }
+
+        let count = |user: Option<User>| {
+            Some(User {
+                logins: user?.logins + 1,
+            })
+        };
+        let modified = users.modify(key.clone(), count).await;
+        let values = client.get(key).await.unwrap().values;
+        if modified.is_err() {
+            assert!(
+                values
+                    .iter()
+                    .all(|it| stored.iter().any(|text| it.bytes == *text))
+            );
+            assert_eq!(values.len(), stored.len());
+        }
+        modified.map(|_| values[0].bytes.clone())
+    };
+
+    let with_email = r#"{"email":"a","logins":1}"#;
+    let counted = log_in(&[with_email, r#"{"logins":1}"#]).await;
+    assert_eq!(counted.unwrap(), r#"{"email":"a","logins":2}"#);
+
+    for stored in [
+        &[with_email, r#"{"email":"b","logins":1}"#][..],
+        &[r#"{"visits":1}"#],
+    ] {
+        let refused = log_in(stored).await;
+        assert!(
+            matches!(refused, Err(Error::Undecodable { .. })),
+            "{refused:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sibling_that_cannot_be_decoded_fails_each_call_and_stays() {
     let (_nodes, exact) = exact().await;
     let client = exact.in_keyspace("default");

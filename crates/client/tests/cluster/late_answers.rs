@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dynamokv::api::{Caller, NodeId, Outcomes, Store, Values, concurrently};
 use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
-use dynamokv_client::{Cause, Request, Transport};
-use dynamokv_proto::pb::GetRequest;
+use dynamokv_client::{Cause, Transport};
+use dynamokv_proto::pb::{GetRequest, call::Operation};
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
 use dynamokv_testkit::{PATIENCE, network};
 use futures_util::future::join_all;
@@ -38,7 +38,11 @@ async fn late_answers_leave_the_connection_open() {
             key: "key".into(),
             ..GetRequest::default()
         };
-        grpc.ask(&address, Request::Get(request), timeout)
+        grpc.exchange(
+            &address,
+            vec![Operation::Get(request).into()].into(),
+            timeout,
+        )
     };
     get(PATIENCE).await.unwrap();
 

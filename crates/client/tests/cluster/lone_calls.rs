@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::api::{Caller, Failure, NodeId, Outcomes, RequestId, Store, Values, concurrently};
 use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
-use dynamokv_client::{Answered, AttemptError, Cause, ErrorKind, Grpc, Reason, Request, Transport};
-use dynamokv_proto::pb::PutRequest;
+use dynamokv_client::{AttemptError, Cause, ErrorKind, Grpc, Reason, Transport};
+use dynamokv_proto::pb::{PutRequest, call::Operation, reply::Outcome};
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
 use dynamokv_testkit::{PATIENCE, eventually, network};
 use futures_util::FutureExt;
@@ -64,12 +64,16 @@ impl Scene {
         (scene, RunningServer::spawn(server, port.listener, async {}))
     }
 
-    async fn put(&self, key: &'static str, timeout: Duration) -> Result<Answered, AttemptError> {
-        let request = Request::Put(PutRequest {
+    async fn put(&self, key: &'static str, timeout: Duration) -> Result<Outcome, AttemptError> {
+        let put = Operation::Put(PutRequest {
             key: key.into(),
             ..PutRequest::default()
         });
-        self.grpc.attempt(&self.address, request, timeout).await
+        let mut message = self
+            .grpc
+            .exchange(&self.address, vec![put.into()].into(), timeout)
+            .await?;
+        Ok(message.replies.remove(0).outcome.unwrap())
     }
 
     fn was_streamed(&self) -> bool {
@@ -77,7 +81,7 @@ impl Scene {
     }
 
     /// Writes until a write goes over the stream, and returns its result.
-    async fn streamed(&self, key: &'static str) -> Result<Answered, AttemptError> {
+    async fn streamed(&self, key: &'static str) -> Result<Outcome, AttemptError> {
         let writes = async {
             loop {
                 let result = self.put(key, TELLING).await;
@@ -100,7 +104,8 @@ async fn a_stream_has_the_results_of_calls_and_ends_when_idle() {
     let (scene, server) = Scene::start().await;
     let written = scene.put("key", TELLING).await;
     let refused = scene.put("full", TELLING).await;
-    assert!(written.is_ok() && refused.is_err() && !scene.was_streamed());
+    assert!(matches!(written, Ok(Outcome::Put(_))) && matches!(refused, Ok(Outcome::Failure(_))));
+    assert!(!scene.was_streamed());
     assert_eq!(scene.streamed("key").await, written);
     assert_eq!(scene.streamed("full").await, refused);
 

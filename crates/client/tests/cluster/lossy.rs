@@ -4,10 +4,8 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use dynamokv_client::{
-    Answered, AttemptError, Cause, Client, ClientConfig, Failed, Grpc, Request, Transport,
-};
-use dynamokv_proto::pb::{PipelineRequest, PipelineResponse};
+use dynamokv_client::{AttemptError, Cause, Client, ClientConfig, Grpc, Transport};
+use dynamokv_proto::pb::{self, call::Operation};
 use dynamokv_testkit::{PATIENCE, TestNode, cluster, eventually, network, set_keyspace};
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::mpsc::Receiver;
@@ -52,6 +50,14 @@ impl Losses {
         self.frozen.get().is_some_and(|frozen| frozen == address)
     }
 
+    async fn pass(&self, address: &str, timeout: Duration) -> Result<(), AttemptError> {
+        if self.is_frozen(address) {
+            tokio::time::sleep(timeout).await;
+            return Err(AttemptError::new(Cause::Lost, "frozen by the test"));
+        }
+        Ok(())
+    }
+
     fn take(&self) -> Option<Loss> {
         let mut losses = self.writes.lock().unwrap();
         let (loss, left) = losses.as_mut()?;
@@ -63,44 +69,50 @@ impl Losses {
 pub(crate) struct Lossy(Grpc, Losses);
 
 impl Transport for Lossy {
-    async fn ask(&self, to: &str, request: Request, time: Duration) -> Result<Answered, Failed> {
-        Ok(self.attempt(to, request, time).await?)
-    }
-
-    async fn attempt(
+    async fn exchange(
         &self,
         address: &str,
-        request: Request,
+        message: pb::Calls,
         timeout: Duration,
-    ) -> Result<Answered, AttemptError> {
-        if self.1.is_frozen(address) {
-            tokio::time::sleep(timeout).await;
-            return Err(AttemptError::new(Cause::Lost, "frozen by the test"));
-        }
+    ) -> Result<pb::Replies, AttemptError> {
+        self.1.pass(address, timeout).await?;
 
-        let is_write = matches!(
-            request,
-            Request::Put(_) | Request::Delete(_) | Request::Crdt(_)
-        );
+        let is_write = |call: &pb::Call| {
+            matches!(
+                call.operation,
+                Some(Operation::Put(_) | Operation::Delete(_) | Operation::Crdt(_))
+            )
+        };
+        let is_write = matches!(&message.calls[..], [call] if is_write(call));
         match is_write.then(|| self.1.take()).flatten() {
-            None => return self.0.attempt(address, request, timeout).await,
-            Some(Loss::Response) => drop(self.0.attempt(address, request, timeout).await),
+            None => return self.0.exchange(address, message, timeout).await,
+            Some(Loss::Response) => drop(self.0.exchange(address, message, timeout).await),
             Some(Loss::Connection) => return Err(AttemptError::new(Cause::NotSent, "refused")),
             Some(Loss::Request) => {}
         }
         Err(AttemptError::new(Cause::Lost, "lost by the test"))
     }
 
-    fn pipeline(
+    fn open_stream(
         &self,
         address: &str,
-        requests: Receiver<PipelineRequest>,
-    ) -> BoxStream<'static, Result<PipelineResponse, Failed>> {
+        calls: Receiver<pb::Calls>,
+    ) -> BoxStream<'static, Result<pb::Replies, AttemptError>> {
         if self.1.is_frozen(address) {
-            let silence = stream::unfold(requests, async |_open| pending().await);
+            let silence = stream::unfold(calls, async |_open| pending().await);
             return Box::pin(silence);
         }
-        self.0.pipeline(address, requests)
+        self.0.open_stream(address, calls)
+    }
+
+    async fn topology(
+        &self,
+        address: &str,
+        request: pb::TopologyRequest,
+        timeout: Duration,
+    ) -> Result<pb::TopologyResponse, AttemptError> {
+        self.1.pass(address, timeout).await?;
+        self.0.topology(address, request, timeout).await
     }
 
     fn keep_only(&self, addresses: &[&str]) {

@@ -140,11 +140,7 @@ async fn concurrent_updates_lose_nothing() {
             for number in 0..5 {
                 let line = format!("{writer}.{number}");
                 let updated = client.modify("all", |siblings| with_line(siblings, &line));
-                match updated.await {
-                    // It is there all the same.
-                    Ok(_) | Err(Error::Contended { .. }) => {}
-                    Err(error) => panic!("{error}"),
-                }
+                updated.await.unwrap();
             }
         })
     });

@@ -25,6 +25,31 @@ async fn an_update_leaves_or_deletes_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_update_that_meets_another_write_decides_once_and_keeps_that_write() {
+    let (_nodes, exact, _) = linearizable().await;
+    let client = exact.in_keyspace("default");
+
+    let update = async |text: &'static str| {
+        let mut calls = 0;
+        let decide = |_: &[_]| {
+            calls += 1;
+            Change::Put(text.into())
+        };
+        let updated = client.modify("key", decide).await.unwrap();
+        assert_eq!((calls, updated.rounds), (1, 1));
+        updated.context
+    };
+    let (context, _) = tokio::join!(update("one"), update("other"));
+
+    // The context of an update does not cover the sibling that it has not seen.
+    client.put_with("key", "next", &context).await.unwrap();
+    let values = client.get("key").await.unwrap().values;
+    let mut values = Vec::from_iter(values.into_iter().map(|value| value.bytes));
+    values.sort();
+    assert_eq!(values, ["next", "other"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_that_is_delivered_twice_counts_once() {
     let (_nodes, client, _) = linearizable().await;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dynamokv::api::{Caller, NodeId, Outcomes, Request, Store, Values, concurrently};
 use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
-use dynamokv_client::{ClientConfig, Error, Lock, Options, Reason, Versions, Watch};
+use dynamokv_client::{ClientConfig, Error, Lock, Options, Versions, Watch};
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
 use dynamokv_testkit::{PATIENCE, cluster, eventually, network};
 use futures_util::FutureExt;
@@ -72,11 +72,6 @@ async fn a_watch_ends_after_an_error_that_no_retry_corrects() {
     let mut invalid = patient(&nodes).await.watch("");
     assert!(matches!(invalid.next().await, Some(Err(Error::Invalid(_)))));
     assert!(invalid.next().await.is_none());
-
-    // This transport has only the service `Kv`, as earlier releases do.
-    let (earlier, _) = lossy::connect(&nodes).await;
-    let error = earlier.watch("theme").next().await.unwrap().unwrap_err();
-    assert_eq!(error.details().unwrap().reason, Reason::FeatureOff);
 }
 
 #[tokio::test(start_paused = true)]

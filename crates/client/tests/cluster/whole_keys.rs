@@ -1,4 +1,4 @@
-//! Calls on whole keys, through a transport that has neither `exchange` nor `open_stream`.
+//! Calls on whole keys.
 
 use std::time::Duration;
 
@@ -60,15 +60,4 @@ async fn a_map_gets_an_expiry_and_loses_it() {
 
     assert_eq!(cart.persist().await, Ok(true));
     assert_eq!(cart.ttl().await, Ok(None));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_watch_names_the_method_that_its_transport_lacks() {
-    let (_nodes, client, _) = start().await;
-
-    let error = client.watch("k").next().await.unwrap().unwrap_err();
-    assert!(
-        error.to_string().contains("Transport::open_stream"),
-        "{error}"
-    );
 }

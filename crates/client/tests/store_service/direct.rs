@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use dynamokv::rpc::{KvFrontEnd, Topology};
-use dynamokv_client::{
-    Answered, AttemptError, Client, ClientConfig, Failed, Reply, Request, Transport,
-};
+use dynamokv_client::{AttemptError, Client, ClientConfig, Transport};
 use dynamokv_proto::pb::{self, store_server::Store};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::Receiver;
@@ -37,13 +35,6 @@ impl Direct {
 }
 
 impl Transport for Direct {
-    async fn ask(&self, _: &str, _: Request, _: Duration) -> Result<Answered, Failed> {
-        Ok(Answered {
-            reply: Reply::Topology(Topology::of_proxy(0).answer(None)),
-            topology: None,
-        })
-    }
-
     async fn exchange(
         &self,
         _: &str,
@@ -65,12 +56,13 @@ impl Transport for Direct {
             .boxed()
     }
 
-    fn pipeline(
+    async fn topology(
         &self,
         _: &str,
-        _: Receiver<pb::PipelineRequest>,
-    ) -> BoxStream<'static, Result<pb::PipelineResponse, Failed>> {
-        panic!("the client uses `open_stream`")
+        _: pb::TopologyRequest,
+        _: Duration,
+    ) -> Result<pb::TopologyResponse, AttemptError> {
+        Ok(Topology::of_proxy(0).answer(None))
     }
 
     fn keep_only(&self, _: &[&str]) {}

@@ -1,26 +1,24 @@
-//! The service over loopback, and the fallback to `Kv`.
+//! The service over loopback.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use dynamokv::rpc::prost::Message;
 use dynamokv::rpc::{RunningServer, ServerBuilder, ServerConfig};
 use dynamokv_api::crdt::{Element, Elements};
 use dynamokv_api::{Caller, Outcomes, concurrently};
-use dynamokv_client::{
-    Client, ClientConfig, Context, Done, ItemRange, Operation, Options, QuorumMode, Reason,
-};
+use dynamokv_client::{Client, ClientConfig, Done, ItemRange, Operation, Options, QuorumMode};
 use dynamokv_proto::pb::{self, call, reply::Outcome};
-use dynamokv_testkit::{PATIENCE, eventually};
+use dynamokv_testkit::PATIENCE;
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
+use tonic::Request;
 use tonic::transport::server::{Server, TcpIncoming};
-use tonic::{Request, Status};
 
 use crate::keyspace::{CARTS, Keyspace, front_end, put};
 
 /// Returns settings without retries.
-pub(crate) fn config() -> ClientConfig {
+fn config() -> ClientConfig {
     ClientConfig {
         timeout: PATIENCE,
         attempt_timeout: PATIENCE,
@@ -39,43 +37,32 @@ async fn serve(store: impl dynamokv_api::Store) -> (Client, RunningServer) {
     (connect(&address).await, server)
 }
 
-pub(crate) async fn listen(store: impl dynamokv_api::Store) -> (String, RunningServer) {
+async fn listen(store: impl dynamokv_api::Store) -> (String, RunningServer) {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = port.local_addr().unwrap().to_string();
     let server = ServerBuilder::new(ServerConfig::default()).store(front_end(store));
     (address, RunningServer::spawn(server, port, async {}))
 }
 
-/// A node that has the service `Store` only once it is upgraded.
-#[derive(Default)]
-struct Node {
-    is_upgraded: AtomicBool,
-    store_calls: AtomicUsize,
-}
+/// Returns a client, and the number of its calls of the service `Store`.
+async fn counted_client() -> (Client, Arc<AtomicUsize>) {
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    let count = move |request| {
+        counter.fetch_add(1, Relaxed);
+        Ok(request)
+    };
 
-impl Node {
-    async fn start() -> (Arc<Self>, Client) {
-        let node = Arc::new(Self::default());
-        let state = Arc::clone(&node);
-        let admit = move |request| {
-            state.store_calls.fetch_add(1, Relaxed);
-            match state.is_upgraded.load(Relaxed) {
-                true => Ok(request),
-                false => Err(Status::unimplemented("")),
-            }
-        };
-
-        let front_end = front_end(Keyspace::new());
-        let server = Server::builder()
-            .add_service(pb::kv_server::KvServer::new(front_end.clone()))
-            .add_service(pb::store_server::StoreServer::with_interceptor(
-                front_end, admit,
-            ));
-        let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = port.local_addr().unwrap().to_string();
-        tokio::spawn(server.serve_with_incoming(TcpIncoming::from(port)));
-        (node, connect(&address).await)
-    }
+    let front_end = front_end(Keyspace::new());
+    let server = Server::builder()
+        .add_service(pb::kv_server::KvServer::new(front_end.clone()))
+        .add_service(pb::store_server::StoreServer::with_interceptor(
+            front_end, count,
+        ));
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = port.local_addr().unwrap().to_string();
+    tokio::spawn(server.serve_with_incoming(TcpIncoming::from(port)));
+    (connect(&address).await, calls)
 }
 
 #[tokio::test]
@@ -102,15 +89,6 @@ async fn each_kind_of_read_is_marked_as_degraded_also_through_a_gateway() {
         let page = room.range_page(&ItemRange::default(), 1).await.unwrap();
         assert!(page.degraded && page.items[0].degraded);
     }
-}
-
-#[tokio::test]
-async fn a_node_of_an_earlier_release_is_said_to_lack_counters() {
-    let (_node, client) = Node::start().await;
-
-    let error = client.counter("likes").add(1).await.unwrap_err();
-    assert_eq!(error.details().unwrap().reason, Reason::FeatureOff);
-    assert!(error.to_string().contains("upgrade all nodes"), "{error}");
 }
 
 /// Answers each request for a counter with 1, after a degraded read.
@@ -149,7 +127,7 @@ async fn a_degraded_addition_is_marked_and_has_succeeded_even_if_it_is_strict() 
 }
 
 #[tokio::test]
-async fn kv_marks_a_degraded_read_in_its_metadata() {
+async fn kv_marks_a_degraded_read() {
     use pb::kv_server::Kv;
     const HEADER: &str = "dynamokv-degraded";
 
@@ -158,14 +136,14 @@ async fn kv_marks_a_degraded_read_in_its_metadata() {
         keyspace: CARTS.to_owned(),
         ..Default::default()
     };
-    let get = kv.get(Request::new(cart)).await;
-    assert_eq!(get.unwrap().metadata().get(HEADER).unwrap(), "true");
+    for request in [cart, pb::GetRequest::default()] {
+        let get = kv.get(Request::new(request)).await.unwrap();
+        assert_eq!(get.metadata().get(HEADER).unwrap(), "true");
+        assert!(get.get_ref().degraded);
+    }
 
-    // Callers of earlier releases would lose data by these.
-    let session = kv.get(Request::new(pb::GetRequest::default())).await;
-    assert_eq!(session.unwrap_err().code(), tonic::Code::Unavailable);
     let range = kv.range(Request::new(pb::RangeRequest::default())).await;
-    assert_eq!(range.unwrap_err().code(), tonic::Code::Unavailable);
+    assert!(range.unwrap().get_ref().degraded);
 
     let put = kv.put(Request::new(pb::PutRequest::default())).await;
     assert!(!put.unwrap().metadata().contains_key(HEADER));
@@ -192,8 +170,7 @@ async fn an_operation_of_a_later_release_is_refused_alone() {
 
 #[tokio::test]
 async fn the_first_writes_of_a_batch_are_sent_again_together() {
-    let (node, client) = Node::start().await;
-    node.is_upgraded.store(true, Relaxed);
+    let (client, calls) = counted_client().await;
 
     assert!(
         client
@@ -202,40 +179,5 @@ async fn the_first_writes_of_a_batch_are_sent_again_together() {
             .iter()
             .all(Result::is_ok)
     );
-    assert_eq!(node.store_calls.load(Relaxed), 2);
-}
-
-#[tokio::test]
-async fn a_node_without_the_service_fails_no_write() {
-    for way in ["large call", "calls at once", "batch", "pipeline"] {
-        let (_, client) = Node::start().await;
-        let call = async |bytes| {
-            let written = client.put_with("k", vec![0; bytes], &Context::new()).await;
-            written.map(Done::Written)
-        };
-        let pipeline = client.pipeline(1_000);
-        let submit = async |number| pipeline.submit(put(number)).await.await;
-
-        let results = match way {
-            "large call" => vec![call(3 << 20).await],
-            "calls at once" => join_all((0..100).map(&call)).await,
-            "batch" => client.batch((0..1_000).map(put)).await,
-            _ => join_all((0..2_000).map(&submit)).await,
-        };
-        for done in results {
-            assert!(done.is_ok(), "{way}: {done:?}");
-        }
-        assert_eq!(client.stats().nodes_avoided, 0, "{way}");
-    }
-}
-
-#[tokio::test]
-async fn the_client_notices_an_upgrade() {
-    let (node, client) = Node::start().await;
-    let client = client.in_keyspace(CARTS);
-    let has_marks = async || client.get("k").await.is_ok_and(|read| read.degraded);
-    assert!(!has_marks().await);
-
-    node.is_upgraded.store(true, Relaxed);
-    eventually("the client uses Store", has_marks).await;
+    assert_eq!(calls.load(Relaxed), 2);
 }

@@ -70,7 +70,7 @@ impl Keyspace {
         values.clock_ms = values.last_writer.then(|| self.clock_ms());
 
         match &request.operation {
-            Operation::Write(write) => self.write(write.deadline_ms, values.clock_ms)?,
+            Operation::Mutation(write) => self.write(write.attempt.deadline_ms, values.clock_ms)?,
             Operation::Crdt(_) => return Ok(Elements::default().into()),
             Operation::DeleteRange(_) | Operation::DeleteKey(_) => {
                 return Ok(Deleted::new(0, None).into());

@@ -6,4 +6,3 @@ mod deadlines;
 mod direct;
 mod grpc;
 mod keyspace;
-mod wrapper;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
-use dynamokv_handoff::{Entry, Page, RangeRequest};
+use dynamokv_handoff::{Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::{NodeId, PartitionId};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -94,7 +94,9 @@ pub(super) struct Boxing<T>(pub(super) Arc<T>);
 calls! {
     fn write(request: ReplicaWrite) -> ();
     fn read(request: ReplicaRead) -> ReplicaAnswer;
+    fn read_for_repair(request: ReplicaRead) -> ReplicaAnswer;
     fn send_hints(fence: Fence, entries: &'a [Entry]) -> Vec<bool>;
+    fn fetch_hints(fence: Fence, request: &'a HintRequest) -> Page;
     fn fetch_range(fence: Fence, request: &'a RangeRequest) -> Page;
     fn exchange_trees(fence: Fence, request: &'a ExchangeRequest<Entry>) -> ExchangeResponse<Entry>;
     fn fetch_items(fence: Fence, scan: &'a ItemScan) -> ItemStates;

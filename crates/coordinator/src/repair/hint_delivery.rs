@@ -14,6 +14,7 @@ use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::FutureExt;
+use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use super::recipients::damage;
 use super::recipients::handover::Handover;
 use super::retries::Retries;
 use super::worker::sleep_until;
-use super::{Error, Event, Repair, Task};
+use super::{Error, Event, Repair, Task, hint_fetching};
 use crate::{ReplicaError, View};
 
 /// Longest interval between checks for expired hints; a quarter of their greatest age if that is
@@ -41,8 +42,14 @@ fn cause(error: &Error) -> String {
     }
 }
 
-/// Delivers hints for as long as the node runs.
+/// Fetches the hints for this node once, and delivers those for others for as long as it runs.
 pub async fn run(repair: &Repair) -> Infallible {
+    let fetching = repair.blocking(hint_fetching::run(repair));
+    let ((), never) = join(fetching, keep_delivering(repair)).await;
+    never
+}
+
+async fn keep_delivering(repair: &Repair) -> Infallible {
     let Repair { config, hints, .. } = repair;
     let status = repair.status(Task::HintDelivery);
     let pauses = Backoff {

@@ -45,12 +45,6 @@ pub trait Host: Send + Sync + 'static {
         }
     }
 
-    /// Returns whether all members answer for spans of partitions and of items.
-    #[doc(hidden)]
-    fn compares_spans(&self) -> bool {
-        true
-    }
-
     /// Returns what becomes of the copies that this node would hand over under a view.
     #[doc(hidden)]
     fn strays(&self, _view: &View) -> Result<Strays, dynamokv_storage::Error> {

@@ -4,7 +4,7 @@
 //! | task | what it does |
 //! |---|---|
 //! | anti-entropy | Compares Merkle trees with the other owners, and merges what differs. So a replica gets a write that it has missed, even without a hint or a read |
-//! | hint delivery | Sends the writes kept for another node as soon as that node is live |
+//! | hint delivery | Sends the writes kept for another node as soon as that node is live. At its start, it fetches those that others keep for this node |
 //! | cleanup | Hands data that this node no longer owns to its owners, and then deletes it |
 //! | trees | Builds the Merkle trees after a start, and scrubs the store for damaged records |
 //! | transfer | Copies the partitions that this node gains by a membership change |
@@ -91,6 +91,7 @@ mod error;
 #[allow(unreachable_pub)]
 mod golden;
 mod hint_delivery;
+mod hint_fetching;
 mod hints;
 mod host;
 mod item_scan;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
-use dynamokv_handoff::{Entry, Page, RangeRequest};
+use dynamokv_handoff::{Entry, HintRequest, Page, RangeRequest};
 use prost::Message;
 
 use super::item_scan::scan_for_repair;
@@ -27,6 +27,17 @@ impl Repair {
     ) -> Result<Vec<bool>, ReplicaError> {
         let answer = async { self.accept_hints(&*self.admit(&fence)?, entries).await };
         self.blocking(answer).await
+    }
+
+    /// Returns a page of the hints of single keys that this node keeps for a target. They stay
+    /// until the target has acknowledged their delivery.
+    pub async fn fetch_hints(
+        &self,
+        fence: Fence,
+        request: &HintRequest,
+    ) -> Result<Page, ReplicaError> {
+        self.admit(&fence)?;
+        self.blocking(async { self.page_of_hints(request) }).await
     }
 
     /// Returns a page of the partitions that the sender gains from this node.

@@ -1,10 +1,11 @@
 //! The calls of repair to other nodes.
 
+use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
-use dynamokv_handoff::{Entry, Page, RangeRequest};
+use dynamokv_handoff::{Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 
 use super::{ItemScan, ItemStates};
@@ -24,6 +25,20 @@ pub trait RepairTransport: ReplicaTransport {
         entries: &[Entry],
         timeout: Duration,
     ) -> impl Future<Output = Result<Vec<bool>, ReplicaError>> + Send;
+
+    /// Fetches a page of the hints that `to` keeps, which releases none of them. Without this call,
+    /// a node that starts waits until they are sent.
+    fn fetch_hints(
+        &self,
+        _to: NodeId,
+        _fence: Fence,
+        _request: &HintRequest,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<Page, ReplicaError>> + Send {
+        ready(Err(ReplicaError::Failed(
+            "fetching hints is not supported".to_owned(),
+        )))
+    }
 
     /// Fetches a page of some partitions.
     fn fetch_range(

@@ -177,11 +177,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         answer.map_err(|error| match error {
             ReplicaError::Refused(refusal) => refusal.into(),
-            ReplicaError::Unreachable(_) | ReplicaError::Failed(_) => Error::Relayed {
-                node: owner,
-                kind: ErrorKind::NotApplied,
-                message: error.to_string(),
-            },
+            ReplicaError::Unreachable(_) | ReplicaError::Failed(_) => {
+                Error::unnamed(owner, ErrorKind::NotApplied, error.to_string())
+            }
             _ => self.unknown(request, owner, &error),
         })?
     }

@@ -12,7 +12,7 @@ use dynamokv_coordinator::{
     Bytes, Config, Coordinator, Error, Fence, Forwarded, Membership, PutReply, Replica,
     ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite, View,
 };
-use dynamokv_handoff::{Entry, HintBounds, Page, RangeRequest};
+use dynamokv_handoff::{Entry, HintBounds, HintRequest, Page, RangeRequest};
 use dynamokv_ring::{Member, NodeId, PartitionRing};
 use dynamokv_storage::{Family, MemoryEngine, ObjectKey, ObjectStore, State, StoreOptions, Value};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
@@ -64,6 +64,7 @@ macro_rules! passed_on {
 impl RepairTransport for Network {
     passed_on! {
         send_hints(entries: &[Entry] => entries) -> Vec<bool>;
+        fetch_hints(request: &HintRequest => request) -> Page;
         fetch_range(request: &RangeRequest => request) -> Page;
         exchange_trees(it: &ExchangeRequest<Entry> => it.clone()) -> ExchangeResponse<Entry>;
         fetch_items(scan: &ItemScan => scan) -> ItemStates;
@@ -143,8 +144,9 @@ impl Node {
         Ok(())
     }
 
-    fn write(&self, name: &'static str) -> ObjectKey {
-        let key = ObjectKey::new("default", name).unwrap();
+    fn write(&self, name: &str) -> ObjectKey {
+        let name = Bytes::from(name.to_owned());
+        let key = ObjectKey::new("default", name.clone()).unwrap();
         let dot = Dot::new(ActorId::new(9, Epoch(1)), 1);
         let state = State::delta(dot, Value::new(HybridTime(1), name), &CausalContext::new());
         self.store.join(&key, &state, |_| {}).unwrap();
@@ -194,6 +196,35 @@ async fn a_node_that_knows_no_members_keeps_its_data_until_it_learns_the_owners(
     sleep(A_WHILE * 3).await;
     assert_eq!(keys.each_ref().map(|key| owner.has(key)), [true; 2]);
     assert_eq!(keys.each_ref().map(|key| former.has(key)), [false; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_fetches_its_hints_at_its_start_and_only_their_delivery_releases_them() {
+    let network = Arc::default();
+    let [holder, target] = [1, 2].map(|id| Node::open(id, &[1, 2]));
+    let keys = Vec::from_iter((0..300).map(|number| holder.write(&number.to_string())));
+    for key in &keys {
+        holder.hints.hold(key, NodeId(2)).unwrap();
+    }
+
+    // Gossip has not told the holder that the target is back.
+    let all_live = holder.members.view();
+    let mut alone = View::clone(&all_live);
+    alone.live = Arc::new([NodeId(1)].into());
+    holder.members.0.send_replace(Arc::new(alone));
+
+    // Anti-entropy would bring the keys too.
+    let mut config = repair::Config::default();
+    config.exchange_interval = A_WHILE * 1_000;
+    holder.start(config.clone(), &network).unwrap();
+    target.start(config, &network).unwrap();
+    sleep(A_WHILE).await;
+    assert!(keys.iter().all(|key| target.has(key)));
+    assert!(keys.iter().all(|key| holder.hints.is_marked(key).unwrap()));
+
+    holder.members.0.send_replace(all_live);
+    sleep(A_WHILE).await;
+    assert!(!keys.iter().any(|key| holder.hints.is_marked(key).unwrap()));
 }
 
 #[tokio::test]

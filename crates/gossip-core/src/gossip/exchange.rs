@@ -24,9 +24,9 @@ impl Gossip {
     ///
     /// # Errors
     /// [`Error::WrongClusterName`], [`Error::WrongClusterId`], [`Error::NewerFormat`],
-    /// [`Error::IdConflict`], [`Error::MemberLeft`] or [`Error::LostMemory`] for a peer that may
-    /// not communicate with this node; [`Error::BadFacts`] or [`Error::FactsDisagree`] for invalid
-    /// facts. Send the peer the [`refusal`](Error::refusal).
+    /// [`Error::Outdated`], [`Error::IdConflict`], [`Error::MemberLeft`] or [`Error::LostMemory`]
+    /// for a peer that may not communicate with this node; [`Error::BadFacts`] or
+    /// [`Error::FactsDisagree`] for invalid facts. Send the peer the [`refusal`](Error::refusal).
     pub fn handle(&mut self, now: Instant, message: Message) -> Result<Option<Message>> {
         self.advance(now);
         match self.admits(message.header()) {
@@ -119,6 +119,7 @@ impl Gossip {
         if self.left.contains_key(&header.from) {
             return Err(Error::MemberLeft { id: header.from });
         }
+        self.refuse_if_outdated(header)?;
 
         // A message with this node's own id is an echo, or comes from a second node with that id.
         let own_address = &self.local.profile.address;

@@ -97,7 +97,7 @@ impl Gossip {
     }
 
     pub(super) fn has_replicas_set(&self, replicas: usize) -> bool {
-        self.gossiped_settings().replicas() == Some(replicas) && !self.held.replicas
+        self.settings().replicas() == Some(replicas) && !self.held.replicas
     }
 
     /// Repeats the joint removal of the other nodes, or drops one that has finished.

@@ -89,7 +89,7 @@ impl Gossip {
         for row in self.nodes.rows() {
             let liveness = &row.liveness;
             live += usize::from(liveness.live);
-            let dead = liveness.stopping
+            let dead = liveness.excluded
                 || liveness.is_failing(&limits)
                 || liveness.is_silent(now, &limits);
             if dead == liveness.live {
@@ -115,7 +115,7 @@ impl Gossip {
         if id == self.local.id {
             return;
         }
-        let live = if liveness.stopping || liveness.is_failing(&limits) {
+        let live = if liveness.excluded || liveness.is_failing(&limits) {
             false
         } else if liveness.is_silent(now, &limits) {
             liveness.live && !self.suspect_until_timeout(id)

@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use dynamokv_ring::NodeId;
 
 use super::Gossip;
-use crate::ring_rules::RingRules;
 use crate::wire::{read_facts, write_facts};
 use crate::{
     Candidate, Change, ChangeId, ChangePlanner, ChangeView, ClusterFacts, Error, Event,
@@ -110,7 +109,7 @@ impl Gossip {
         planned: Option<Change>,
     ) -> Option<Change> {
         let current = &planner.facts.current;
-        let ordered = self.ordered_replicas().filter(|_| !self.held.replicas);
+        let ordered = self.settings().replicas().filter(|_| !self.held.replicas);
         let ordered = self.replicas_of_removal().or(ordered);
         let Some(replicas) = ordered.filter(|ordered| *ordered != current.replicas) else {
             return planned;
@@ -130,8 +129,7 @@ impl Gossip {
         };
         let mut change = planned.clone().or_else(unchanged)?;
 
-        let follows = |id| self.follows_replicas(id);
-        if change.target.members.len() < replicas || !change.target.ids().all(follows) {
+        if change.target.members.len() < replicas {
             return planned;
         }
         change.target.replicas = replicas;
@@ -221,9 +219,8 @@ impl Gossip {
                 && self.held_by_twin(state).is_none(),
             replaces: state.replaces(),
         };
-        let may_own = |state: &&NodeState| self.in_a_ring(state.id) || self.may_enter(state.id);
         let is_present = |state: &&NodeState| !(self.held.twins && self.is_superseded(state));
-        let states = self.members().filter(may_own).filter(is_present);
+        let states = self.members().filter(is_present);
         let candidates = states.map(candidate);
         candidates
             .filter_map(|candidate| self.without_withdrawn(candidate))

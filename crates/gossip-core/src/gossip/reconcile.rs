@@ -263,12 +263,12 @@ impl Gossip {
         state.version = state.version.max(upto);
         if let Some(row) = self.nodes.get_mut(id) {
             row.set_known(state.generation, state.version);
-            row.liveness.stopping = state.is_stopping();
         }
         if changed {
             peer.learned = learned;
             self.push(Event::StateChanged(id));
         }
+        self.review_exclusion(id);
     }
 
     /// Adds a node that was not known, or replaces it by its next generation.
@@ -277,8 +277,8 @@ impl Gossip {
         let generation = state.generation;
         let before = self.nodes.get(id).map(|row| row.liveness);
         let was_live = before.is_some_and(|before| before.live);
-        liveness.stopping = state.is_stopping();
-        liveness.live &= !liveness.stopping;
+        liveness.excluded = self.is_excluded(&state);
+        liveness.live &= !liveness.excluded;
         if before.is_none() && !self.make_room_for(id, liveness.live) {
             return;
         }

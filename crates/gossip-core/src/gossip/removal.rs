@@ -17,7 +17,6 @@ use dynamokv_ring::{NodeId, PartitionRing, Placement};
 
 use super::Gossip;
 use crate::change_planner::removable;
-use crate::ring_rules::RingRules;
 use crate::{ClusterFacts, Error, Event, KEY_LEARNER, KEY_REMOVE, Result, format_ids, parse_ids};
 
 /// Returns whether most owners of one of the partitions of `id` are among `removed`.

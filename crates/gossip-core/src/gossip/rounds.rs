@@ -63,6 +63,7 @@ impl Gossip {
         if let Some(address) = self.forgotten_address() {
             outgoing.push(self.syn_to_seed(address));
         }
+        outgoing.retain(|outgoing| !self.is_address_of_outdated(&outgoing.to));
         outgoing
     }
 

@@ -1,38 +1,42 @@
-//! DynamoKV's cluster settings and keyspaces. They are no part of general gossip, but released
-//! programs name them here, and call their methods of [`Gossip`](crate::Gossip).
-//!
-//! [`Feature`], [`Definition`] and [`KeyspaceSettings`] are frozen, so that this crate does not
-//! grow with the product. The program defines each further setting as an [`AddedSetting`].
-//!
-//! The settings take part in membership changes only through
-//! [`RingRules`](crate::ring_rules::RingRules).
+//! DynamoKV's cluster settings, as far as nodes gossip them. The node decides them elsewhere;
+//! membership changes only follow them.
 
-mod added;
-mod agreement;
-mod definition;
-mod feature;
-mod keys;
-mod keyspace_creation;
-mod keyspace_drops;
 mod keyspace_usage;
-mod keyspaces;
 mod record;
-mod ring_rules;
 
-pub use added::AddedSetting;
-pub use definition::Definition;
-pub use feature::Feature;
-pub use keys::{KEY_FEATURES, KEY_PURGED, KEY_SETTINGS};
-pub use keyspace_drops::KeyspaceDrops;
 pub use keyspace_usage::{KEY_USAGE, UsageReport};
-pub use keyspaces::KeyspaceSettings;
 pub use record::ClusterSettings;
 
-const ON: &str = "on";
-const OFF: &str = "off";
-const REPLICAS: &str = "replicas";
-/// The same limit as that of a ring.
-const REPLICAS_MAX: usize = 16;
-const FEATURE_DELAY: &str = "feature-delay-s";
-/// Greatest number of characters of a caller's text that an error repeats.
-const SHOWN_MAX: usize = 64;
+use crate::{Gossip, Result};
+
+/// Key of the [`ClusterSettings`] that are in force on the node.
+pub const KEY_SETTINGS: &str = "settings";
+
+impl Gossip {
+    /// Returns the cluster settings that this node gossips. O(settings).
+    pub fn settings(&self) -> ClusterSettings {
+        let text = self.kv(self.id(), KEY_SETTINGS).unwrap_or_default();
+        text.parse().unwrap_or_default()
+    }
+
+    /// Gossips these settings, which must be durable.
+    ///
+    /// # Errors
+    /// [`Error::TooLong`](crate::Error::TooLong), but only if this node gossips 256 other keys.
+    pub fn set_settings(&mut self, settings: &ClusterSettings) -> Result<bool> {
+        self.set_kv(KEY_SETTINGS, settings.to_string())
+    }
+
+    /// Returns whether some data is lost with a majority of its owners.
+    pub(crate) fn needs_most_owners(&self) -> bool {
+        // A member that has not caught up may not know of linearizable keys.
+        let live = self.members().filter(|state| self.is_live(state.id));
+
+        // Nearly always, all nodes have the same text.
+        let mut texts = Vec::from_iter(live.filter_map(|state| state.value(KEY_SETTINGS)));
+        texts.dedup();
+
+        let mut records = texts.into_iter().filter_map(|text| text.parse().ok());
+        records.any(|record: ClusterSettings| record.has_linearizable())
+    }
+}

@@ -1,15 +1,14 @@
 //! The state machine of gossip and of membership changes, without a network or a clock.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod added_settings;
 mod change_planner;
 mod changes;
 mod clock;
 mod cluster;
 mod competing_changes;
 mod discovery;
+mod features;
 mod forgetting;
-mod keyspace_drops;
 mod memory;
 mod probing;
 mod properties;

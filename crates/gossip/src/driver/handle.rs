@@ -5,7 +5,7 @@ use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::timeout;
 
 use super::metrics::{Counters, Metrics, count_message};
-use crate::{Event, Gossip, Message, Problem, Result, Snapshot};
+use crate::{Error, Event, Gossip, Message, Problem, Result, Snapshot};
 
 /// A running [`Gossip`]. It is cheap to clone and can be called from any thread. No call blocks for
 /// longer than one pass over the nodes.
@@ -101,6 +101,10 @@ impl GossipHandle {
         match &answer {
             Ok(Some(answer)) => self.count_sent(answer),
             Ok(None) => {}
+            // Such a node retries many times a second, and `Gossip::outdated` names it.
+            Err(error @ Error::Outdated { .. }) => {
+                tracing::debug!(%error, "gossip message refused")
+            }
             Err(error) => tracing::warn!(%error, "gossip message refused"),
         }
         answer

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use self::operation::{Operation, Shown};
 use self::outcome::Outcomes;
 use crate::backend::Backend;
-use crate::older_clients::Withheld;
 use crate::problem::{Failed, Problem};
 use crate::query::{Mode, query};
 use crate::{body, path, repeat};
@@ -41,7 +40,7 @@ pub(crate) struct BatchOptions {
 /// Runs the operations: those of one key in their order, different keys at the same time. Each
 /// succeeds or fails on its own, but none runs if the body is malformed.
 pub(crate) async fn batch(
-    mut backend: Backend,
+    backend: Backend,
     uri: Uri,
     headers: HeaderMap,
     body: Body,
@@ -55,11 +54,9 @@ pub(crate) async fn batch(
 
     let mut charge = backend.charge(Purpose::Request);
     let body = read_json(&backend, &uri, body, "a batch", &mut charge).await?;
-    let json = body.clone();
-    let parse = move || operation::parse_all(&json, &keyspace, &options);
-    let operations = body::decode(body.len(), parse).await??;
-    backend.withheld = Withheld::of_batch(&uri, &headers, &body, operations.len());
-    drop(body);
+    let bytes = body.len();
+    let parse = move || operation::parse_all(&body, &keyspace, &options);
+    let operations = body::decode(bytes, parse).await??;
 
     let run = Run {
         backend,

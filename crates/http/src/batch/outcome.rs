@@ -12,7 +12,7 @@ use crate::items::DeletedItems;
 use crate::notes::Notes;
 use crate::post::{Settled, number};
 use crate::problem::{Failed, Problem};
-use crate::{context, etag, older_clients};
+use crate::{context, etag};
 
 /// The response to a batch.
 #[derive(Serialize)]
@@ -26,20 +26,8 @@ pub(crate) struct Outcomes {
 }
 
 impl Outcomes {
-    /// Several reads that are [withheld](older_clients) get the status 413. A client of preview 4
-    /// then splits them down to single requests, whose form shows that it knows degraded results.
     pub(super) fn new(finished: Vec<Finished>) -> Self {
-        let is_withheld = |failed: &Failed| older_clients::is_withheld_read(&failed.failure);
-        let failures = finished.iter().filter_map(|one| one.reply.as_ref().err());
-        let must_split = failures.filter(|failed| is_withheld(failed)).count() > 1;
-
-        let outcome = |one: Finished| match one.reply {
-            Err(failed) if must_split && is_withheld(&failed) => {
-                Outcome::refused(Problem::of(StatusCode::PAYLOAD_TOO_LARGE, failed.failure))
-            }
-            _ => one.into(),
-        };
-        let results = Vec::from_iter(finished.into_iter().map(outcome));
+        let results = Vec::from_iter(finished.into_iter().map(Outcome::from));
         let failed = results.iter().filter(|one| one.problem.is_some()).count();
         Self { failed, results }
     }
@@ -163,14 +151,10 @@ impl Outcome {
     }
 
     fn failed(failed: Failed) -> Self {
+        let etag = etag::of(failed.failure.present_version);
+        let problem = Problem::from(failed);
         Self {
-            etag: etag::of(failed.failure.present_version),
-            ..Self::refused(failed.into())
-        }
-    }
-
-    fn refused(problem: Problem) -> Self {
-        Self {
+            etag,
             status: problem.status(),
             problem: Some(problem),
             ..Self::default()

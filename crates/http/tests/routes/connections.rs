@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use dynamokv_http::{Limits, Server, routes};
+use dynamokv_http::{Limits, Server};
 use dynamokv_serve::PauseDetector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::routes;
 use crate::store::Memory;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -1,48 +1,28 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_http::{KeyValue, Limits, routes};
-use dynamokv_proto::pb;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join};
+use dynamokv_api::{Caller, Outcomes, Request, Store, concurrently};
+use dynamokv_http::Limits;
+use futures_util::future::join;
 use tokio::sync::Semaphore;
 
 use crate::store::Memory;
-use crate::{call, path};
+use crate::{call, path, routes};
 
-/// Answers reads when the test allows it.
+/// Answers when the test allows it.
 struct Held {
     taken: Arc<Semaphore>,
     let_go: Arc<Semaphore>,
     store: Memory,
 }
 
-impl KeyValue for Held {
-    fn get(&self, request: pb::GetRequest) -> BoxFuture<'_, Result<pb::GetResponse, pb::Failure>> {
-        async {
+impl Store for Held {
+    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        concurrently(requests, |request| async move {
             self.taken.add_permits(1);
             self.let_go.acquire().await.unwrap().forget();
-            self.store.get(request).await
-        }
-        .boxed()
-    }
-
-    fn put(&self, request: pb::PutRequest) -> BoxFuture<'_, Result<pb::PutResponse, pb::Failure>> {
-        self.store.put(request)
-    }
-
-    fn delete(
-        &self,
-        request: pb::DeleteRequest,
-    ) -> BoxFuture<'_, Result<pb::DeleteResponse, pb::Failure>> {
-        self.store.delete(request)
-    }
-
-    fn list_keys(
-        &self,
-        request: pb::ListKeysRequest,
-    ) -> BoxFuture<'_, Result<pb::ListKeysResponse, pb::Failure>> {
-        self.store.list_keys(request)
+            self.store.send(caller, request).await
+        })
     }
 }
 

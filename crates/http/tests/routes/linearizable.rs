@@ -61,7 +61,7 @@ struct Script {
 impl Store for Script {
     fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         concurrently(requests, |request| async move {
-            if let Operation::Write(write) = request.operation {
+            if let Operation::Write(write) = request.operation.into_flags() {
                 self.writes.lock().unwrap().push(write);
             }
             self.steps.lock().unwrap().pop_front().unwrap().outcome()

@@ -1,6 +1,4 @@
 //! Tests the routes with a small store, and checks every response against the OpenAPI description.
-// The fakes implement `KeyValue`, so these tests pass its adapter and the routes.
-#![allow(deprecated)]
 #![allow(clippy::unwrap_used)]
 
 mod answers;
@@ -14,18 +12,21 @@ mod description;
 mod fixed;
 mod limits;
 mod linearizable;
-mod older_clients;
 mod parked;
 mod register;
 mod store;
 mod watches;
 mod whole_keys;
 
-use axum::Router;
+use std::sync::Arc;
+
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
+use axum::{Extension, Router};
 use bytes::Bytes;
-use dynamokv_http::{Limits, routes};
+use dynamokv_api::Store;
+use dynamokv_http::{Limits, key_routes};
+use dynamokv_security::Access;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value as Json;
 use tower_service::Service;
@@ -47,6 +48,11 @@ impl Answer {
     fn json(&self) -> Json {
         serde_json::from_slice(&self.body).unwrap()
     }
+}
+
+/// Returns the routes for a caller that may do everything.
+fn routes(store: impl Store, limits: Limits) -> Router {
+    key_routes(Arc::new(store), limits).layer(Extension(Access::default()))
 }
 
 fn router() -> Router {

@@ -41,7 +41,7 @@ impl State {
     fn serve(&mut self, request: Request) -> Outcome {
         let present = self.value.as_ref().map_or(0, |_| self.version);
         let mut reply = Values::new(Bytes::new(), Vec::new(), NodeId(1));
-        let Operation::Write(write) = request.operation else {
+        let Operation::Write(write) = request.operation.into_flags() else {
             let value = |bytes| Value::new(bytes, HybridTime(0), String::new());
             reply.values.extend(self.value.clone().map(value));
             reply.version = Some(present);

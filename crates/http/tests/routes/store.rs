@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use dynamokv_http::KeyValue;
-use dynamokv_proto::pb;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, ready};
+use dynamokv_api::{
+    Action, Caller, ErrorKind, Failure, HybridTime, Item, Items, Keys, ListKeys, NodeId, Operation,
+    Outcome, Outcomes, Range, Reason, Request, Store, Value, Values, concurrently,
+};
 
 /// Greatest number of values in a page.
 pub(crate) const PAGE_VALUES: usize = 3;
@@ -19,138 +19,121 @@ pub(crate) struct Memory(Mutex<State>);
 #[derive(Default)]
 struct State {
     writes: u8,
-    keys: BTreeMap<(String, Bytes), BTreeMap<u8, pb::Value>>,
+    keys: BTreeMap<Place, BTreeMap<u8, Value>>,
+}
+
+/// A keyspace and a key. The items of a partition key have a keyspace of their own.
+type Place = (String, Bytes);
+
+fn place(request: &Request, sort: Option<Bytes>) -> Place {
+    match sort {
+        Some(sort) => (format!("{}/{:?}", request.keyspace, request.key), sort),
+        None => (request.keyspace.clone(), request.key.clone()),
+    }
+}
+
+impl Store for Memory {
+    fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        concurrently(requests, |request| async {
+            self.0.lock().unwrap().serve(request)
+        })
+    }
 }
 
 impl State {
-    fn write(
-        &mut self,
-        key: (String, Bytes),
-        seen: &Bytes,
-        value: Option<pb::Value>,
-    ) -> Result<Bytes, pb::Failure> {
-        if key.0 == "broken" {
-            return Err(pb::Failure {
-                kind: pb::ErrorKind::Unknown.into(),
-                message: "some replicas may have the write".to_owned(),
-                ..pb::Failure::default()
-            });
+    fn serve(&mut self, request: Request) -> Outcome {
+        request.method().timeout(request.timeout)?;
+
+        let key = place(&request, request.sort.clone());
+        match &request.operation {
+            Operation::Get(get) => Ok(self.get(&key, &get.after).into()),
+            Operation::Mutation(mutation) => self.write(key, mutation.action.clone()),
+            Operation::Range(range) => Ok(self.range(&request, range).into()),
+            Operation::ListKeys(list) => Ok(self.list(&request, list).into()),
+            _ => Err(Failure::malformed("operation: not supported here")),
         }
+    }
+
+    fn get(&self, key: &Place, after: &Bytes) -> Values {
+        let mut values = self.keys.get(key).cloned().unwrap_or_default();
+        values.retain(|number, _| !after.contains(number));
+        let more = values.len() > PAGE_VALUES;
+        let (numbers, page): (Vec<u8>, Vec<_>) = values.into_iter().take(PAGE_VALUES).unzip();
+
+        let context = [&after[..], &numbers].concat();
+        let mut reply = Values::new(context.into(), Vec::new(), NodeId(0));
+        reply.values = page;
+        reply.more = more;
+        reply
+    }
+
+    fn write(&mut self, key: Place, action: Action) -> Outcome {
+        let (seen, value) = match action {
+            Action::Put(put) => {
+                let mut value = Value::new(put.value, HybridTime(0), String::new());
+                value.content_type = put.content_type;
+                (put.context, Some(value))
+            }
+            Action::Delete(delete) if !delete.context.is_empty() => (delete.context, None),
+            Action::Delete(_) => {
+                return Err(Failure::new(
+                    ErrorKind::Invalid,
+                    Reason::ContextRequired,
+                    "no context",
+                ));
+            }
+            _ => return Err(Failure::malformed("operation: not supported here")),
+        };
+        if key.0 == "broken" {
+            let message = "some replicas may have the write";
+            return Err(Failure::new(ErrorKind::Unknown, Reason::Other, message));
+        }
+
         self.writes += 1;
         let values = self.keys.entry(key).or_default();
         values.retain(|number, _| !seen.contains(number));
         values.extend(value.map(|value| (self.writes, value)));
-        Ok([&seen[..], &[self.writes]].concat().into())
-    }
-}
 
-/// The items of a partition key have a keyspace of their own.
-fn place(keyspace: String, key: Bytes, item: Option<pb::ItemKey>) -> (String, Bytes) {
-    match item {
-        Some(item) => (format!("{keyspace}/{:?}", item.key), item.sort),
-        None => (keyspace, key),
-    }
-}
-
-impl KeyValue for Memory {
-    fn get(&self, request: pb::GetRequest) -> BoxFuture<'_, Result<pb::GetResponse, pb::Failure>> {
-        let state = self.0.lock().unwrap();
-        let key = place(request.keyspace, request.key, request.item);
-        let values = state.keys.get(&key);
-        let mut values = values.cloned().unwrap_or_default();
-        values.retain(|number, _| !request.after.contains(number));
-        let page = values.iter().take(PAGE_VALUES);
-        let (numbers, page): (Vec<u8>, Vec<_>) =
-            page.map(|(at, value)| (*at, value.clone())).unzip();
-        let reply = pb::GetResponse {
-            context: [&request.after[..], &numbers].concat().into(),
-            more: page.len() < values.len(),
-            values: page,
-            ..pb::GetResponse::default()
-        };
-        ready(Ok(reply)).boxed()
+        let context = [&seen[..], &[self.writes]].concat();
+        Ok(Values::new(context.into(), Vec::new(), NodeId(0)).into())
     }
 
-    fn put(&self, request: pb::PutRequest) -> BoxFuture<'_, Result<pb::PutResponse, pb::Failure>> {
-        let value = pb::Value {
-            value: request.value,
-            content_type: request.content_type,
-            ..pb::Value::default()
-        };
-        let key = place(request.keyspace, request.key, request.item);
-        let written = self
-            .0
-            .lock()
-            .unwrap()
-            .write(key, &request.context, Some(value));
-        let reply = written.map(|context| pb::PutResponse {
-            context,
-            ..pb::PutResponse::default()
+    fn range(&self, request: &Request, range: &Range) -> Items {
+        let from = place(request, Some(range.from.clone()));
+        let found = self.keys.range(from.clone()..);
+        let found = found
+            .filter(|((of, sort), _)| *of == from.0 && (range.to.is_empty() || *sort < range.to));
+        let mut found = found.map(|((_, sort), values)| {
+            let context = values.keys().copied().collect();
+            Item::new(
+                sort.clone(),
+                values.values().cloned().collect(),
+                context,
+                false,
+            )
         });
-        ready(reply).boxed()
-    }
 
-    fn delete(
-        &self,
-        request: pb::DeleteRequest,
-    ) -> BoxFuture<'_, Result<pb::DeleteResponse, pb::Failure>> {
-        let key = place(request.keyspace, request.key, request.item);
-        let written = self.0.lock().unwrap().write(key, &request.context, None);
-        let reply = written.map(|context| pb::DeleteResponse {
-            context,
-            ..pb::DeleteResponse::default()
-        });
-        ready(reply).boxed()
-    }
-
-    fn range(
-        &self,
-        request: pb::RangeRequest,
-    ) -> BoxFuture<'_, Result<pb::RangeResponse, pb::Failure>> {
-        let state = self.0.lock().unwrap();
-        let key = Some(pb::ItemKey {
-            key: request.key,
-            sort: request.from,
-        });
-        let from = place(request.keyspace, Bytes::new(), key);
-        let found = state.keys.range(from.clone()..);
-        let found = found.filter(|((of, sort), _)| {
-            *of == from.0 && (request.to.is_empty() || *sort < request.to)
-        });
-        let mut items: Vec<pb::Item> = found
-            .map(|((_, sort), values)| pb::Item {
-                sort: sort.clone(),
-                values: values.values().cloned().collect(),
-                context: values.keys().copied().collect(),
-                more: false,
-            })
-            .collect();
-        let next = items.get(request.limit.unwrap_or(u32::MAX) as usize);
-        let next = next.map(|item| item.sort.clone()).unwrap_or_default();
-        items.retain(|item| next.is_empty() || item.sort < next);
-        ready(Ok(pb::RangeResponse { items, next })).boxed()
+        let limit = range.limit.unwrap_or(u32::MAX) as usize;
+        let items = found.by_ref().take(limit).collect();
+        Items::new(items, found.next().map(|item| item.sort))
     }
 
     /// The cursor is the last key of a page.
-    fn list_keys(
-        &self,
-        request: pb::ListKeysRequest,
-    ) -> BoxFuture<'_, Result<pb::ListKeysResponse, pb::Failure>> {
-        let state = self.0.lock().unwrap();
-        let keys = state.keys.iter().filter(|((keyspace, key), values)| {
-            *keyspace == request.keyspace && *key > request.cursor && !values.is_empty()
+    fn list(&self, request: &Request, list: &ListKeys) -> Keys {
+        let keys = self.keys.iter().filter(|((keyspace, key), values)| {
+            *keyspace == request.keyspace && *key > list.cursor && !values.is_empty()
         });
-        let keys = keys.map(|((_, key), _)| key);
-        let mut page = pb::ListKeysResponse::default();
-        for key in keys {
-            if page.keys.len() == request.limit.unwrap() as usize {
-                page.cursor = page.keys.last().cloned().unwrap();
+
+        let mut page = Keys::new(Vec::new(), None);
+        for ((_, key), _) in keys {
+            if page.keys.len() == list.limit.unwrap() as usize {
+                page.cursor = page.keys.last().cloned();
                 break;
             }
-            if key.starts_with(&request.prefix) {
+            if key.starts_with(&request.key) {
                 page.keys.push(key.clone());
             }
         }
-        ready(Ok(page)).boxed()
+        page
     }
 }

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dynamokv_api::added_settings::AddedSettings;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::zone_quorums::ZoneQuorums;
 use dynamokv_coordinator::{Error, PutRequest, Terms};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{DEFAULT_KEYSPACE, Error as StorageError, Keyspace, State, keep_last_write};
 use dynamokv_vclock::CausalContext;
 use foldhash::fast::FixedState;
@@ -33,7 +32,7 @@ pub(crate) struct Table {
     has_linearizable: bool,
     serves_linearizable: bool,
     has_pending: bool,
-    has_added: bool,
+    has_zone_quorums: bool,
 }
 
 /// What the cluster has decided about a name.
@@ -43,8 +42,6 @@ pub(crate) struct Defined {
     pub(crate) keyspace: Keyspace,
     /// `None` if it was dropped, or never created.
     pub(crate) settings: Option<KeyspaceSettings>,
-    /// The settings that [`KeyspaceSettings`] has no field for.
-    pub(crate) added: AddedSettings,
     /// Whether the write quorum is `local`, or once was. A site that is cut off goes on with it.
     pub(crate) has_local_writes: bool,
     /// The version of its entry in the catalog.
@@ -80,13 +77,10 @@ impl Table {
         self.by_name.values().filter_map(|defined| defined.late())
     }
 
-    /// Returns [`Defined::added`]. It needs no look-up if no keyspace has such a setting.
-    pub(crate) fn added(&self, name: &str) -> AddedSettings {
-        if !self.has_added {
-            return AddedSettings::default();
-        }
+    /// Returns the settings of a name; the defaults if it is not created.
+    fn settings(&self, name: &str) -> KeyspaceSettings {
         let defined = self.by_name.get(name);
-        defined.map(|defined| defined.added).unwrap_or_default()
+        defined.and_then(|it| it.settings).unwrap_or_default()
     }
 
     /// Returns whether the data of this incarnation is to be deleted.
@@ -101,26 +95,19 @@ impl Keyspaces {
     pub(crate) fn change(&self, change: impl FnOnce(&mut Table)) {
         let mut table = Table::clone(&self.0.load());
         change(&mut table);
-        let mut found = [false; 3];
-        for (
-            _,
-            KeyspaceSettings {
-                linearizable,
-                pending,
-                ..
-            },
-        ) in table.created()
-        {
-            found[0] |= linearizable;
-            found[1] |= *linearizable && !pending;
-            found[2] |= pending;
-        }
+
+        let any = |has: fn(&KeyspaceSettings) -> bool| table.created().any(|(_, it)| has(it));
         [
             table.has_linearizable,
             table.serves_linearizable,
             table.has_pending,
-        ] = found;
-        table.has_added = table.by_name.values().any(|of| !of.added.is_empty());
+            table.has_zone_quorums,
+        ] = [
+            any(|it| it.linearizable),
+            any(|it| it.linearizable && !it.pending),
+            any(|it| it.pending),
+            any(|it| it.read_zones().or(it.write_zones()).is_some()),
+        ];
         self.0.store(Arc::new(table));
     }
 
@@ -212,9 +199,9 @@ impl Keyspaces {
         self.find(keyspace).1
     }
 
-    /// See [`Table::added`].
-    pub(crate) fn added(&self, name: &str) -> AddedSettings {
-        self.0.load().added(name)
+    /// Returns the settings of a name, in any incarnation; the defaults if it is not created.
+    pub(crate) fn by_name(&self, name: &str) -> KeyspaceSettings {
+        self.0.load().settings(name)
     }
 
     /// Returns whether R of a keyspace is `local`.
@@ -224,10 +211,8 @@ impl Keyspaces {
 
     /// Returns whether R or W of any keyspace is `local`. O(keyspaces).
     pub(crate) fn has_local(&self) -> bool {
-        self.0.load().by_name.values().any(|defined| {
-            let quorums = [defined.added.read_quorum, defined.added.write_quorum];
-            quorums.contains(&Some(ZoneQuorum::Local))
-        })
+        let table = self.0.load();
+        table.created().any(|(_, it)| it.has_local_quorum())
     }
 
     /// See [`Table::has_ended`].
@@ -241,13 +226,20 @@ impl Keyspaces {
     }
 }
 
+// Every request asks, and most clusters have no such quorum, so those are spared the look-up.
 impl ZoneQuorums for Keyspaces {
     fn of_reads(&self, keyspace: &str) -> Option<ZoneQuorum> {
-        self.added(keyspace).read_quorum
+        let table = self.0.load();
+        table
+            .has_zone_quorums
+            .then(|| table.settings(keyspace).read_zones())?
     }
 
     fn of_writes(&self, keyspace: &str) -> Option<ZoneQuorum> {
-        self.added(keyspace).write_quorum
+        let table = self.0.load();
+        table
+            .has_zone_quorums
+            .then(|| table.settings(keyspace).write_zones())?
     }
 }
 

@@ -20,14 +20,11 @@ fn owners(view: &View) -> usize {
 /// Returns the error for a lost key. `damage` is the error of the store.
 pub(crate) fn error(node: NodeId, damage: &str) -> Error {
     let damage = older_peers::damage_in(damage).unwrap_or(damage);
-    Error::Relayed {
-        node,
-        kind: ErrorKind::Damaged,
-        message: format!(
-            "{damage}, and no replica has a copy: write or delete the key (`dynamokv put`, \
-             `dynamokv delete`, or any request with `replace`), or restore a snapshot"
-        ),
-    }
+    let message = format!(
+        "{damage}, and no replica has a copy: write or delete the key (`dynamokv put`, \
+         `dynamokv delete`, or any request with `replace`), or restore a snapshot"
+    );
+    Error::unnamed(node, ErrorKind::Damaged, message)
 }
 
 /// Turns the failure of a read into [`error`] if the records of all owners are damaged.
@@ -44,7 +41,7 @@ pub(crate) fn explain(view: &View, failure: Error) -> Error {
 /// Turns [`error`] into the refusal of a write that depends on the lost value: nothing was done,
 /// and a repeat is of no use.
 pub(crate) fn refusal(mut failure: Error) -> Error {
-    if let Error::Relayed { kind, .. } | Error::Reported { kind, .. } = &mut failure
+    if let Error::Reported { kind, .. } = &mut failure
         && *kind == ErrorKind::Damaged
     {
         *kind = ErrorKind::Precondition;

@@ -2,8 +2,7 @@
 //! `services::grpc::questions` answers all of them.
 //!
 //! A question is encoded as a protobuf message with one field, whose number tells which question it
-//! is. Transports carry it as `ask_catalog`: programs implement that method, so it keeps the name
-//! of its first use.
+//! is. Transports carry it as `ask_catalog`.
 
 use std::time::Duration;
 

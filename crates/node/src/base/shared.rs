@@ -123,7 +123,7 @@ impl Base {
 
         table
             .created()
-            .filter_map(|(_, settings)| NonZeroUsize::try_from(settings.write_quorum?).ok())
+            .filter_map(|(_, settings)| NonZeroUsize::try_from(settings.write_copies()?).ok())
             .fold(of_nodes, |smallest, quorum| smallest.min(quorum.max(TWO)))
     }
 }

@@ -4,6 +4,7 @@
 pub(crate) mod catalog; // entries that a majority has confirmed, on every member
 pub(crate) mod largest; // the largest keys
 
+pub(crate) mod migration;
 pub(crate) mod probes; // asks other nodes whether they are healthy, and answers that
 pub(crate) mod quotas; // limits the keys, bytes and requests of keyspaces
 

@@ -136,6 +136,19 @@ pub enum Error {
         /// What the cluster knows.
         why: String,
     },
+    /// Live members run a release beside which this one cannot serve. The data directory is not
+    /// migrated, so its earlier release can still use it.
+    #[error(
+        "this node cannot run beside {members}, with {reason}. The data directory is not \
+         migrated, so its earlier release can still use it"
+    )]
+    #[non_exhaustive]
+    OlderMembers {
+        /// Their names.
+        members: String,
+        /// Their release, and what to do.
+        reason: &'static str,
+    },
     /// This node has created a cluster although another one of the same name exists. The data
     /// directory is kept, but cannot be used again.
     #[error(
@@ -245,6 +258,14 @@ impl From<repair::Error> for Error {
 }
 
 impl Error {
+    /// Returns whether no retry helps, so that the node stops whichever worker has met the error.
+    pub(crate) fn is_final(&self) -> bool {
+        matches!(
+            self,
+            Self::OlderDisk { .. } | Self::OlderMembers { .. } | Self::Stopped
+        )
+    }
+
     /// Adds the directory to errors of the store that do not name it.
     pub(crate) fn in_folder(self, path: &Path) -> Self {
         match self {

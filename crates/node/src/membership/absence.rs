@@ -7,15 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::{ClusterSettings, Gossip, KEY_SETTINGS};
+use dynamokv_gossip::Gossip;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted::{self, Bug};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::Base;
-use crate::cluster::settings::added::ABSENT_MEMBERS;
-use crate::cluster::settings::names::ON;
 use crate::local::problems::Kind;
 use crate::local::problems::gossiped::reports;
 use crate::membership::gains;
@@ -71,13 +69,4 @@ fn is_too_full(gossip: &Gossip, view: &View, id: NodeId) -> bool {
         && reports(gossip, id, Kind::Transfers)
         && !gossip.defers_gains(id)
         && (!gains::is_receiver(view, id) || is_relieved())
-}
-
-/// Returns whether a change is open, and some node has the switch `absent-members` on.
-pub(super) fn is_allowed_elsewhere(gossip: &Gossip) -> bool {
-    let mut records = gossip
-        .members()
-        .filter_map(|state| state.value(KEY_SETTINGS)?.parse().ok());
-    gossip.open_change().is_some()
-        && records.any(|record: ClusterSettings| record.get(ABSENT_MEMBERS) == Some(ON))
 }

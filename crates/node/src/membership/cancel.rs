@@ -11,7 +11,6 @@ use dynamokv_rpc::AdminError;
 
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next, Proposer};
-use crate::cluster::settings::added::FORMAT_9;
 use crate::cluster::settings::names::REPLICAS;
 use crate::cluster::settings::{COMMAND_WAIT, Metadata};
 use crate::membership::verdict::ledger::{Ledger, WithdrawnReplicas};
@@ -133,12 +132,7 @@ fn withdraw(
     scope: Scope,
     ledger: &mut Ledger,
 ) -> Result<Cancellation, AdminError> {
-    if !metadata.has_format_9() {
-        return Err(AdminError::Precondition(format!(
-            "membership changes only go forward until the switch `{FORMAT_9}` is on; \
-             `dynamokv settings` shows it"
-        )));
-    }
+    metadata.require_catalog(base)?;
 
     // Take the requests of the open change, if that can still be aborted.
     let gossip = base.cluster.gossip();
@@ -218,7 +212,7 @@ fn granted(gossip: &Gossip, open: &Open) -> Vec<Request> {
 }
 
 fn queued(gossip: &Gossip) -> Vec<Request> {
-    let ordered = gossip.gossiped_settings().replicas();
+    let ordered = gossip.settings().replicas();
     let replicas =
         ordered.filter(|_| ordered != coming_replicas(gossip) && can_keep_replicas(gossip));
 
@@ -277,9 +271,7 @@ fn too_late(number: u64, why: Forward) -> String {
     let reason = match why {
         Forward::Committed => format!("it is too late: change {number} is committed"),
         Forward::BeforeSwitch => {
-            format!(
-                "change {number} only goes forward, since it began before the switch `{FORMAT_9}`"
-            )
+            format!("change {number} only goes forward, since an earlier release has begun it")
         }
         Forward::LostMajority => format!(
             "change {number} only goes forward, since removals have left some keys without a \

@@ -17,8 +17,8 @@ use std::ops::ControlFlow;
 use std::pin::pin;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_api::KeyspaceSettings;
+use dynamokv_coordinator::Membership;
 use dynamokv_handoff::Backoff;
 use dynamokv_ring::{NodeId, TokenRange};
 use dynamokv_storage::{Keyspace, visible_values};
@@ -49,7 +49,6 @@ pub(crate) async fn run(
     registers: &Registers,
     worker: &Worker,
 ) -> Ended {
-    let mut searched = None;
     let pauses = Backoff {
         min: PAUSE_MIN,
         max: base.config.gossip_interval(),
@@ -60,16 +59,8 @@ pub(crate) async fn run(
         if !base.keyspaces.has_pending() {
             *metadata.creations.lock() = Default::default();
             looks = u32::MAX;
-        } else {
-            let gossiped = metadata.gossiped(base);
-            let in_use = |keyspaces| in_use(base, keyspaces);
-            let is_voter = |view: &View| catch_up::behind(registers, view).is_empty();
-            if !gossiped
-                .step_creations(&mut searched, in_use, is_voter)
-                .await?
-            {
-                step(base, metadata, registers, worker).await?;
-            }
+        } else if metadata.catalog.exists() {
+            step(base, metadata, registers, worker).await?;
 
             // A member that answers, but cannot take its steps, is skipped only if it fails a probe.
             if looks >= LOOKS_BEFORE_PROBES {
@@ -110,11 +101,11 @@ async fn step(
         .extend(search(base, metadata, new, worker).await?);
     metadata.creations.lock().own = own.clone();
 
-    let mut members = ask_others(base, &Attendance::now(base, metadata)).await;
+    let mut members = ask_others(base, &Attendance::now(base)).await;
     members.insert(base.me, own.clone());
 
     // The second search.
-    let attendance = Attendance::now(base, metadata);
+    let attendance = Attendance::now(base);
     let mut due = Vec::new();
     for &defined in &pending {
         let unaware = missing(&attendance, &members, defined, Report::Refused);
@@ -221,7 +212,7 @@ fn missing(
     defined: &Defined,
     report: Report,
 ) -> Missing {
-    attendance.missing(&defined.keyspace, |node| {
+    attendance.missing(|node| {
         reports
             .get(&node)
             .is_some_and(|theirs| report.is_in(theirs, defined))
@@ -312,14 +303,9 @@ async fn finish(
                 // A keyspace that has replaced another is in an incarnation without writes already.
                 let in_next_incarnation = in_next_incarnation && !defined.keeps_late_keys;
                 let incarnation = entry.rank + u64::from(in_next_incarnation);
-
-                // A member that skips others in a first incarnation has the switch, even if this
-                // node has not learned of it yet.
-                let is_switched = metadata.allows_absent_members() || entry.rank == 0;
-                let keeps_late_keys = defined.keeps_late_keys || in_next_incarnation && is_switched;
+                let keeps_late_keys = defined.keeps_late_keys || in_next_incarnation;
                 let opened = KeyspaceEntry {
-                    settings: &settings.to_string(),
-                    added: defined.added,
+                    settings,
                     has_local_writes: defined.has_local_writes,
                     keeps_late_keys,
                 };

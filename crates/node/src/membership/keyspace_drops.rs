@@ -39,16 +39,6 @@ pub(crate) async fn run(
     registers: &Registers,
     worker: &Worker,
 ) -> Ended {
-    let mut changes = base.cluster.changes();
-    let purge_one = |keyspace: Keyspace| purge(registers, move |other| *other == keyspace, worker);
-    while metadata
-        .gossiped(base)
-        .step_drops(purge_one, worker)
-        .await?
-    {
-        worker.rest_until(changes.changed(), LOOK_EVERY).await;
-    }
-
     let mut first_pass: Option<FirstPass> = None;
     loop {
         if let Some(ended) = unpurged(base) {

@@ -128,13 +128,11 @@ pub(super) fn assemble(
     let workers = Arc::default();
     let host = Arc::new(RepairHost {
         base: base(),
-        metadata: metadata(),
         workers: Arc::clone(&workers),
     });
     let repair = Repair::new(config.repair(), coordinator, trees, host)?;
     let tombstone_gc = TombstoneGc {
         base: base(),
-        metadata: metadata(),
         hints: hints(),
         pauses: Arc::clone(&pauses),
         agenda,

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_api::Failure;
+use dynamokv_api::{Failure, KeyspaceSettings};
 use dynamokv_client::{Client, Local, LocalNode};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::{AdminError, AdminService, LocalChannel, LocalServer, pb};
 use dynamokv_storage::Error as StorageError;
 use futures_util::FutureExt;

@@ -217,7 +217,7 @@ impl<T: Transport> Parts<T> {
     }
 
     /// The digest of this node's copy of the catalog, if its votes count there and no order is
-    /// open. Members with equal copies have the same one; 0 in a cluster without the catalog.
+    /// open. Members with equal copies have the same one.
     pub fn settled_catalog(&self) -> Option<u64> {
         self.core.metadata.catalog.settled()
     }

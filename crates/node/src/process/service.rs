@@ -47,16 +47,8 @@ impl<T: Transport> Store for Service<T> {
         self.services.gate.call(caller, requests)
     }
 
-    fn takes_mutations(&self) -> bool {
-        true
-    }
-
     fn cluster_id(&self) -> Option<u64> {
         self.services.gate.cluster_id()
-    }
-
-    fn withholds_degraded(&self) -> bool {
-        self.services.gate.withholds_degraded()
     }
 }
 
@@ -102,6 +94,10 @@ impl<T: Transport> PeerService for Service<T> {
 
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
         self.services.check_envelope(envelope)
+    }
+
+    fn is_outdated(&self, sender: &Envelope) -> bool {
+        self.services.is_outdated(sender)
     }
 
     fn overhear_gossip(&self, message: &Message) {
@@ -150,8 +146,6 @@ impl<T: Transport> RecordService for Service<T> {
             -> Result<pb::ReadRecordsResponse, Failure>;
         fn write_records(&caller, request: pb::WriteRecordsRequest)
             -> Result<pb::WriteRecordsResponse, Failure>;
-        fn restore_records(&caller, request: pb::RestoreRecordsRequest)
-            -> Result<pb::WriteRecordsResponse, Failure>;
         fn finish_backup(&caller, request: pb::FinishBackupRequest)
             -> Result<pb::FinishBackupResponse, Failure>;
         fn read_tokens(request: pb::ReadTokensRequest)
@@ -163,10 +157,7 @@ impl<T: Transport> RecordService for Service<T> {
         fn checkpoint(request: pb::CheckpointRequest) -> Result<pb::CheckpointResponse, AdminError>;
         fn restore_batch(&caller, request: pb::RestoreBatchRequest)
             -> Result<pb::RestoreBatchResponse, Failure>;
-    }
-
-    async fn read_cluster_state(&self) -> Option<pb::ClusterState> {
-        self.services.read_cluster_state().await
+        fn read_cluster_state() -> pb::ClusterState;
     }
 }
 

@@ -59,8 +59,6 @@ pub(crate) fn open_store(
         cache_bytes: config.cache_mib.saturating_mul(MIB),
         ..StoreOptions::new(id.0, around.random_seed)
     };
-    // Also a new store may go back to an earlier release. The switch `catalog` ends that.
-    around.engine.hold_format(true);
     if unknown_loss::needs_refill(around.engine.as_ref()) {
         saved_state::save_refill_after_loss(around.engine.as_ref())?;
     }

@@ -12,8 +12,9 @@
 //! 1. [`begin`] closes the node to requests, and stops its heartbeats.
 //! 2. The node introduces itself to the members, until all that it reaches accept its counters. If
 //!    it reaches none, it goes on alone.
-//! 3. It fetches the catalog, and redeems its [restart ticket](restart_ticket): a number for one
-//!    use, which its last clean stop has left with another member, the *keeper*.
+//! 3. It takes the steps of the [`migration`], fetches the catalog, and redeems its
+//!    [restart ticket](restart_ticket): a number for one use, which its last clean stop has left
+//!    with another member, the *keeper*.
 //! 4. It saves a *liveness record*, with the time and a limit for its heartbeats, and serves.
 //!    [`run`] renews the record for as long as the node runs.
 //!
@@ -44,6 +45,7 @@ use crate::Error;
 use crate::base::saved_state::{self, LivenessRecord, SavedMembership};
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
+use crate::cluster::migration;
 use crate::cluster::settings::{self, Metadata};
 use crate::recovery::restart_ticket::{self, Ticket};
 use crate::registers::{Registers, lost_votes};
@@ -289,7 +291,7 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
             // revoked tokens.
             match settings::catch_up(quarantine, &quarantine.metadata).await {
                 Ok(_) => {}
-                Err(error @ Error::OlderDisk { .. }) => return Err(error),
+                Err(error) if error.is_final() => return Err(error),
                 Err(error) => {
                     worker.failed(error);
                     worker.back_off().await;
@@ -313,7 +315,10 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
                 .cluster
                 .gossip()
                 .with(|gossip| gossip.is_accepted());
-            if accepted && !quarantine.is_conflict() && !quarantine.awaits_clocks() {
+            let is_in_doubt = quarantine.is_conflict() || quarantine.awaits_clocks();
+            let is_member = quarantine.cluster.view().has_member(quarantine.me);
+            let must_migrate = is_member && !migration::is_migrated(quarantine);
+            if accepted && !is_in_doubt && !must_migrate {
                 quarantine.cluster.set_quarantined(false);
             }
             continue;

@@ -57,13 +57,12 @@ impl AppliedBatch {
         allowance: Allowance,
     ) -> Result<Self, Error> {
         let now = registers.now();
-        let mut round = Round::new(found, ballot, registers.has_receipts(), now, watch)
-            .map_err(super::unreadable)?;
+        let mut round = Round::new(found, ballot, now, watch).map_err(super::unreadable)?;
 
         let mut outcomes = Vec::new();
         let mut work = 0;
         let mut has_exceeded = false;
-        for queued in commands.take(round.commands_max()) {
+        for queued in commands.take(Round::COMMANDS_MAX) {
             let functions = &mut |call: &Call, found: &Register| {
                 if call.name != programs::NAME {
                     return call.apply(found);

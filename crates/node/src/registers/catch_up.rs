@@ -51,8 +51,7 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
 /// learner it would need all of those, so one lost disk would stop the keys for good.
 fn enlist(registers: &Registers) -> Result<(), ReplicaError> {
     let losses = registers.acceptor.losses();
-    let may_be_newcomer = registers.metadata.allows_absent_members()
-        && registers.keyspaces.serves_linearizable()
+    let may_be_newcomer = registers.keyspaces.serves_linearizable()
         && registers.lost_votes.is_over()
         && !registers.cluster.is_quarantined();
     if !may_be_newcomer {

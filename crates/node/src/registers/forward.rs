@@ -112,9 +112,9 @@ fn owners_before_me(registers: &Registers, key: &ObjectKey) -> Vec<NodeId> {
     let owners = view.read_ring().owners(token);
     let is_live = |node: &&NodeId| **node == registers.me || view.live.contains(node);
 
-    // Without receipts, a repeat at the next owner would end as unknown. Without a live majority,
-    // proposing here fails at once as "not applied", while a forwarded write might end as unknown.
-    if !registers.has_receipts() || owners.iter().filter(is_live).count() * 2 <= owners.len() {
+    // Without a live majority, proposing here fails at once as "not applied", while a forwarded
+    // write might end as unknown.
+    if owners.iter().filter(is_live).count() * 2 <= owners.len() {
         return Vec::new();
     }
 
@@ -128,8 +128,7 @@ fn owners_before_me(registers: &Registers, key: &ObjectKey) -> Vec<NodeId> {
 /// Returns the owner that the clients of this zone choose, if the `first` owner is in another zone.
 fn near_owner(registers: &Registers, key: &ObjectKey, first: NodeId) -> Option<NodeId> {
     let view = registers.cluster.view();
-    // An owner of an earlier release would not decline.
-    if view.shares_zone(first) || !registers.metadata.has_format_9() {
+    if view.shares_zone(first) {
         return None;
     }
 
@@ -266,9 +265,6 @@ pub(super) async fn serve(
     submit: Submit,
 ) -> Submitted {
     let decided = async {
-        if !registers.has_receipts() {
-            return Err(Error::FunctionUnknown);
-        }
         let timeout = Duration::from_micros(submit.timeout_us);
         let (deadline, _permit) = registers.coordinator.reserve(Some(timeout))?;
         let role = if submit.is_near {

@@ -15,8 +15,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{NodeId, PartitionId};
 
 use super::electorate::Electorate;
@@ -76,7 +76,7 @@ pub(crate) async fn run(
 /// Returns whether no linearizable keyspace has opened on any node.
 async fn is_pending(registers: &Registers) -> Result<bool, ReplicaError> {
     let metadata = &registers.metadata;
-    if registers.keyspaces.serves_linearizable() || !metadata.catalog.is_on() {
+    if registers.keyspaces.serves_linearizable() || !metadata.catalog.exists() {
         return Ok(false);
     }
 

@@ -34,7 +34,8 @@ use crate::local::problems::Kind;
 const UNDECIDED: &str = "it has lost its disk, and has not heard enough other replicas yet";
 const UNACCEPTED: &str = "most replicas have lost their disks; `dynamokv settings \
                           linearizable-loss=accepted` goes on with what is left";
-const NO_CATALOG: &str = "without the catalog no key waits, and only a restart ends this report";
+const NO_CATALOG: &str =
+    "before the migration has ended no key waits, and only a restart ends this report";
 
 /// The loss of this node's disk; `None` if there was none, or the node has caught up since.
 pub(super) struct LostVotes(RwLock<Option<Loss>>);
@@ -248,7 +249,7 @@ pub(crate) async fn report_removals(registers: &Registers) -> Result<(), Error> 
 
 /// Reports that writes may have been lost with these nodes.
 pub(super) async fn report(registers: &Registers, nodes: BTreeSet<NodeId>) -> Result<(), Error> {
-    if registers.metadata.catalog.is_on() {
+    if registers.metadata.catalog.exists() {
         majority_loss::report(registers, &registers.metadata, nodes).await?;
     } else {
         registers

@@ -53,7 +53,6 @@ use std::time::Duration;
 
 use dynamokv_api::Slots;
 use dynamokv_coordinator::{Membership, PauseDetector};
-use dynamokv_gossip::Feature;
 use dynamokv_register::{Acceptor, Listed, Now};
 use dynamokv_ring::{PartitionId, Placement};
 use dynamokv_serve::time_slices::TimeSlices;
@@ -139,10 +138,6 @@ impl Registers {
     /// is no thread to spare for that. The other owners then answer.
     fn would_stall(&self, partition: PartitionId) -> bool {
         self.blocking.holds_writes() && self.acceptor.is_locked(partition)
-    }
-
-    fn has_receipts(&self) -> bool {
-        self.metadata.is_on(Feature::Receipts)
     }
 
     fn now(&self) -> Now {

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Attempt, ErrorKind, Failure, NodeId, Reason};
+use dynamokv_api::{Attempt, ErrorKind, Failure, KeyspaceSettings, NodeId, Reason};
 use dynamokv_coordinator::{Error, Options};
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::ProgramReply;
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{
@@ -50,7 +49,6 @@ pub(crate) struct Input {
 pub(crate) struct Runner {
     context: Context,
     keyspace: KeyspaceSettings,
-    has_expiry: bool,
 }
 
 impl Runner {
@@ -73,11 +71,7 @@ impl Runner {
         context.runs_scripts = config.redis_scripts;
         context.seed = registers.ballots.random();
 
-        Self {
-            context,
-            keyspace,
-            has_expiry: registers.metadata.is_on(Feature::Expiry),
-        }
+        Self { context, keyspace }
     }
 
     /// Returns the encoded answer, and the change.
@@ -143,7 +137,6 @@ impl Runner {
             (_, Some(limit_s)) if ms.is_none_or(|ms| ms > limit_s * 1_000) => {
                 Err(Error::TtlTooLong { limit_s })
             }
-            (Some(_), _) if !self.has_expiry => Err(Error::ExpiryOff),
             _ => Ok(ttl),
         }
     }

@@ -69,10 +69,6 @@ pub(super) async fn for_each_group<F: Future<Output = Result<(), ReplicaError>>>
 /// Returns whether no round can write the key any more.
 pub(super) fn has_ended(registers: &Registers, key: &ObjectKey) -> bool {
     registers.keyspaces.has_ended(key.keyspace())
-        || registers
-            .store
-            .dropped_keyspaces()
-            .contains_key(key.keyspace())
 }
 
 /// Runs the round of one key. An error comes with the time that the last attempt has taken.

@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 
 use crate::base::workers::Worker;
 use crate::base::{Base, joiner_copies};
-use crate::cluster::settings::Metadata;
 use crate::local::blocking::Duty;
 use crate::local::problems::Kind;
 
@@ -27,7 +26,6 @@ pub(crate) const HASH_TREES: &str = "hash trees";
 
 pub(crate) struct RepairHost {
     pub(crate) base: Arc<Base>,
-    pub(crate) metadata: Arc<Metadata>,
     /// All workers of the node.
     pub(crate) workers: Arc<Mutex<Vec<Arc<Worker>>>>,
 }
@@ -76,10 +74,6 @@ impl Host for RepairHost {
                 }
             }
         }
-    }
-
-    fn compares_spans(&self) -> bool {
-        self.metadata.has_format_9()
     }
 
     fn strays(&self, view: &View) -> Result<Strays, dynamokv_storage::Error> {

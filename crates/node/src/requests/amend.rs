@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_api::{ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
     Terms,
 };
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::WriteKind;
 use dynamokv_storage::{State, Value, visible_values};
 use dynamokv_vclock::{CausalContext, HybridTime};
@@ -54,7 +53,7 @@ pub(super) async fn object(
     let mut read = GetRequest {
         key: request.key.clone(),
         options: time.limit(Options {
-            quorum: r.or(keyspace.read_quorum.map(|r| r.get() as usize)),
+            quorum: r.or(keyspace.read_copies().map(|r| r.get() as usize)),
             mode: request.options.mode,
             ..Options::default()
         })?,
@@ -93,7 +92,7 @@ pub(super) async fn object(
 /// kept alive here would then come back.
 fn require_owners_in_minority(core: &DataPath, read: &mut GetRequest) {
     let view = core.cluster.view();
-    if !core.metadata.allows_absent_members() || !tombstone_gc::is_in_minority(&view) {
+    if !tombstone_gc::is_in_minority(&view) {
         return;
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dynamokv_api::announcement::Announcement;
 use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request, concurrently};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
-use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms, View};
+use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_objects::{Call, Reply, Responder, parse};
 use dynamokv_redis::inquiry::Inquiry;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
@@ -143,7 +143,7 @@ impl<'a> Dispatcher<'a> {
         let alone = match admitted.call {
             Call::Get(get) if is_plain => return self.gets.push(get, (pending, keyspace), further),
             Call::Write(write) if is_plain => {
-                let terms = terms(core, &keyspace, write.repeated, write.deadline_ms);
+                let terms = terms(&keyspace, write.repeated, write.deadline_ms);
                 let put = (write.request, terms);
                 return self.puts.push(put, (pending, keyspace), further);
             }
@@ -157,7 +157,7 @@ impl<'a> Dispatcher<'a> {
                 let read = async move { programs::read_register(core, &keyspace, &program).await };
                 pending.alone(gate, read.map_ok(Reply::Program))
             }
-            _ => pending.alone(gate, admitted.run(Degrade::IfInformed)),
+            _ => pending.alone(gate, admitted.run()),
         };
         self.others.reserve_exact(1 + further);
         self.others.push(alone);
@@ -189,7 +189,7 @@ impl PendingReply {
         let served = async {
             gate.await_start().await?;
             self.admit(gate, &gate.core.cluster.view(), call)?
-                .run(Degrade::IfInformed)
+                .run()
                 .await
         };
         let reply = served.await;

@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dynamokv_api::DataType;
+use dynamokv_api::{DataType, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, Options};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::ItemsRequest;
 use dynamokv_objects::crdt::{element_of, range_of};
 use dynamokv_storage::crdt::{Lifetime, SORT_PREFIX, is_lifetime};

@@ -5,11 +5,10 @@
 //! are done.
 
 use bytes::Bytes;
-use dynamokv_api::Deleted;
+use dynamokv_api::{Deleted, KeyspaceSettings};
 use dynamokv_coordinator::{
     Degrade, Error, ErrorKind, GetRequest, Options, PutRequest, QuorumMode,
 };
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::crdt::all_elements;
 use dynamokv_objects::{DeleteKeyCall, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_storage::crdt::SORT_PREFIX;
@@ -46,7 +45,7 @@ pub(super) async fn run(
         keyspace,
         time: TimeLeft::of(core, &call.options),
         call,
-        r: r.or(keyspace.read_quorum.map(|r| r.get() as usize)),
+        r: r.or(keyspace.read_copies().map(|r| r.get() as usize)),
         done: Deleted::new(0, None),
     };
 
@@ -69,7 +68,7 @@ pub(super) async fn value_only(
 ) -> Result<Reply, Error> {
     core.prefetch_for(&mut call.request).await?;
     let key = call.request.key.clone();
-    let is_blind = write::is_blind(core, keyspace, &call.kind);
+    let is_blind = write::is_blind(keyspace, &call.kind);
     let options = Options {
         timeout: Some(core.timeout(&call.request.options) / REMAINS_SHARES),
         ..Options::default()
@@ -81,7 +80,7 @@ pub(super) async fn value_only(
         let all = ItemRange::default();
         let may_have = match core.find_own_item(&key, &all, core.timeout(&options)).await {
             Some(own) => own.is_some(),
-            None => !is_blind && core.metadata.is_on(Feature::Items),
+            None => !is_blind,
         };
         if !may_have {
             return Vec::new();
@@ -106,14 +105,13 @@ struct Deletion<'a> {
 
 impl Deletion<'_> {
     async fn all(&mut self) -> Result<(), Error> {
-        let metadata = &self.core.metadata;
         let from = self.call.delete.from.clone();
 
         // The value goes first. For clients of Redis, it would show once no element hides it.
         if from.is_empty() {
             Box::pin(self.value()).await?;
         }
-        if self.keyspace.linearizable || !metadata.is_on(Feature::Items) {
+        if self.keyspace.linearizable {
             return Ok(());
         }
 
@@ -124,7 +122,7 @@ impl Deletion<'_> {
             Box::pin(self.items(from)).await?;
         }
 
-        if self.done.next.is_none() && metadata.has_crdts() {
+        if self.done.next.is_none() {
             self.call.options = self.time.limit(self.call.options)?;
             let deleted = crdt::delete_all(self.core, self.keyspace, &self.call, elements, self.r);
             let deleted = Box::pin(deleted).await?;

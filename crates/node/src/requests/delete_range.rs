@@ -2,9 +2,8 @@
 
 use std::future::ready;
 
-use dynamokv_api::Deleted;
+use dynamokv_api::{Deleted, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, ErrorKind, Options, PutRequest};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::ItemsRequest;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State};

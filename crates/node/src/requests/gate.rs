@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Deleted, ErrorKind, Failure, Reason};
+use dynamokv_api::{Deleted, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms, View};
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
@@ -67,7 +66,7 @@ impl Gate {
         if matches!(&call, Call::Program(run) if run.write.is_some())
             && !keyspace.linearizable
             && !keyspace.last_writer
-            && !first_use::blocked_by(core, &core.metadata, call.keyspace()).is_empty()
+            && !first_use::blocked_by(core).is_empty()
         {
             self.refusals.note(call.keyspace(), FIRST_WRITE);
         }
@@ -86,7 +85,7 @@ impl Gate {
                 let rule = "a touch needs one, since the keyspace has no default";
                 return Err(Error::Malformed { field: "ttl", rule });
             }
-            expiry::admit(&core.clock, &core.metadata, request)?;
+            expiry::check_clock(&core.clock, request)?;
         }
 
         // Pages follow each other without a pause, so a long listing would never end.
@@ -142,20 +141,11 @@ impl Gate {
 
     /// Checks that a keyspace with these settings can serve the call.
     fn keyspace(&self, keyspace: &KeyspaceSettings, call: &mut Call) -> Result<(), Error> {
-        let metadata = &self.core.metadata;
         let of_items = match call {
             Call::Range(_) | Call::DeleteRange { .. } => Some("range"),
             Call::List(listing) if listing.partition_keys => Some("items"),
             _ => call.key().and_then(|key| key.sort()).map(|_| "item"),
         };
-        if of_items.is_some() && !metadata.is_on(Feature::Items) {
-            return Err(Error::ItemsOff);
-        }
-        if matches!(call, Call::List(listing) if listing.partition_keys || listing.with_types)
-            && !metadata.is_on(items::LIVE_ITEMS)
-        {
-            return Err(Error::WriteOrderOff { field: "items" });
-        }
 
         let quorum = if call.method().is_write() { "w" } else { "r" };
         let unsupported = of_items.or(call.options().quorum.map(|_| quorum));
@@ -166,32 +156,23 @@ impl Gate {
         match call {
             Call::Program(run) => programs::admit(&self.core, keyspace, run.key.keyspace()),
             Call::Crdt(call) => crdt::admit(&self.core, keyspace, call.key.keyspace()),
-            Call::DeleteKey(_) if !metadata.is_on(Feature::WriteOrder) => {
-                Err(Error::WriteOrderOff { field: "all" })
-            }
             Call::Write(write) => self.check_write(keyspace, write),
             _ => Ok(()),
         }
     }
 
-    /// Checks that keyspace and cluster support the kind of a write, its condition and its size.
+    /// Checks that a keyspace supports the kind of a write, its condition and its size.
     fn check_write(&self, keyspace: &KeyspaceSettings, write: &WriteCall) -> Result<(), Error> {
-        if !matches!(write.kind, WriteKind::Plain | WriteKind::Replace) {
+        let needs_register = matches!(write.kind, WriteKind::Function(_) | WriteKind::Settle);
+        if needs_register && !keyspace.linearizable {
             let field = write.kind.field();
-            let needs_register = matches!(write.kind, WriteKind::Function(_) | WriteKind::Settle);
-            if needs_register && !keyspace.linearizable {
-                return Err(Error::NeedsLinearizable { field });
-            }
-            if needs_register && !self.core.metadata.is_on(Feature::Receipts) {
-                return Err(Error::ReceiptsOff { field });
-            }
-            if !self.core.metadata.is_on(Feature::WriteOrder) {
-                return Err(Error::WriteOrderOff { field });
-            }
+            return Err(Error::NeedsLinearizable { field });
         }
 
         if write.if_version.is_some() && !keyspace.linearizable {
-            return Err(Error::NotLinearizable);
+            return Err(Error::NeedsLinearizable {
+                field: "if_version",
+            });
         }
 
         let bytes = write.request.value.as_ref().map_or(0, Bytes::len);
@@ -208,14 +189,14 @@ impl Gate {
         call: &mut Call,
     ) -> Result<(), Error> {
         if let Call::DeleteRange { read, .. } = call {
-            complete(&mut read.options, keyspace.read_quorum, keyspace.strict);
+            complete(&mut read.options, keyspace.read_copies(), keyspace.strict);
         }
         let is_write = call.method().is_write();
         let options = call.options();
         let of_keyspace = if is_write {
-            keyspace.write_quorum
+            keyspace.write_copies()
         } else {
-            keyspace.read_quorum
+            keyspace.read_copies()
         };
         complete(options, of_keyspace, keyspace.strict);
         // The node's own R and W follow N.
@@ -260,7 +241,6 @@ impl Admitted<'_> {
     /// element, also returns its visible state.
     pub(super) async fn observe(self) -> Result<(Reply, Option<State>), Error> {
         let core = self.core;
-        let degrade = Degrade::IfInformed;
         let filling = Filling {
             is_complete: true,
             ..Filling::default()
@@ -272,10 +252,8 @@ impl Admitted<'_> {
                 let ran = Box::pin(ran).await?;
                 return Ok((Reply::Crdt(ran.response), ran.only_state));
             }
-            Call::Range(request) => {
-                Box::pin(range(core, &self.keyspace, request, degrade, filling)).await?
-            }
-            _ => self.run(degrade).await?,
+            Call::Range(request) => Box::pin(range(core, &self.keyspace, request, filling)).await?,
+            _ => self.run().await?,
         };
         let state = match &reply {
             Reply::Get(read) => Some(read.state.clone()),
@@ -291,7 +269,7 @@ impl Admitted<'_> {
             _ if keyspace.linearizable => false,
             Call::Get(_) => true,
             Call::Write(write) => {
-                is_blind(self.core, keyspace, &write.kind)
+                is_blind(keyspace, &write.kind)
                     && !room::is_limited(keyspace)
                     && !may_leave_data(keyspace, write)
             }
@@ -322,12 +300,12 @@ impl Admitted<'_> {
             let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
             Box::pin(room::check(core, keyspace, &mut write, true, read)).await?;
         }
-        Ok((write, terms(core, keyspace, false, None)))
+        Ok((write, terms(keyspace, false, None)))
     }
 
     /// Reads or writes in the way of the keyspace. Each way begins with a permit of the
-    /// coordinator. `degrade` holds for a get or a range.
-    pub(super) async fn run(self, degrade: Degrade) -> Result<Reply, Error> {
+    /// coordinator.
+    pub(super) async fn run(self) -> Result<Reply, Error> {
         let core = self.core;
         let keyspace = &self.keyspace;
 
@@ -337,7 +315,9 @@ impl Admitted<'_> {
                 let read = registers::requests::get(&core.registers, request);
                 Reply::RegisterGet(Box::pin(read).await?)
             }
-            Call::Get(request) => Reply::Get(read_visible(core, keyspace, request, degrade).await?),
+            Call::Get(request) => {
+                Reply::Get(read_visible(core, keyspace, request, Degrade::IfInformed).await?)
+            }
             Call::Write(call) if may_leave_data(keyspace, &call) => {
                 Box::pin(delete_key::value_only(
                     core,
@@ -363,7 +343,7 @@ impl Admitted<'_> {
                 Reply::Crdt(ran.response)
             }
             Call::Range(request) => {
-                Box::pin(range(core, keyspace, request, degrade, Filling::default())).await?
+                Box::pin(range(core, keyspace, request, Filling::default())).await?
             }
             Call::DeleteRange {
                 read,
@@ -395,11 +375,11 @@ async fn range(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
     request: ItemsRequest,
-    degrade: Degrade,
     filling: Filling,
 ) -> Result<Reply, Error> {
     let scope = Scope::Items(OnLoss::Fail);
-    let read = items::fill_page(core, request, keyspace, degrade, scope, filling).await?;
+    let read =
+        items::fill_page(core, request, keyspace, Degrade::IfInformed, scope, filling).await?;
     Ok(Reply::Range(read.page).degraded_if(read.is_degraded))
 }
 

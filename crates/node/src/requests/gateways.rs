@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::Outcome;
-use dynamokv_api::announcement::{Announcement, WITHHOLDS_NOTHING};
+use dynamokv_api::announcement::Announcement;
 use dynamokv_objects::ProgramReply;
 use dynamokv_redis::database_keyspace;
 use parking_lot::Mutex;
@@ -32,10 +32,7 @@ impl Gate {
     pub(super) fn greet(&self, announcement: Announcement) -> Outcome {
         self.gateways.note(announcement);
 
-        let answer = match self.core.metadata.withholds_degraded() {
-            true => Bytes::new(),
-            false => WITHHOLDS_NOTHING,
-        };
+        let answer = Bytes::new();
         let by = self.core.me;
         Ok(ProgramReply { answer, by }.into())
     }

@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use dynamokv_api::{Outcome, Outcomes};
+use dynamokv_api::{KeyspaceSettings, Outcome, Outcomes};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::Reply;
 use dynamokv_storage::{ObjectKey, RecordKind};
 use futures_util::{FutureExt, Stream, StreamExt, stream};

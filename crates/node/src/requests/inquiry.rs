@@ -1,9 +1,8 @@
 //! Answers what the front end for Redis asks about a keyspace.
 
-use dynamokv_api::{Caller, Outcome, Request};
+use dynamokv_api::{Caller, KeyspaceQuorum, KeyspaceSettings, Outcome, Request};
 use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::ProgramReply;
 use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
 use dynamokv_storage::Keyspace;
@@ -59,8 +58,7 @@ impl Gate {
 
         let doubted = |refusal| self.unless_outdated(refusal);
         let (settings, _) = core.keyspaces.admit(&keyspace).map_err(doubted)?;
-        let added = core.keyspaces.added(name);
-        let is_intended = first_use::may_keep_siblings(name, added);
+        let is_intended = first_use::may_keep_siblings(name, &settings);
         let keeps_siblings = !settings.linearizable && !settings.last_writer && is_intended;
         if !(keeps_siblings && inquiry.accepts_siblings) {
             programs::admit(core, &settings, &keyspace).map_err(doubted)?;
@@ -91,28 +89,22 @@ impl Gate {
         Ok(Facts {
             is_foreign: is_foreign(name),
             is_unused: first_use::is_due(&core.keyspaces, &keyspace),
-            copies: self.copies_before_reply(name, &settings, keeps_siblings),
+            copies: self.copies_before_reply(&settings, keeps_siblings),
             keyspaces,
             keeps_siblings,
-            is_for_strings: keeps_siblings && first_use::shows_intent(added),
+            is_for_strings: keeps_siblings && first_use::shows_intent(&settings),
             is_non_atomic: settings.non_atomic,
             is_created: core.keyspaces.is_created(name),
         })
     }
 
-    fn copies_before_reply(
-        &self,
-        name: &str,
-        settings: &KeyspaceSettings,
-        keeps_siblings: bool,
-    ) -> u32 {
+    fn copies_before_reply(&self, settings: &KeyspaceSettings, keeps_siblings: bool) -> u32 {
         let replicas = self.core.cluster.view().current.replicas_wanted();
-        let is_named = self.core.keyspaces.added(name).write_quorum.is_some();
 
         match settings.write_quorum {
-            Some(quorum) => quorum.get(),
+            Some(KeyspaceQuorum::Copies(copies)) => copies.get(),
             // The least number, whichever zone has taken the write.
-            None if is_named => local_copies(0, replicas) as u32,
+            Some(KeyspaceQuorum::Zones(_)) => local_copies(0, replicas) as u32,
             None if settings.last_writer || keeps_siblings => self.core.write_quorum().get() as u32,
             None => replicas as u32 / 2 + 1,
         }

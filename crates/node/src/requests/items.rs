@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Failure, Reason};
+use dynamokv_api::{Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::repair::node::{ItemLister, SCAN_ITEMS_MAX, scan_for_repair};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Degrade, Error, ErrorKind, Fence, GetRequest, Membership, Refusal,
     ReplicaError, Scan, ScanAsk, View,
 };
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 use dynamokv_storage::crdt::{Lifetime, SORT_END, SORT_PREFIX};
 use dynamokv_storage::planted::{self, Bug};
@@ -31,9 +30,6 @@ use crate::local::problems::redaction::KeyName;
 use crate::local::words::counted;
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
-
-/// Once this is on, owners leave dead items out of ranges, and add partition keys to listings.
-pub(super) const LIVE_ITEMS: Feature = Feature::WriteOrder;
 
 /// A page that was read.
 pub(super) struct PageRead {
@@ -240,14 +236,12 @@ pub(crate) fn scan(
     core.replica
         .check_complete(view, view.current.partition_of(token))?;
 
-    // Coordinators of earlier releases take an item that is left out for one that was never written.
-    let lists_all = !core.metadata.is_on(LIVE_ITEMS);
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
     let mut lister = ItemLister::new(scan);
     let mut dead = 0;
     let mut dead_bytes = 0;
     let look = |record: ScannedRecord| {
-        if !lists_all && lives_until(&record.state) <= now_ms {
+        if lives_until(&record.state) <= now_ms {
             dead += 1;
             dead_bytes += record.bytes;
             if dead < DEAD_ITEMS_MAX && dead_bytes < DEAD_BYTES_MAX {
@@ -258,14 +252,8 @@ pub(crate) fn scan(
         }
         lister.add(record)
     };
-    let store = &core.store;
     let key = &scan.key;
-    let range = &scan.range;
-    let damaged = if lists_all {
-        store.snapshot().walk_items(key, range, look)?
-    } else {
-        store.walk_live_items(key, range, now_ms, look)?
-    };
+    let damaged = core.store.walk_live_items(key, &scan.range, now_ms, look)?;
     let mut found = lister.found;
     if damaged == 0 {
         return Ok(found);
@@ -278,7 +266,13 @@ pub(crate) fn scan(
         return Err(ReplicaError::Failed(message));
     }
     // Listed without a state, so that the coordinator reads each, and learns that it is lost.
-    let order = |a: &Bytes, b: &Bytes| if range.reverse { b.cmp(a) } else { a.cmp(b) };
+    let order = |a: &Bytes, b: &Bytes| {
+        if scan.range.reverse {
+            b.cmp(a)
+        } else {
+            a.cmp(b)
+        }
+    };
     let last = found.items.last().filter(|_| found.more);
     let last = last.map(|item| item.sort.clone());
     let is_reached = |sort: &Bytes| last.as_ref().is_none_or(|last| order(sort, last).is_lt());

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_antientropy::Ranges;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::repair::node::source;
 use dynamokv_coordinator::{
     Error, GetRequest, Membership, Options, QuorumMode, Refusal, ReplicaError, Scan, ScanAsk, View,
 };
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
 use dynamokv_rpc::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
 use dynamokv_storage::crdt::{Lifetime, is_counter, is_element, is_lifetime};
@@ -24,7 +24,7 @@ use dynamokv_storage::{
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::{data_types, items};
+use super::data_types;
 use crate::base::merged_page::MergedPage;
 use crate::base::{keyspaces, lost};
 use crate::registers;
@@ -187,7 +187,6 @@ fn add_lost(
     let mut listed: BTreeMap<_, _> = listed.map(|state| (state.key.clone(), state)).collect();
     let is_within = |key: &ObjectKey| {
         *key.keyspace() == scan.keyspace
-            && (key.sort().is_none() || core.metadata.is_on(items::LIVE_ITEMS))
             && Some(key) > scan.after.as_ref()
             && states.next.as_ref().is_none_or(|next| key <= next)
     };
@@ -266,10 +265,6 @@ fn key_state(
     if key.sort().is_none() {
         let live = is_live(core, settings, record.state)?;
         return Ok(Some(KeyState { key, hash, live }));
-    }
-    // Coordinators of earlier releases would take the item for a key.
-    if !core.metadata.is_on(items::LIVE_ITEMS) {
-        return Ok(None);
     }
 
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);

@@ -51,8 +51,7 @@ mod write;
 use std::sync::Arc;
 
 use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Response, Store};
-use dynamokv_coordinator::{Degrade, Error, Membership};
-use dynamokv_objects::{Call, Reply};
+use dynamokv_coordinator::Membership;
 use dynamokv_redis::inquiry::is_validation;
 use dynamokv_storage::planted::{self, Bug};
 use tokio::time::Instant;
@@ -121,13 +120,6 @@ impl Gate {
     fn name_nodes(&self, failure: &mut Failure) {
         failure.message = self.core.cluster.with_names(&failure.message);
     }
-
-    /// Serves a call of the program that holds the node, or one whose caller was authorized.
-    pub(crate) async fn run(&self, call: Call, degrade: Degrade) -> Result<Reply, Error> {
-        self.await_start().await?;
-        let admitted = self.admit(&self.core.cluster.view(), call)?;
-        admitted.run(degrade).await
-    }
 }
 
 impl Store for Gate {
@@ -135,17 +127,9 @@ impl Store for Gate {
         batch::serve(self, caller, requests)
     }
 
-    fn takes_mutations(&self) -> bool {
-        true
-    }
-
     fn cluster_id(&self) -> Option<u64> {
         let id = self.core.cluster.view().fence.cluster;
         (id != 0 && !planted::is(Bug::ClusterIgnored)).then_some(id)
-    }
-
-    fn withholds_degraded(&self) -> bool {
-        self.core.metadata.withholds_degraded()
     }
 }
 

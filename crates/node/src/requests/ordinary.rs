@@ -2,10 +2,10 @@
 
 use std::num::NonZeroU32;
 
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms,
 };
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 
 use super::data_path::DataPath;
 use crate::base::{keyspaces, lost};
@@ -13,18 +13,15 @@ use crate::repair::expiry;
 
 /// Returns the terms of a client's write in a keyspace that is not linearizable.
 pub(super) fn terms(
-    core: &DataPath,
     keyspace: &KeyspaceSettings,
     repeated: bool,
     deadline_ms: Option<u64>,
 ) -> Terms {
     let mut terms = Terms::default();
-    if core.metadata.is_on(Feature::WriteOrder) {
-        terms.last_writer = keyspace.last_writer;
-        terms.repeated = repeated;
-        // Where siblings are kept, marks disarm late attempts, so clients need not learn the clock.
-        terms.deadline_ms = deadline_ms.filter(|_| keyspace.last_writer);
-    }
+    terms.last_writer = keyspace.last_writer;
+    terms.repeated = repeated;
+    // Where siblings are kept, marks disarm late attempts, so clients need not learn the clock.
+    terms.deadline_ms = deadline_ms.filter(|_| keyspace.last_writer);
     terms
 }
 
@@ -69,7 +66,11 @@ pub(super) async fn read(
     mut request: GetRequest,
     degrade: Degrade,
 ) -> Result<GetReply, Error> {
-    complete(&mut request.options, keyspace.read_quorum, keyspace.strict);
+    complete(
+        &mut request.options,
+        keyspace.read_copies(),
+        keyspace.strict,
+    );
     core.prefetch([&request.key]).await;
 
     let read = core.coordinator.read(request, degrade).await;

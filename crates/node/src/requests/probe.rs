@@ -23,7 +23,7 @@ impl Gate {
                 let keyspace = core.keyspaces.present(&Keyspace::new(request.keyspace())?);
                 let mut settings = core.keyspaces.get(&keyspace);
                 settings.linearizable |= first_use::is_due(&core.keyspaces, &keyspace);
-                reach::check_keyspace(core, &settings, core.keyspaces.added(keyspace.as_str()))
+                reach::check_keyspace(core, &settings)
             }
             Probe::Readiness => self_test::readiness(core),
             _ => core.self_test.health(core).await,

@@ -4,9 +4,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
+use dynamokv_api::{Attempt, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, PutRequest};
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::{ProgramCall, ProgramReply, WriteKind};
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program, Stamp};
@@ -29,15 +28,7 @@ pub(super) fn admit(
     keyspace: &KeyspaceSettings,
     name: &Keyspace,
 ) -> Result<(), Error> {
-    let field = "Redis commands";
-    if !core.metadata.is_on(Feature::Receipts) {
-        Err(Error::ReceiptsOff { field })
-    } else if !core.metadata.is_on(Feature::WriteOrder) {
-        Err(Error::WriteOrderOff { field })
-    } else if keyspace.linearizable
-        || keyspace.last_writer
-        || first_use::is_due(&core.keyspaces, name)
-    {
+    if keyspace.linearizable || keyspace.last_writer || first_use::is_due(&core.keyspaces, name) {
         Ok(())
     } else {
         let name = name.as_str();
@@ -184,7 +175,7 @@ async fn by_last_writer(
     let attempt = run.write.as_ref();
     let repeated = attempt.is_some_and(|it| it.repeated);
     let deadline_ms = attempt.and_then(|it| it.deadline_ms);
-    let mut terms = ordinary::terms(core, keyspace, repeated, deadline_ms);
+    let mut terms = ordinary::terms(keyspace, repeated, deadline_ms);
 
     let expiry = expiry.map(|expiry| match expiry {
         Expiry::Keep => end_ms.map_or(Expiry::Never, Expiry::At),
@@ -213,7 +204,7 @@ async fn by_last_writer(
     };
 
     // The gate could not apply these rules, since only the result tells ttl and size.
-    expiry::admit(&core.clock, &core.metadata, &mut write)?;
+    expiry::check_clock(&core.clock, &mut write)?;
     if write.value.is_some() && room::is_limited(keyspace) {
         let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
         room::check(core, keyspace, &mut write, true, read).await?;

@@ -1,7 +1,7 @@
 //! Checks a write against the quotas of keys and bytes.
 
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutRequest};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{Usage, Value};
 
 use super::time_left::TimeLeft;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Error, Membership, Options};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::Listing;
 use dynamokv_redis::inquiry::Size;
 use dynamokv_storage::{Keyspace, ObjectKey, lives_until};
@@ -42,7 +42,7 @@ impl Sizes {
         let keyspace = core.keyspaces.present(&Keyspace::new(name)?);
         let settings = core.keyspaces.get(&keyspace);
         let mut size = Box::pin(count(core, keyspace.clone(), false)).await?;
-        if !settings.linearizable && !settings.last_writer && core.metadata.has_crdts() {
+        if !settings.linearizable && !settings.last_writer {
             // Counters, sets and maps consist of items.
             size.keys += Box::pin(count(core, keyspace, true)).await?.keys;
         }

@@ -3,9 +3,8 @@
 //! A [listing](keys) has two entries in a row for a key with both a value and items. A page may end
 //! between them, so its last key is read in full, and the next page leaves that key out.
 
-use dynamokv_api::DataType;
+use dynamokv_api::{DataType, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, QuorumMode};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::{KeyPage, Listing, Reply};
 use dynamokv_storage::{ObjectKey, lives_until};
 use futures_util::stream::{self, StreamExt, TryStreamExt};

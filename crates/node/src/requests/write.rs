@@ -1,7 +1,7 @@
 //! Writes one key outside a batch.
 
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Degrade, Error};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::{Reply, WriteCall, WriteKind};
 
 use super::data_path::DataPath;
@@ -11,10 +11,10 @@ use super::{amend, room};
 use crate::registers;
 
 /// Returns whether a write needs no read before it.
-pub(super) fn is_blind(core: &DataPath, keyspace: &KeyspaceSettings, kind: &WriteKind) -> bool {
+pub(super) fn is_blind(keyspace: &KeyspaceSettings, kind: &WriteKind) -> bool {
     match kind {
         WriteKind::Plain => true,
-        WriteKind::Replace => terms(core, keyspace, false, None).last_writer,
+        WriteKind::Replace => keyspace.last_writer,
         _ => false,
     }
 }
@@ -38,7 +38,7 @@ pub(super) async fn write(
         return Box::pin(registers::requests::put(&core.registers, call)).await;
     }
 
-    let terms = terms(core, keyspace, call.repeated, call.deadline_ms);
+    let terms = terms(keyspace, call.repeated, call.deadline_ms);
     let visible = |reply| Reply::Put(visible_after_write(core, keyspace, reply));
     if call.kind == WriteKind::Plain {
         return Ok(visible(core.write(call.request, terms).await?));

@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 use dynamokv::rpc::pb::{DeleteRequest, PutRequest, TouchKey};
-use dynamokv_api::{Request, Write};
 use dynamokv_client::{Client, Context, Error, Idempotency, NewValue, Options, Reason, Value};
-use dynamokv_proto::KvRequest;
 use futures_util::future::{join, join_all};
 use tonic::Code;
 
@@ -376,22 +374,22 @@ async fn replace_needs_no_context_and_its_repeat_is_one_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_ignores_the_new_fields_refuses_the_write() {
+async fn the_bytes_that_clients_of_0_1_1_put_before_a_context_are_skipped() {
     let nodes = cluster(3).await;
-    let read = connect(&nodes).await.put("k", "a").await.unwrap();
-    let mut replace = Write::put("b");
-    let mut keep_ttl = Write::put("b");
-    replace.replace = true;
-    keep_ttl.keep_ttl = true;
-    keep_ttl.context = read.context.as_bytes().clone();
-    for write in [replace, keep_ttl, Write::touch()] {
-        let Ok(KvRequest::Put(mut put)) = Request::new("", "k", write).try_into() else {
-            panic!("no put");
-        };
-        put.replace = false;
-        put.keep_ttl = false;
-        put.touch = None;
-        let refused = nodes[0].client().put_request(put).await.unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument);
-    }
+    let client = connect(&nodes).await;
+    let written = client.put("k", "a").await.unwrap();
+
+    let put = PutRequest {
+        key: "k".into(),
+        value: "b".into(),
+        context: [b"if", &written.context.as_bytes()[..]].concat().into(),
+        keep_ttl: true,
+        ..PutRequest::default()
+    };
+    nodes[0].client().put_request(put).await.unwrap();
+    let read = client.get("k").await.unwrap();
+    assert_eq!(
+        Vec::from_iter(read.values.iter().map(|it| &it.bytes)),
+        ["b"]
+    );
 }

@@ -1,19 +1,18 @@
 //! Keyspaces and settings that a majority confirms, on nodes with real connections.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use dynamokv::rpc::pb::{
-    CreateTokenRequest, GetRequest, ItemKey, ListKeysRequest, PutRequest, RangeRequest,
-    SettingsResponse, TokensRequest, kv_client::KvClient,
+    GetRequest, ItemKey, ListKeysRequest, PutRequest, RangeRequest, SettingsResponse,
+    kv_client::KvClient,
 };
-use dynamokv::storage::{Batch, Engine, Family, FaultEngine};
+use dynamokv::storage::{Batch, Family};
 use futures_util::future::join_all;
 use tonic::{Code, Status};
 
 use dynamokv_testkit::{
-    Client, TestNode, bodies, cluster, cluster_with, eventually, grow, memory, network,
-    set_keyspace, setting_changes, settle, upgraded,
+    Client, TestNode, bodies, cluster, cluster_with, eventually, memory, network, setting_changes,
+    settle,
 };
 
 fn request(keyspace: &str, key: &str) -> PutRequest {
@@ -374,84 +373,6 @@ async fn usage_reports_that_exceed_a_gossip_value_arrive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upgraded_cluster_takes_its_keyspaces_and_tokens_into_the_catalog() {
-    let disk = FaultEngine::new(Family::CLUSTER);
-    let mut nodes = cluster_with(3, |number, config| {
-        config.exchange_interval_ms = 50;
-        match number {
-            1 => upgraded(memory()),
-            2 => memory(),
-            _ => Arc::new(disk.clone()),
-        }
-    })
-    .await;
-    set_keyspace(&nodes, "carts", "strict").await;
-    let token = CreateTokenRequest {
-        name: "shop".to_owned(),
-        roles: vec!["read".to_owned()],
-        valid_for_s: 3_600,
-        ..CreateTokenRequest::default()
-    };
-    nodes[1].client().admin().create_token(token).await.unwrap();
-    let members = nodes[1].client().members().await;
-    assert!(
-        members
-            .iter()
-            .flat_map(|member| member.details.keys())
-            .all(|key| !key.starts_with("token"))
-    );
-    nodes[0]
-        .client()
-        .put_request(request("carts", "key"))
-        .await
-        .unwrap();
-    assert_eq!(value(&nodes[0], "catalog").await.unwrap(), "off");
-    let refused = set(&nodes[0], "keyspace/carts", "clear").await.unwrap_err();
-    assert!(refused.message().contains("catalog=on"), "{refused}");
-
-    nodes[2].stop().await;
-    let before = disk.image(0);
-    nodes[2].restart().await.unwrap();
-    await_ready(&nodes[2]).await;
-    set(&nodes[0], "catalog", "on").await.unwrap();
-    assert_eq!(
-        set(&nodes[0], "keyspace/carts", "update keys-max=9")
-            .await
-            .unwrap()
-            .lacking,
-        [""; 0]
-    );
-    assert_eq!(
-        set(&nodes[1], "catalog", "off").await.unwrap_err().code(),
-        Code::InvalidArgument
-    );
-    // Neither a disk from before the switch nor a new member brings other settings.
-    nodes[2].kill().await;
-    nodes[2].replace_disk(Arc::new(before));
-    nodes[2].restart().await.unwrap();
-    grow(&mut nodes, 4).await;
-    for node in &nodes {
-        assert_eq!(
-            value(node, "keyspace/carts").await.unwrap(),
-            "keys-max=9 strict"
-        );
-        let tokens = node
-            .client()
-            .admin()
-            .tokens(TokensRequest::default())
-            .await
-            .unwrap();
-        assert_eq!(tokens.get_ref().tokens.len(), 1);
-        eventually("the data is there", async || {
-            get(&node.client(), "carts", "key")
-                .await
-                .is_ok_and(|values| values == ["v"])
-        })
-        .await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
     for is_emptied in [true, false] {
         let mut nodes = cluster(3).await;
@@ -492,34 +413,25 @@ async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_of_one_request_are_checked_together_and_switches_still_guard() {
-    let nodes = cluster(1).await;
+async fn changes_of_one_request_are_checked_together() {
+    let nodes = cluster(3).await;
     let change = async |changes: [(&str, &str); 2]| {
         let request = setting_changes(&changes.map(|(name, value)| (name, Some(value))));
-        nodes[0]
-            .client()
-            .admin()
-            .change_settings(request)
-            .await
-            .map_err(|refused| refused.code())
-            .map(drop)
+        let answer = nodes[0].client().admin().change_settings(request).await;
+        answer.map(drop).map_err(|refused| refused.code())
     };
-    let ttl = ("keyspace/sessions", "ttl-s=60");
-    assert_eq!(
-        change([("expiry", "off"), ttl]).await,
-        Err(Code::InvalidArgument)
+
+    let quorum = ("keyspace/sessions", "read-quorum=3");
+    let fewer = ("replicas", "2");
+    assert_eq!(change([quorum, fewer]).await, Err(Code::InvalidArgument));
+    assert_eq!(value(&nodes[0], "replicas").await.unwrap(), "3");
+
+    change([quorum, ("replicas", "3")]).await.unwrap();
+    let refused = set(&nodes[0], "replicas", "2").await.unwrap_err();
+    assert!(
+        refused.message().contains("sessions: a quorum"),
+        "{refused}"
     );
-    assert_eq!(value(&nodes[0], "expiry").await.unwrap(), "on");
-    change([("expiry", "off"), ("keyspace-drops", "off")])
-        .await
-        .unwrap();
-    change([ttl, ("expiry", "on")]).await.unwrap();
-    for order in ["drop", "clear"] {
-        let refused = set(&nodes[0], "keyspace/sessions", order)
-            .await
-            .unwrap_err();
-        assert!(refused.message().contains("keyspace-drops=on"), "{refused}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -563,55 +475,9 @@ async fn a_damaged_record_is_fetched_again_before_the_node_serves() {
     assert_eq!(value(&nodes[0], "keyspace/carts").await.unwrap(), "strict");
 }
 
-/// Reads the entry of the store that has its data format, after a checksum of four bytes.
-fn data_format(disk: &Arc<dyn Engine>) -> u64 {
-    let entry = disk.get(&Family::META, b"store/format").unwrap().unwrap();
-    u64::from_be_bytes(entry[4..].try_into().unwrap())
-}
-
-#[tokio::test(start_paused = true)]
-async fn formats_9_and_10_wait_for_earlier_switches_and_raise_the_data_format() {
-    let disks = [upgraded(memory()), memory(), memory()];
-    let mut nodes = cluster_with(3, |number, _| Arc::clone(&disks[number - 1])).await;
-    let first = &nodes[0];
-    set(first, "write-order", "off").await.unwrap();
-    set(first, "catalog", "on").await.unwrap();
-    set(first, "absent-members", "off").await.unwrap();
-    set(first, "feature-delay-s", "1").await.unwrap();
-
-    for earlier in ["write-order", "absent-members"] {
-        tokio::time::sleep(Duration::from_secs(10)).await;
-        let refused = set(first, "format-9", "on").await.unwrap_err();
-        assert!(refused.message().contains(earlier), "{refused}");
-        set(first, "format-10", "on").await.unwrap_err();
-        assert_eq!(value(first, "format-9").await.unwrap(), "off");
-        assert!(disks.iter().all(|disk| data_format(disk) < 9));
-        for word in ["crdt-ttl-s=9", "write-quorum=local", "non-exclusive-nx"] {
-            let refused = set(first, "keyspace/k", word).await.unwrap_err();
-            assert!(refused.message().contains("format-9=on"), "{refused}");
-        }
-
-        set(first, earlier, "on").await.unwrap();
-    }
-
-    eventually("all stores have format 10", async || {
-        disks.iter().all(|disk| data_format(disk) == 10)
-    })
-    .await;
-    for switch in ["format-9", "format-10"] {
-        set(first, switch, "off").await.unwrap_err();
-    }
-    nodes[1].kill().await;
-    nodes[1].restart().await.unwrap();
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_crdt_ttl_stays_until_a_command_names_it_or_drops_the_keyspace() {
     let mut nodes = cluster(3).await;
-    nodes[0]
-        .client()
-        .await_setting("format-9", Some("on"))
-        .await;
 
     // The other settings must stay readable for earlier programs.
     for (command, others, ttl_s) in [
@@ -639,9 +505,9 @@ async fn a_crdt_ttl_stays_until_a_command_names_it_or_drops_the_keyspace() {
         ("keyspace/k", "update crdt-ttl-s=0", "must be 1 to"),
         ("keyspace/k", "update last-writer", "has no counters"),
         ("keyspace/l", "linearizable crdt-ttl-s=1", "has no counters"),
-        ("keyspace/k", "drop -crdt-ttl-s", "among the settings"),
-        ("keyspace/k", "-crdt-ttl-s clear", "among the settings"),
-        ("keyspace/l", "-crdt-ttl-s replace", "among the settings"),
+        ("keyspace/k", "drop -crdt-ttl-s", "no such setting"),
+        ("keyspace/k", "-crdt-ttl-s clear", "no such setting"),
+        ("keyspace/l", "-crdt-ttl-s replace", "no such setting"),
     ] {
         let refused = set(&nodes[0], name, command).await.expect_err(command);
         assert!(refused.message().contains(reason), "{command}: {refused}");

@@ -122,7 +122,12 @@ async fn requests_follow_the_settings_of_their_keyspace() {
     let settings = "last-writer ttl-s=600 value-bytes-max=5";
     set_keyspace(&nodes, "sessions", settings).await;
     let refused = client.order_keyspace("sessions", Some("ttl-s=0")).await;
-    assert!(refused.unwrap_err().message().contains("`ttl-s` must be 1"));
+    assert!(
+        refused
+            .unwrap_err()
+            .message()
+            .contains("`ttl-s`: must be 1")
+    );
     set_keyspace(&nodes, "brief", "ttl-s=1").await;
 
     let write = |value: &str| PutRequest {

@@ -2,8 +2,7 @@
 
 use std::process::Stdio;
 
-use dynamokv::api::{Action, Put, Request, Store, Trusted, Values};
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::{Action, KeyspaceSettings, Put, Request, Store, Trusted, Values};
 use dynamokv::rpc::AdminService;
 use dynamokv_testkit::setting_changes;
 use tempfile::TempDir;

@@ -211,14 +211,9 @@ async fn a_write_that_a_stop_meets_is_finished_or_reported_as_unknown() {
         };
         let (puts, ()) = tokio::join!(join_all((0..8).map(put)), stop);
 
-        let expected = match is_clean {
-            true => Outcome::Applied,
-            false => Outcome::Unknown,
-        };
+        let expected = (!is_clean).then_some(Outcome::Unknown);
         for put in puts {
-            let outcome = put
-                .as_ref()
-                .map_or_else(Error::outcome, |_| Outcome::Applied);
+            let outcome = put.as_ref().err().map(Error::outcome);
             assert_eq!(outcome, expected, "{put:?}");
         }
     }

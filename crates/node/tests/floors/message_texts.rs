@@ -6,17 +6,10 @@ use std::collections::BTreeSet;
 use super::{sources, word};
 
 /// The files that serve older peers, which send some facts only as text.
-const ADAPTERS: [&str; 3] = [
-    "http/src/older_clients.rs",
-    "proto/src/older_peers.rs",
-    "redis/src/older_peers.rs",
-];
+const ADAPTERS: [&str; 2] = ["proto/src/older_peers.rs", "redis/src/older_peers.rs"];
 
 /// The other functions that may read a text, by file.
 const EXCUSED: &[(&str, &str)] = &[
-    // Released functions, whose callers have only the text.
-    ("quorum/src/present_version.rs", "present_version"),
-    ("security/src/denied.rs", "is_temporary"),
     // Peers tell only by its text that a membership change has overtaken a write.
     ("replication/src/coordinator/attempts.rs", "note_refusal"),
     // Lua, `object_store`, Linux and PEM files offer nothing else.

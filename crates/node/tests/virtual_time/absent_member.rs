@@ -3,15 +3,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv::coordinator::{GetRequest, Options};
+use dynamokv::api::{Get, Store, Trusted, Values};
 use dynamokv::ring::{NodeId, WriteRings};
+use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::RemoveRequest;
-use dynamokv::rpc::{AdminService, KvService};
 use dynamokv::storage::ObjectKey;
-use dynamokv::vclock::CausalContext;
 use tokio::time::sleep;
 
-use super::cluster::{Network, members, put, until};
+use super::cluster::{Network, members, put, request_for, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -24,13 +23,9 @@ async fn a_slow_request_keeps_no_returned_member_behind() {
     let timeout = 60 * SECOND;
     *network.read_delays.lock() = (1..=5).map(|id| (NodeId(id), timeout)).collect();
     let service = absent.service();
-    let slow = service.get(GetRequest {
-        key: key.clone(),
-        options: Options {
-            timeout: Some(timeout),
-            ..Options::default()
-        },
-    });
+    let mut read = request_for(&key, Get::default());
+    read.timeout = Some(timeout);
+    let slow = service.send::<Values>(&Trusted, read);
 
     // Each present member gains partitions by the removal, so all of them stay at `Double`.
     let misses_a_stage_and_serves = async {
@@ -50,7 +45,7 @@ async fn a_slow_request_keeps_no_returned_member_behind() {
         network.apart.lock().clear();
         sleep(4 * SECOND).await;
         assert_eq!(absent.view().writes, WriteRings::Both);
-        put(&absent, &key, Some("tea"), CausalContext::new()).await;
+        put(&absent, &key, "tea").await;
     };
     tokio::select! {
         biased;

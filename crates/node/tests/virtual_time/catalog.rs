@@ -2,22 +2,18 @@
 
 use std::time::Duration;
 
-use dynamokv::coordinator::{Error, GetRequest, Options};
+use dynamokv::api::Failure;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest, SettingsRequest, TokensRequest};
-use dynamokv::rpc::{AdminError, AdminService, KvService};
-use dynamokv::storage::{ObjectKey, visible_values};
-use dynamokv::vclock::CausalContext;
+use dynamokv::rpc::{AdminError, AdminService};
+use dynamokv::storage::ObjectKey;
 use dynamokv_testkit::setting_changes;
 use tokio::time::sleep;
 
-use super::cluster::{Network, Node, keyspace, members, order, put, until};
+use super::cluster::{Network, Node, get, keyspace, members, order, put, until};
 
-async fn values(through: &Node, key: &ObjectKey) -> Result<usize, Error> {
-    let key = key.clone();
-    let options = Options::default();
-    let reply = through.service().get(GetRequest { key, options }).await?;
-    Ok(visible_values(&reply.state).len())
+async fn values(through: &Node, key: &ObjectKey) -> Result<usize, Failure> {
+    Ok(get(through, key).await?.values.len())
 }
 
 async fn is_revoked(node: &Node) -> bool {
@@ -82,11 +78,11 @@ async fn what_a_member_takes_while_it_lacks_a_clear_is_discarded() {
     let nodes: [_; 3] = members(3, &network).await;
     let [old, meanwhile, new] =
         ["old", "meanwhile", "new"].map(|key| ObjectKey::new("carts", key).unwrap());
-    put(&nodes[0], &old, Some("v"), CausalContext::new()).await;
+    put(&nodes[0], &old, "v").await;
     network.apart.lock().insert(NodeId(3));
     order(&nodes[0], "carts", "clear").await.unwrap();
-    put(&nodes[2], &meanwhile, Some("v"), CausalContext::new()).await;
-    put(&nodes[1], &new, Some("v"), CausalContext::new()).await;
+    put(&nodes[2], &meanwhile, "v").await;
+    put(&nodes[1], &new, "v").await;
     network.apart.lock().clear();
     for node in &nodes {
         until(async || values(node, &new).await.ok() == Some(1)).await;
@@ -107,7 +103,7 @@ async fn a_linearizable_keyspace_is_cleared_only_with_most_owners_of_each_partit
     let key = ObjectKey::new("locks", "key").unwrap();
     let owners = nodes[0].view().current.owners(key.token()).to_vec();
     let node = |id: NodeId| nodes.iter().find(|parts| parts.id() == id).unwrap();
-    put(node(owners[0]), &key, Some("v"), CausalContext::new()).await;
+    put(node(owners[0]), &key, "v").await;
     network.apart.lock().extend(&owners[..2]);
     // The two go on deciding the key, so the order must not end with success.
     for repeated in ["clear", "drop", "drop"] {
@@ -225,7 +221,7 @@ async fn a_command_with_a_refused_change_has_no_effect() {
     let key = ObjectKey::new("used", "key").unwrap();
     let item = ObjectKey::new("feeds", "key").unwrap();
     for key in [key, item.with_sort(&b"sort"[..]).unwrap()] {
-        put(&nodes[0], &key, Some("v"), CausalContext::new()).await;
+        put(&nodes[0], &key, "v").await;
     }
 
     let version = async |node: &Node| {
@@ -269,7 +265,7 @@ async fn each_change_of_a_command_applies_to_the_result_of_those_before() {
     let nodes: [_; 3] = members(3, &network).await;
     order(&nodes[0], "used", "create").await.unwrap();
     let key = ObjectKey::new("used", "key").unwrap();
-    put(&nodes[0], &key, Some("v"), CausalContext::new()).await;
+    put(&nodes[0], &key, "v").await;
 
     let changes = [
         ("keyspace/used", "drop"),
@@ -300,20 +296,4 @@ async fn a_creation_that_waits_holds_back_no_other_change() {
 
     assert!(matches!(waited, Err(AdminError::Unknown(_))), "{waited:?}");
     assert_eq!(keyspace(&nodes[1], "carts").await.unwrap(), "strict");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_settings_of_gossip_show_keyspaces_that_are_not_gossiped() {
-    let network = Network::default();
-    let nodes: [_; 3] = members(3, &network).await;
-
-    for (command, shown) in [("create strict", Some("strict")), ("drop", None)] {
-        order(&nodes[0], "carts", command).await.unwrap();
-        for node in &nodes {
-            node.gossip().with(|gossip| {
-                assert_eq!(gossip.settings().get("keyspace/carts"), shown);
-                assert!(gossip.gossiped_settings().keyspaces().is_empty());
-            });
-        }
-    }
 }

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::LeaveRequest;
 use dynamokv::storage::ObjectKey;
-use dynamokv::vclock::CausalContext;
 
 use super::cluster::{Network, members, put, until};
 
@@ -21,7 +20,7 @@ async fn a_copy_with_a_hint_for_one_owner_is_also_kept_for_an_absent_one() {
     // Without a stand-in, the coordinator keeps the hint for the owner that misses the write.
     network.keeps_hints.store(true, Ordering::Relaxed);
     *network.apart.lock() = [behind.id(), absent.id()].into();
-    put(leaver, &key, Some("value"), CausalContext::new()).await;
+    put(leaver, &key, "value").await;
     until(async || leaver.hints().unwrap() == 1).await;
 
     *network.apart.lock() = [absent.id()].into();

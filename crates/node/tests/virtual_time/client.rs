@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::kv_server::Kv;
+use dynamokv::rpc::pb::store_server::Store;
 use dynamokv::rpc::{KvFrontEnd, pb};
 use dynamokv_api::Trusted;
-use dynamokv_client::{
-    Answered, AttemptError, Cause, Client, ClientConfig, Failed, Reply, Request, Transport,
-};
+use dynamokv_client::{AttemptError, Cause, Client, ClientConfig, Transport};
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
+use tonic::{Request, Response, Status};
 
 use super::cluster::{Node, ROUND_TRIP, site_of};
 
@@ -29,39 +29,57 @@ pub(crate) async fn connect(nodes: &[Node], site: Option<&'static str>) -> Clien
     client.await.unwrap()
 }
 
-impl Transport for ToNodes {
-    async fn ask(&self, to: &str, request: Request, limit: Duration) -> Result<Answered, Failed> {
+impl ToNodes {
+    async fn call<'a, M, R, F>(
+        &'a self,
+        to: &str,
+        message: M,
+        limit: Duration,
+        method: impl FnOnce(&'a KvFrontEnd, Request<M>) -> F,
+    ) -> Result<R, AttemptError>
+    where
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
         let id = to.trim_start_matches("node:").parse().unwrap();
         if self.site.is_some_and(|site| site != site_of(NodeId(id))) {
             sleep(ROUND_TRIP).await;
         }
 
-        let node = &self.nodes[id as usize - 1];
-        let served = async {
-            Ok(match request {
-                Request::Topology(it) => {
-                    Reply::Topology(node.topology(call(it, limit)).await?.into_inner())
-                }
-                Request::Get(it) => Reply::Get(node.get(call(it, limit)).await?.into_inner()),
-                Request::Put(it) => Reply::Put(node.put(call(it, limit)).await?.into_inner()),
-                other => panic!("{other:?}"),
-            })
-        };
+        let mut call = Request::new(message);
+        call.set_timeout(limit);
+        let answer = timeout(limit, method(&self.nodes[id as usize - 1], call)).await;
 
         let said = |status| AttemptError::said(dynamokv_proto::failure_in(&status).unwrap(), None);
-        let answer = timeout(limit, served).await;
         let answer = answer.map_err(|_| AttemptError::new(Cause::Lost, "too slow"))?;
-        Ok(Answered {
-            reply: answer.map_err(said)?,
-            topology: None,
-        })
+        answer.map(Response::into_inner).map_err(said)
+    }
+}
+
+impl Transport for ToNodes {
+    async fn exchange(
+        &self,
+        to: &str,
+        calls: pb::Calls,
+        limit: Duration,
+    ) -> Result<pb::Replies, AttemptError> {
+        self.call(to, calls, limit, Store::batch).await
     }
 
-    fn pipeline(
+    async fn topology(
+        &self,
+        to: &str,
+        request: pb::TopologyRequest,
+        limit: Duration,
+    ) -> Result<pb::TopologyResponse, AttemptError> {
+        self.call(to, request, limit, |node, call| node.topology(call))
+            .await
+    }
+
+    fn open_stream(
         &self,
         _: &str,
-        _: Receiver<pb::PipelineRequest>,
-    ) -> BoxStream<'static, Result<pb::PipelineResponse, Failed>> {
+        _: Receiver<pb::Calls>,
+    ) -> BoxStream<'static, Result<pb::Replies, AttemptError>> {
         panic!("calls that need a handshake share no stream")
     }
 
@@ -70,10 +88,4 @@ impl Transport for ToNodes {
     }
 
     fn keep_only(&self, _: &[&str]) {}
-}
-
-fn call<M>(message: M, limit: Duration) -> tonic::Request<M> {
-    let mut call = tonic::Request::new(message);
-    call.set_timeout(limit);
-    call
 }

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use dynamokv::coordinator::{Options, PutReply, PutRequest, Terms};
-use dynamokv::gossip::KeyspaceSettings;
+use bytes::Bytes;
+use dynamokv::api::{
+    Failure, Get, KeyspaceSettings, Operation, Request, Store, Trusted, Values, Write,
+};
+use dynamokv::coordinator::Terms;
 use dynamokv::register::Action;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{SettingsRequest, SettingsResponse};
-use dynamokv::rpc::{AdminError, AdminService, Connector, KvService, Peers};
+use dynamokv::rpc::{AdminError, AdminService, Connector, Peers};
 use dynamokv::storage::{Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
-use dynamokv::vclock::CausalContext;
 use dynamokv::{EngineKind, Parts};
 use dynamokv_testkit::{Pipes, Redis, TestNode, loopback, setting_changes};
 use parking_lot::Mutex;
@@ -207,23 +209,31 @@ pub(crate) async fn members<const COUNT: usize>(
     nodes.try_into().ok().unwrap()
 }
 
-/// Writes through a node. A delete has no value.
-pub(crate) async fn put(
-    through: &Node,
-    key: &ObjectKey,
-    value: Option<&str>,
-    context: CausalContext,
-) -> PutReply {
-    let request = PutRequest {
-        key: key.clone(),
-        value: value.map(|value| value.to_owned().into()),
-        content_type: None,
-        context,
-        return_values: false,
-        idempotency_key: None,
-        options: Options::default(),
-    };
-    through.service().put(request).await.unwrap()
+/// Returns a request for a key or an item.
+pub(crate) fn request_for(key: &ObjectKey, operation: impl Into<Operation>) -> Request {
+    let mut request = Request::new(key.keyspace().as_str(), key.key().clone(), operation);
+    request.sort = key.sort().cloned();
+    request
+}
+
+/// Reads through a node.
+pub(crate) async fn get(through: &Node, key: &ObjectKey) -> Result<Values, Failure> {
+    let request = request_for(key, Get::default());
+    through.service().send(&Trusted, request).await
+}
+
+/// Writes a value through a node, and replaces none.
+pub(crate) async fn put(through: &Node, key: &ObjectKey, value: &str) -> Values {
+    let request = request_for(key, Write::put(value.to_owned()));
+    through.service().send(&Trusted, request).await.unwrap()
+}
+
+/// Deletes the values that the context covers.
+pub(crate) async fn delete(through: &Node, key: &ObjectKey, context: Bytes) {
+    let mut delete = Write::default();
+    delete.context = context;
+    let request = request_for(key, delete);
+    let _: Values = through.service().send(&Trusted, request).await.unwrap();
 }
 
 /// Gives an order for a keyspace.

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use dynamokv::coordinator::{Options, PutRequest};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{LeaveRequest, ReadRecordsRequest, StatusRequest};
-use dynamokv::rpc::{AdminError, AdminService, KvService, RecordService};
+use dynamokv::rpc::{AdminError, AdminService, RecordService};
 use dynamokv::storage::ObjectKey;
-use dynamokv::vclock::CausalContext;
-use dynamokv_api::{ErrorKind, Failure, Outcome, Reason, Request, Store, Trusted, Write};
+use dynamokv_api::{ErrorKind, Failure, Outcome, Reason, Request, Store, Trusted, Values, Write};
 use dynamokv_testkit::by_tier;
 use tokio::time::sleep;
 
-use super::cluster::{Network, Node, keyspace, members, order, put, start, until};
+use super::cluster::{Network, Node, keyspace, members, order, put, request_for, start, until};
 
 /// Longer than both passes that delete an ended incarnation.
 const PURGE: Duration = Duration::from_secs(90);
@@ -71,19 +69,9 @@ fn keys(keyspace: &str) -> impl Iterator<Item = ObjectKey> {
 
 async fn write_alone(through: &Node, keyspace: &str) {
     for key in keys(keyspace) {
-        let request = PutRequest {
-            key,
-            value: Some("late".into()),
-            content_type: None,
-            context: CausalContext::new(),
-            return_values: false,
-            idempotency_key: None,
-            options: Options {
-                quorum: Some(1),
-                ..Options::default()
-            },
-        };
-        through.service().put(request).await.unwrap();
+        let mut request = request_for(&key, Write::put("late"));
+        request.quorum = Some(1);
+        let _: Values = through.service().send(&Trusted, request).await.unwrap();
     }
 }
 
@@ -230,7 +218,7 @@ async fn late_keys_outlast_their_member_until_an_operator_deletes_them() {
         assert_eq!(exported(first, "k").await.unwrap(), 0);
 
         let new = ObjectKey::new("k", "new").unwrap();
-        put(first, &new, Some("v"), CausalContext::new()).await;
+        put(first, &new, "v").await;
         order(first, "k", deletion).await.unwrap();
         for node in &nodes[..3] {
             until(async || keys("k").all(|key| node.store().get(&key).unwrap().is_none())).await;
@@ -249,7 +237,7 @@ async fn a_name_with_keys_is_refused_without_a_member_too() {
     let network = Network::with_majorities();
     let nodes: [_; 3] = members(3, &network).await;
     let key = ObjectKey::new("locks", "key").unwrap();
-    put(&nodes[2], &key, Some("v"), CausalContext::new()).await;
+    put(&nodes[2], &key, "v").await;
     cut_off(&network, &nodes, NodeId(3)).await;
 
     let refused = order(&nodes[0], "locks", "create linearizable").await;

@@ -7,12 +7,10 @@ use dynamokv::api::{
     DeleteRange, Deleted, Failure, Get, Items, Keys, ListKeys, Operation, QuorumMode, Range,
     Reason, Request, Store, Trusted, Values, Write,
 };
-use dynamokv::coordinator::{GetRequest, Options};
-use dynamokv::rpc::KvService;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Network, Node, until};
-use super::shop::{self, key};
+use super::shop;
 
 const FOR_EVER: Duration = Duration::from_secs(600);
 
@@ -125,11 +123,6 @@ async fn one_owner_serves_gets_and_puts_but_nothing_that_could_destroy_a_value()
             .send(&Trusted, request(DeleteRange::default()))
             .await,
     );
-    let released = GetRequest {
-        key: key(),
-        options: Options::default(),
-    };
-    assert_unreadable(service.get(released).await.map_err(Failure::from));
 
     assert!(shop.send(replace(Some("milk"))).await.unwrap().degraded);
     assert_eq!(bodies(&shop.get().await.unwrap()), ["milk"]);

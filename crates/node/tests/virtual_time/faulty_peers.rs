@@ -275,10 +275,6 @@ impl HandoverTransport for FaultyPeers {
         answer
     }
 
-    fn carries_catalog(&self) -> bool {
-        true
-    }
-
     async fn fetch_range(
         &self,
         to: NodeId,

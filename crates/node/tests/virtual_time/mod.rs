@@ -1,9 +1,6 @@
 //! Promises that depend on when an answer arrives. The nodes run in virtual time.
-// `KvService` takes and returns the states that these tests look at.
-#![allow(deprecated)]
 
 mod absent_member;
-mod added_settings;
 mod catalog;
 mod cleanup;
 mod client;
@@ -14,6 +11,7 @@ mod degraded;
 mod expiry;
 mod faulty_peers;
 mod key_expiry;
+mod keyspace_words;
 mod registers;
 mod repair_traffic;
 mod restores;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dynamokv::ring::TokenRange;
 use dynamokv::storage::ObjectKey;
-use dynamokv::vclock::CausalContext;
 use dynamokv_api::{Get, Increment, Outcome, Request, Store, Trusted, Write};
 use dynamokv_register::Action;
 use dynamokv_testkit::by_tier;
@@ -32,7 +31,7 @@ async fn put_slowly(network: &Network, nodes: &[Node], key: &ObjectKey) {
     let delay = Duration::from_millis(300);
     let slow = nodes.iter().map(|node| (node.id(), delay));
     network.delays.lock().extend(slow);
-    put(&nodes[0], key, Some("v"), CausalContext::new()).await;
+    put(&nodes[0], key, "v").await;
     network.delays.lock().clear();
 }
 
@@ -54,7 +53,7 @@ async fn a_repair_does_not_outbid_a_write_until_its_time_is_over() {
     sleep(Duration::from_secs(30)).await;
     for key in keys() {
         network.apart.lock().insert(nodes[2].id());
-        put(&nodes[1], &key, Some("missed"), CausalContext::new()).await;
+        put(&nodes[1], &key, "missed").await;
         network.apart.lock().clear();
         put_slowly(&network, &nodes, &key).await;
     }
@@ -229,7 +228,7 @@ async fn a_restarted_node_lists_only_the_partitions_that_differ() {
 
     let missed = keys().next().unwrap();
     network.apart.lock().insert(nodes[2].id());
-    put(&nodes[0], &missed, Some("new"), CausalContext::new()).await;
+    put(&nodes[0], &missed, "new").await;
     nodes[2].0.stop().await;
     nodes[2].0.restart().await.unwrap();
     network.apart.lock().clear();

@@ -5,11 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dynamokv::storage::{ObjectKey, State};
-use dynamokv::vclock::CausalContext;
 use dynamokv_testkit::by_tier;
 use tokio::time::{Instant, interval, sleep};
 
-use super::cluster::{Network, Node, ROUND_TRIP, members, put, until};
+use super::cluster::{Network, Node, ROUND_TRIP, delete, members, put, until};
 
 const WRITES_PER_SECOND: usize = 20;
 
@@ -51,7 +50,7 @@ impl Sites {
         nodes.sort_by_key(|node| !view.stores(node.id(), member(0).token()));
 
         let model = ObjectKey::new("default", "set").unwrap();
-        put(&nodes[0], &model, Some("v"), CausalContext::new()).await;
+        put(&nodes[0], &model, "v").await;
         let state = nodes[0].store().get(&model).unwrap().unwrap();
 
         // The nodes build their trees and clean up meanwhile.
@@ -91,7 +90,7 @@ impl Sites {
             let mut ticks = interval(Duration::from_secs(1) / WRITES_PER_SECOND as u32);
             for (number, node) in self.nodes.iter().cycle().enumerate() {
                 ticks.tick().await;
-                put(node, &key(number), Some("v"), CausalContext::new()).await;
+                put(node, &key(number), "v").await;
             }
         };
 
@@ -170,8 +169,8 @@ async fn items_behind_an_equal_page_are_found() {
 async fn neighbours_remove_a_tombstone_together_so_that_neither_repairs_the_other() {
     let nodes = members::<4>(4, &Network::of_two_sites()).await;
     let key = key(0);
-    let written = put(&nodes[0], &key, Some("v"), CausalContext::new()).await;
-    put(&nodes[0], &key, None, written.context).await;
+    let written = put(&nodes[0], &key, "v").await;
+    delete(&nodes[0], &key, written.context).await;
     sleep(2 * ROUND_TRIP).await;
 
     let step = ROUND_TRIP / 8;

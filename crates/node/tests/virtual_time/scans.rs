@@ -3,10 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dynamokv::api::{DeleteRange, Deleted, Keys, ListKeys, Request, Store, Trusted};
-use dynamokv::coordinator::{AnswerKind, Error, Options};
-use dynamokv::rpc::{ItemPage, ItemsRequest, KeysRequest, KvService};
-use dynamokv::storage::{ItemRange, Keyspace, ObjectKey, Value};
+use bytes::Bytes;
+use dynamokv::api::{
+    AnswerKind, DeleteRange, Deleted, Failure, Items, Keys, ListKeys, QuorumMode, Range, Reason,
+    Request, Store, Trusted,
+};
+use dynamokv::storage::{ObjectKey, Value};
 use dynamokv::vclock::{CausalContext, HybridTime};
 use tokio::time::Instant;
 
@@ -16,47 +18,45 @@ use super::cluster::{Network, Node, members, put, set_keyspace, until};
 async fn cluster(network: &Network, read_quorum: usize) -> [Node; 3] {
     let nodes = members(3, network).await;
     set_keyspace(&nodes, "shop", &format!("read-quorum={read_quorum}")).await;
-    until(async || range(&nodes[0], Options::default()).await.is_ok()).await;
+    until(async || range(&nodes[0], room()).await.is_ok()).await;
     nodes
 }
 
 /// Writes some keys, and returns them in the order of a listing.
-async fn fill(through: &Node) -> Vec<ObjectKey> {
+async fn fill(through: &Node) -> Vec<Bytes> {
     let keys = (0..40).map(|number| ObjectKey::new("shop", number.to_string()).unwrap());
     let mut keys: Vec<ObjectKey> = keys.collect();
     for key in &keys {
-        put(through, key, Some("v"), CausalContext::new()).await;
+        put(through, key, "v").await;
     }
     keys.sort();
-    keys
+    keys.iter().map(|key| key.key().clone()).collect()
 }
 
-async fn list(through: &Node) -> Result<Vec<ObjectKey>, Error> {
+async fn list(through: &Node) -> Result<Vec<Bytes>, Failure> {
     let mut keys = Vec::new();
-    let mut after = None;
+    let mut list = ListKeys::default();
+    list.limit = Some(7);
     loop {
-        let request = KeysRequest {
-            keyspace: Keyspace::new("shop").unwrap(),
-            after,
-            limit: 7,
-        };
-        let page = through.service().list_keys(request).await?;
+        let request = Request::new("shop", "", list.clone());
+        let page: Keys = through.service().send(&Trusted, request).await?;
         keys.extend(page.keys);
-        after = page.next;
-        if after.is_none() {
-            return Ok(keys);
+        match page.cursor {
+            Some(cursor) => list.cursor = cursor,
+            None => return Ok(keys),
         }
     }
 }
 
-async fn range(through: &Node, options: Options) -> Result<ItemPage, Error> {
-    let request = ItemsRequest {
-        key: ObjectKey::new("shop", "room").unwrap(),
-        range: ItemRange::default(),
-        limit: 10,
-        options,
-    };
-    through.service().range(request).await
+/// Returns a read of the room that is never degraded.
+fn room() -> Request {
+    let mut request = Request::new("shop", "room", Range::default());
+    request.mode = QuorumMode::Strict;
+    request
+}
+
+async fn range(through: &Node, request: Request) -> Result<Items, Failure> {
+    through.service().send(&Trusted, request).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,10 +65,8 @@ async fn a_listing_needs_the_read_quorum_of_its_keyspace() {
     let nodes = cluster(&network, 3).await;
     network.apart.lock().insert(nodes[2].id());
     let error = list(&nodes[0]).await.unwrap_err();
-    assert!(
-        matches!(error, Error::Unreadable { needed: 3, .. }),
-        "{error}"
-    );
+    assert_eq!(error.reason, Reason::Unreadable);
+    assert!(error.message.contains("3 answers"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,7 +89,7 @@ async fn a_listing_and_a_range_do_not_wait_for_a_slow_owner() {
     let delay = Duration::from_secs(600);
     network.delays.lock().insert(nodes[1].id(), delay);
     assert_eq!(list(&nodes[0]).await.unwrap(), keys);
-    range(&nodes[0], Options::default()).await.unwrap();
+    range(&nodes[0], room()).await.unwrap();
     assert!(began.elapsed() < delay);
 }
 
@@ -103,14 +101,13 @@ async fn a_failed_range_names_the_node_that_failed_whenever_its_time_ends() {
     network.delays.lock().insert(nodes[1].id(), delay);
     for timeout_ms in 15..150 {
         network.apart.lock().insert(nodes[2].id());
-        let options = Options {
-            timeout: Some(Duration::from_millis(timeout_ms)),
-            ..Options::default()
-        };
-        let Err(Error::Unreadable { answers, .. }) = range(&nodes[0], options).await else {
-            panic!("two owners are no quorum");
-        };
-        let failed = answers
+        let mut request = room();
+        request.timeout = Some(Duration::from_millis(timeout_ms));
+        let error = range(&nodes[0], request).await.unwrap_err();
+        assert_eq!(error.reason, Reason::Unreadable);
+
+        let failed = error
+            .answers
             .iter()
             .filter(|answer| answer.kind != AnswerKind::Replica);
         let failed: Vec<_> = failed.map(|answer| answer.node).collect();
@@ -154,12 +151,10 @@ async fn a_listing_names_the_absent_owners_within_its_timeout() {
 #[tokio::test(start_paused = true)]
 async fn a_range_refuses_a_quorum_above_n() {
     let nodes = cluster(&Network::default(), 2).await;
-    let options = Options {
-        quorum: Some(4),
-        ..Options::default()
-    };
-    let error = range(&nodes[0], options).await.unwrap_err();
-    assert!(matches!(error, Error::Quorum { limit: 3, .. }), "{error}");
+    let mut request = room();
+    request.quorum = Some(4);
+    let error = range(&nodes[0], request).await.unwrap_err();
+    assert_eq!((error.reason, error.limit), (Reason::Quorum, Some(3)));
 }
 
 fn item(number: usize) -> ObjectKey {
@@ -184,7 +179,7 @@ async fn items_that_one_owner_still_has_stay_deleted() {
     let network = Network::default();
     let nodes = cluster(&network, 2).await;
     for number in 0..40 {
-        put(&nodes[0], &item(number), Some("v"), CausalContext::new()).await;
+        put(&nodes[0], &item(number), "v").await;
     }
     until(async || nodes[1].store().get(&item(39)).unwrap().is_some()).await;
     network.keeps_hints.store(true, Ordering::Relaxed);
@@ -194,8 +189,8 @@ async fn items_that_one_owner_still_has_stay_deleted() {
     network.apart.lock().clear();
     until(async || nodes[0].view().live.len() == 3).await;
     assert_eq!(partition_keys(&nodes[0]).await, Keys::new(Vec::new(), None));
-    let page = range(&nodes[0], Options::default()).await.unwrap();
-    assert_eq!(page, ItemPage::default());
+    let page = range(&nodes[0], room()).await.unwrap();
+    assert_eq!(page, Items::new(Vec::new(), None));
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,7 +201,7 @@ async fn a_page_is_not_empty_behind_more_expired_items_than_an_owner_reads_at_on
         ..Value::new(HybridTime(1), "v")
     };
     let live = item(9_000);
-    put(&nodes[0], &live, Some("v"), CausalContext::new()).await;
+    put(&nodes[0], &live, "v").await;
     for number in 0..9_000 {
         let store = nodes[0].store();
         let nothing = CausalContext::new();
@@ -215,8 +210,8 @@ async fn a_page_is_not_empty_behind_more_expired_items_than_an_owner_reads_at_on
             .unwrap();
     }
     assert_eq!(partition_keys(&nodes[0]).await.keys, ["room"]);
-    let page = range(&nodes[0], Options::default()).await.unwrap();
-    assert_eq!((&page.items[0].0, page.rest), (&live, None));
+    let page = range(&nodes[0], room()).await.unwrap();
+    assert_eq!((Some(&page.items[0].sort), page.next), (live.sort(), None));
 }
 
 #[tokio::test(start_paused = true)]
@@ -224,7 +219,7 @@ async fn a_range_delete_whose_time_ends_says_where_to_continue() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     for number in 0..100 {
-        put(&nodes[0], &item(number), Some("v"), CausalContext::new()).await;
+        put(&nodes[0], &item(number), "v").await;
     }
     // The read takes more than half of the time.
     let delay = Duration::from_millis(600);

@@ -42,7 +42,7 @@ impl Sites {
 
         let value = "v".repeat(VALUE_BYTES);
         for key in keys() {
-            put(&sites.nodes[0], &key, Some(&value), CausalContext::new()).await;
+            put(&sites.nodes[0], &key, &value).await;
         }
         sites.settle().await;
         sites.network.far_bytes.store(0, Relaxed);

@@ -186,3 +186,40 @@ async fn behind_a_stuck_write_a_condition_is_refused_and_other_writes_go_on() {
     let (stuck, ()) = join(set(Some(false), Some(4), 5_000), behind).await;
     stuck.unwrap_err();
 }
+
+#[tokio::test(start_paused = true)]
+async fn of_two_strings_at_once_the_one_that_stays_has_its_own_expiry() {
+    let mut sites = Sites::with_slow_reads().await;
+    let expiries = [" EX 3", " EX 3600", ""];
+
+    let pairs = (0..3).flat_map(|one| (0..3).map(move |other| [one, other]));
+    for (key, pair) in pairs.enumerate() {
+        let lines = pair.map(|nth| format!("SET {key} {nth}{}", expiries[nth]));
+        sites.at_once(&sites.nodes[0], 0, &lines).await;
+
+        let found = sites.west.say(&format!("GET {key}; TTL {key}")).await;
+        let own = ["$1 0 :3", "$1 1 :3600", "$1 2 :-1"];
+        assert!(
+            own.contains(&found.join(" ").as_str()),
+            "{lines:?}: {found:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_set_and_deleted_without_a_pause_does_not_run_ahead() {
+    let mut sites = Sites::open("").await;
+    let began = Instant::now();
+    sites.west.check("SET k v; DEL k", "+OK; :1").await;
+    assert_eq!(began.elapsed(), Duration::ZERO, "the commands take no time");
+
+    for _ in 0..100 {
+        sites.west.check("SET k v; DEL k", "+OK; :1").await;
+    }
+
+    let mut left_ms = async |key: &str| {
+        let sent = format!("SET {key} v PX 1000; PTTL {key}");
+        sites.west.say(&sent).await.remove(1)
+    };
+    assert_eq!(left_ms("k").await, left_ms("unused").await);
+}

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::Reason;
 use dynamokv_api::crdt::{self, Action};
+use dynamokv_api::{Failure, Reason};
 use dynamokv_redis_core::{Change, Command, Context, Entry, Expiry, Key, Reply};
 
 use super::CrdtCommand;
@@ -19,9 +19,7 @@ impl CrdtCommand<'_> {
         string: Bytes,
     ) -> Result<Reply, Fault> {
         let found = self.keyspace.describe(self.key).await?;
-        let now_ms = found.clock_ms.ok_or_else(|| {
-            Fault::new("ERR counters, sets and hashes cannot expire yet; upgrade all nodes")
-        })?;
+        let now_ms = found.clock_ms.ok_or_else(Failure::mismatch)?;
         let kind = found.kinds.first().copied();
         let end_ms = match kind {
             Some(_) => Some(found.expires_ms),

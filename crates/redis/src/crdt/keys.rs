@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
-use dynamokv_api::{Delete, DeleteKey, Deleted, Get, Mutation, Reason, Values};
+use dynamokv_api::{DeleteKey, Deleted, Get, Mutation, Reason, Values};
 use dynamokv_redis_core::Reply;
 
 use super::CrdtCommand;
@@ -43,31 +43,10 @@ impl CrdtCommand<'_> {
             delete.spares_items = true;
             delete.attempt.idempotency_key = self.idempotency_key();
 
-            let deleted: Deleted = match self.keyspace.send(self.key.clone(), delete.into()).await {
-                Err(fault) if fault.reason() == Some(Reason::FeatureOff) && !fault.is_unknown() => {
-                    return Box::pin(self.delete_each_type()).await;
-                }
-                deleted => deleted?,
-            };
+            let deleted: Deleted = self.keyspace.send(self.key.clone(), delete.into()).await?;
             self.has_written |= deleted.count > 0;
             next = deleted.next;
         }
-        Ok(Reply::Integer(self.has_written.into()))
-    }
-
-    /// For a gateway in front of nodes that have no [`DeleteKey`].
-    async fn delete_each_type(&mut self) -> Result<Reply, Fault> {
-        let kinds = self.keyspace.kinds(self.key).await?;
-
-        // The plain value goes first, or it would show for a moment.
-        if self.has_plain().await? {
-            let mut delete = Delete::default();
-            delete.replace = true;
-            self.change_plain(dynamokv_api::Action::Delete(delete))
-                .await?;
-        }
-
-        self.delete_kinds(kinds).await?;
         Ok(Reply::Integer(self.has_written.into()))
     }
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::crdt::{Element, Elements};
 use dynamokv_api::{
-    Caller, ErrorKind, Failure, HybridTime, NodeId, Operation, Outcome, Outcomes, Reason, Request,
-    Store, Value, Values, concurrently,
+    Caller, ErrorKind, Failure, HybridTime, Mutation, NodeId, Operation, Outcome, Outcomes, Reason,
+    Request, Store, Value, Values, concurrently,
 };
 use dynamokv_redis::inquiry::Facts;
 use dynamokv_redis::{Config, Error, FrontEnd, command_table};
@@ -79,7 +79,7 @@ impl Memory {
         let mut stamp = Stamp::default();
         stamp.version = self.number(&request.key);
         stamp.memory_ms = 1;
-        let (program, idempotency_key) = match request.operation {
+        let (program, idempotency_key) = match request.operation.into_flags() {
             Operation::Get(_) if request.keyspace == "siblings" => {
                 let facts = Facts {
                     keeps_siblings: true,
@@ -87,14 +87,6 @@ impl Memory {
                 };
                 return respond(facts.encode_to_vec().into());
             }
-            Operation::DeleteKey(_) => {
-                return Err(Failure::new(
-                    ErrorKind::Precondition,
-                    Reason::FeatureOff,
-                    "an earlier release",
-                ));
-            }
-            Operation::Write(write) if write.replace => return respond(Bytes::new()),
             Operation::Crdt(_) => return Ok(one_element().into()),
             Operation::Get(get) => (get.program, None),
             Operation::Write(write) if write.settle => {
@@ -194,7 +186,9 @@ async fn an_unknown_write_is_repeated_under_its_idempotency_key() {
     store.plan("a", &[NOT_APPLIED, UNKNOWN, NOT_APPLIED, None]);
     redis.check("INCR a; INCR b", ":1; :1").await;
     let attempt = |request: &Request| match &request.operation {
-        Operation::Write(write) => (write.idempotency_key.clone(), write.age.is_some()),
+        Operation::Mutation(Mutation { attempt, .. }) => {
+            (attempt.idempotency_key.clone(), attempt.age.is_some())
+        }
         other => panic!("{other:?}"),
     };
     let attempts: Vec<_> = store.requests.lock().iter().map(attempt).collect();
@@ -219,17 +213,6 @@ async fn an_addition_is_sent_again_only_if_it_was_not_applied() {
             .await;
         assert_eq!(store.requests.lock().len(), 3);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn nodes_without_calls_on_whole_keys_delete_but_expire_nothing() {
-    let (mut redis, _) = connect();
-    redis
-        .check(
-            "SELECT siblings; DEL a; EXPIRE a 9",
-            "+OK; :1; -ERR…upgrade all nodes",
-        )
-        .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -33,7 +33,7 @@ impl Proposer {
     fn propose(&mut self, found: Register, writes: &[u64]) {
         let now = Now::default();
         let watch = &mut Watch::default();
-        let mut round = Round::new(found, self.ballot, true, now, watch).unwrap();
+        let mut round = Round::new(found, self.ballot, now, watch).unwrap();
         let answers = writes.iter().map(|&write| {
             let mut command = Command::new(Increment::new(1, 0..=9, 0).call());
             command.slot = Some(write);

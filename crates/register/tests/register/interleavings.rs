@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
-use dynamokv_register::{Decision, Owners, Register, Slot, Standing, Vote, Write};
+use dynamokv_register::{Owners, Register, Slot, Standing, Vote};
 use dynamokv_ring::NodeId;
 use foldhash::quality::FixedState;
 
@@ -97,16 +97,13 @@ impl World {
             return Some(self);
         }
         let found = owners.latest(&round.votes)?.register.clone();
-        let create = Write {
-            id: index as u64,
+        let created = Register {
+            version: round.ballot,
             body: Some("x".into()),
-            if_version: Some(0),
-            ..Write::default()
+            ..Register::default()
         };
-        round.value = Some(match create.decide(&found, round.ballot, None) {
-            Decision::Apply(created) if index < 2 => created,
-            _ => found,
-        });
+        let creates = index < 2 && found.present_version() == 0;
+        round.value = Some(if creates { created } else { found });
         round.votes.clear();
         Some(self)
     }
@@ -153,7 +150,8 @@ impl World {
         let done = self.rounds.iter().filter(|round| round.is_done);
         let writes = done
             .flat_map(|round| &round.value)
-            .flat_map(|value| &value.recent);
+            .filter(|value| value.body.is_some())
+            .map(|value| value.version);
         writes.collect::<HashSet<_>>().len()
     }
 }

@@ -32,7 +32,7 @@ fn run(found: Register, call: Call, now_ms: u64) -> (Bytes, Register) {
     let mut command = Command::new(call);
     command.first_ms = now_ms;
     command.slot = Some(found.version);
-    let mut round = Round::new(found, BALLOT, true, now, &mut Watch::default()).unwrap();
+    let mut round = Round::new(found, BALLOT, now, &mut Watch::default()).unwrap();
     (round.apply(&command, None).answer, round.finish())
 }
 

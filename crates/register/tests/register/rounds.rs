@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dynamokv_register::functions::{
     Call, Function, IfVersion, Increment, Put, Read, Settle, Touch,
 };
-use dynamokv_register::{Command, Now, Outcome, Register, Round, Verdict, Watch};
+use dynamokv_register::{Command, Now, Outcome, RecentWrite, Register, Round, Verdict, Watch};
 use proptest::prelude::*;
 
 const START_MS: u64 = 1_000_000;
@@ -17,15 +17,13 @@ struct Key {
     register: Register,
     ballot: u64,
     watch: Watch,
-    lacks_receipts: bool,
 }
 
 impl Key {
     fn round(&mut self, now: Now, commands: &[Command]) -> Vec<Outcome> {
         self.ballot = self.register.next_ballot(self.ballot);
         let found = self.register.clone();
-        let has_receipts = !self.lacks_receipts;
-        let mut round = Round::new(found, self.ballot, has_receipts, now, &mut self.watch).unwrap();
+        let mut round = Round::new(found, self.ballot, now, &mut self.watch).unwrap();
         let outcomes = commands
             .iter()
             .map(|command| round.apply(command, None))
@@ -210,13 +208,19 @@ fn settling_ends_every_write_under_a_plain_key() {
 
 #[test]
 fn a_write_from_before_the_receipts_is_not_applied_again() {
+    let id = write(put("1", 0), 1, 0, 0).id;
+    let register = Register {
+        version: 1,
+        body: Some("1".into()),
+        time_ms: START_MS,
+        recent: vec![RecentWrite { id, version: 1 }],
+        ..Register::default()
+    };
     let mut key = Key {
-        lacks_receipts: true,
+        register,
         ..Key::default()
     };
-    key.one(at(0), write(put("1", 0), 1, 0, 0));
-    assert_eq!(key.register.body.as_deref(), Some(&b"1"[..]));
-    key.lacks_receipts = false;
+
     key.one(at(1), write(add(1), 2, 0, 1));
     assert_eq!(
         key.one(at(2), repeat(write(put("1", 0), 1, 0, 0))),

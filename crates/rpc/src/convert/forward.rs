@@ -138,9 +138,6 @@ pub(crate) fn forwarded_outcome(verdict: Result<PutReply, PutError>) -> Outcome 
         ..pb::ForwardedError::default()
     };
     match error {
-        PutError::Relayed { node, message, .. } => {
-            (sent.node, sent.message) = (Some(node.0), message)
-        }
         PutError::Reported {
             node,
             message,
@@ -159,7 +156,7 @@ pub(crate) fn forwarded_outcome(verdict: Result<PutReply, PutError>) -> Outcome 
 }
 
 /// Decodes the result that `node` returned. A refusal stays [`PutError::Refused`]; any other error
-/// becomes [`PutError::Reported`], or [`PutError::Relayed`] if it names no cause.
+/// becomes [`PutError::Reported`].
 pub(crate) fn forwarded_verdict(
     node: NodeId,
     outcome: Option<Outcome>,
@@ -167,11 +164,6 @@ pub(crate) fn forwarded_verdict(
     Ok(match required("outcome", outcome)? {
         Outcome::Reply(reply) => Ok(reply.try_into()?),
         Outcome::Refused(refusal) => Err(PutError::Refused(Refusal::try_from(refusal)?)),
-        Outcome::Error(error) if error.reason.is_empty() => Err(PutError::Relayed {
-            node: error.node.map_or(node, NodeId),
-            kind: error.kind().into(),
-            message: error.message,
-        }),
         Outcome::Error(error) => Err(PutError::Reported {
             node: error.node.map_or(node, NodeId),
             kind: error.kind().into(),

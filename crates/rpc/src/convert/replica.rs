@@ -6,7 +6,7 @@ use dynamokv_coordinator::{
     Fence, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaState, ReplicaWrite,
 };
 use dynamokv_ring::NodeId;
-use dynamokv_storage::{ObjectKey, Part, StateHash};
+use dynamokv_storage::{Delta, ObjectKey, Part, StateHash};
 use dynamokv_vclock::CausalContext;
 
 use super::fence::fence_from;
@@ -25,6 +25,7 @@ impl From<&ReplicaWrite> for pb::InternalPutRequest {
             key: Some((&write.key).into()),
             delta: delta_bytes(&write.delta),
             hint_for: write.hint_for.map(|node| node.0),
+            write: write_id_of(&write.delta),
         }
     }
 }
@@ -36,9 +37,21 @@ impl TryFrom<pb::InternalPutRequest> for ReplicaWrite {
         Ok(Self {
             fence: fence_from(message.fence)?,
             key: key_from(message.key)?,
-            delta: delta_from(message.delta)?,
+            delta: written_by(delta_from(message.delta)?, message.write),
             hint_for: message.hint_for.map(NodeId),
         })
+    }
+}
+
+fn write_id_of(delta: &Delta) -> Option<pb::WriteId> {
+    let (high, low) = halves(delta.write()?);
+    Some(pb::WriteId { high, low })
+}
+
+fn written_by(delta: Delta, write: Option<pb::WriteId>) -> Delta {
+    match write {
+        Some(write) => delta.of_write(from_halves(write.high, write.low)),
+        None => delta,
     }
 }
 
@@ -117,10 +130,7 @@ pub(crate) fn replicated_from(fence: Fence, message: pb::ReplicaRequest) -> Resu
             Replicated::Write(ReplicaWrite {
                 fence,
                 key,
-                delta: match message.write {
-                    Some(write) => delta.of_write(from_halves(write.high, write.low)),
-                    None => delta,
-                },
+                delta: written_by(delta, message.write),
                 hint_for: message.hint_for.map(NodeId),
             })
         }
@@ -145,10 +155,7 @@ impl From<&ReplicaWrite> for pb::ReplicaRequest {
         Self {
             delta: Some(delta_bytes(&write.delta)),
             hint_for: write.hint_for.map(|node| node.0),
-            write: write.delta.write().map(|write| {
-                let (high, low) = halves(write);
-                pb::WriteId { high, low }
-            }),
+            write: write_id_of(&write.delta),
             ..request_for(&write.key)
         }
     }
@@ -209,6 +216,19 @@ impl From<Result<ReplicaAnswer, ReplicaError>> for pb::InternalGetResponse {
         Self {
             outcome: Some(outcome),
         }
+    }
+}
+
+impl TryFrom<pb::InternalGetResponse> for ReplicaAnswer {
+    type Error = ReplicaError;
+
+    fn try_from(message: pb::InternalGetResponse) -> Result<Self, ReplicaError> {
+        use pb::internal_get_response::Outcome;
+        copy_of(message.outcome.map(|outcome| match outcome {
+            Outcome::State(state) => replica_result::Outcome::State(state),
+            Outcome::SameAndMarked(marked) => replica_result::Outcome::SameAndMarked(marked),
+            Outcome::Failure(failure) => replica_result::Outcome::Failure(failure),
+        }))
     }
 }
 

@@ -36,6 +36,7 @@ use tonic::{Code, Request, Response, Status};
 use self::channel::PeerChannel;
 use self::failure::{cause, lost, replica_error, unreachable};
 use self::handles::Handles;
+use self::parts::is_large;
 use self::pool::{ConnectionPool, Traffic};
 use self::stream::{Outcome, PendingList};
 use crate::connection::{Connector, ConnectorService};
@@ -104,7 +105,8 @@ impl Default for PeersConfig {
 ///
 /// Reads and writes of replicas share one stream a node: those that are ready at the same time
 /// share a message, and a single one is sent at once. Requests to a slow node wait in a bounded
-/// queue and fail at once when it is full.
+/// queue and fail at once when it is full. Large copies and the reads of repair would delay that
+/// stream, so each is a call of its own on the connection for bulk transfers.
 ///
 /// Each timeout is sent with the request, and also limits the wait here.
 #[derive(Clone)]
@@ -221,7 +223,7 @@ impl Peers {
         )
     }
 
-    /// Fetches a page of the hints that a node stores.
+    /// Fetches a page of the hints that a node stores. That releases none of them.
     ///
     /// # Errors
     /// As for [`ReplicaTransport`].
@@ -315,6 +317,33 @@ impl Peers {
         };
         let response = call!(self.restart_ticket(to, Requests, request, timeout));
         Ok(response.done)
+    }
+
+    /// Sends a copy that fits into a message. A large one is a call of its own, unless many of them
+    /// wait for this node already: the queue of the stream then limits what a slow node costs.
+    async fn write_one(
+        &self,
+        to: NodeId,
+        write: &ReplicaWrite,
+        timeout: Duration,
+    ) -> Result<(), ReplicaError> {
+        let pool = &self.shared.pool;
+        let room = match is_large(write) {
+            true => pool.reserve(&self.address_of(to)?, write.delta.bytes().len())?,
+            false => None,
+        };
+        let Some(_room) = room else {
+            return stored(
+                self.replicate(to, write.fence, write.into(), timeout)
+                    .await?,
+            );
+        };
+
+        let request = pb::InternalPutRequest::from(write);
+        let response = call!(self.internal_put(to, Bulk, request, timeout));
+        response
+            .failure
+            .map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     /// Returns `None` if the node is of a release that does not know the operation.
@@ -468,6 +497,34 @@ impl ReplicaTransport for Peers {
         timeout: Duration,
     ) -> impl Future<Output = Result<ReplicaAnswer, ReplicaError>> + Send {
         batch::only(self.read_list(to, vec![(request, timeout)]))
+    }
+
+    async fn read_for_repair(
+        &self,
+        to: NodeId,
+        request: ReplicaRead,
+        timeout: Duration,
+    ) -> Result<ReplicaAnswer, ReplicaError> {
+        let begun = Instant::now();
+        let get = |channel, message| async move {
+            match self.shared.pool.client(channel).internal_get(message).await {
+                Err(status) if status.code() == Code::OutOfRange => Ok(Response::new(None)),
+                reply => reply.map(|reply| reply.map(Some)),
+            }
+        };
+
+        let message = pb::InternalGetRequest::from(&request);
+        match self
+            .request(to, Traffic::Bulk, message, timeout, get)
+            .await?
+        {
+            Some(response) => response.try_into(),
+            // The copy exceeds a message, and only the stream carries parts.
+            None => {
+                let left = timeout.saturating_sub(begun.elapsed());
+                self.read(to, request, left).await
+            }
+        }
     }
 
     fn write_all(

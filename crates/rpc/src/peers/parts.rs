@@ -16,6 +16,13 @@ use super::{Peers, PeersConfig, stored};
 use crate::convert::{copy_of, part_wanted, unreadable};
 use crate::pb::{self, replica_result};
 
+/// Size of a copy from which it would noticeably delay the requests behind it in the stream.
+const LARGE_COPY_BYTES: usize = 256 << 10;
+
+pub(super) fn is_large(write: &ReplicaWrite) -> bool {
+    write.delta.bytes().len() >= LARGE_COPY_BYTES
+}
+
 impl PeersConfig {
     /// The greatest part in bytes; the rest of the message is for other fields.
     pub(super) fn part_bytes_max(&self) -> usize {
@@ -51,7 +58,8 @@ impl Peers {
         to: NodeId,
         writes: Vec<(ReplicaWrite, Duration)>,
     ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send + Unpin {
-        if writes.iter().any(|(write, _)| self.exceeds_one_part(write)) {
+        let goes_alone = |write| is_large(write) || self.exceeds_one_part(write);
+        if writes.iter().any(|(write, _)| goes_alone(write)) {
             let in_parts = move |(write, timeout)| self.write_in_parts(to, write, timeout);
             return Either::Left(batch::each(writes.into_iter().map(in_parts)));
         }
@@ -105,10 +113,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(), ReplicaError> {
         if !self.exceeds_one_part(&request) {
-            return stored(
-                self.replicate(to, request.fence, (&request).into(), timeout)
-                    .await?,
-            );
+            return self.write_one(to, &request, timeout).await;
         }
         let begun = Instant::now();
         let mut seen = CausalContext::new();
@@ -120,10 +125,7 @@ impl Peers {
                 ..request.clone()
             };
             let left = timeout.saturating_sub(begun.elapsed());
-            stored(
-                self.replicate(to, request.fence, (&message).into(), left)
-                    .await?,
-            )?;
+            self.write_one(to, &message, left).await?;
             if !part.more {
                 return Ok(());
             }

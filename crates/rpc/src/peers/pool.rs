@@ -1,11 +1,13 @@
 //! Connection pool of the other nodes, by address.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use dynamokv_coordinator::ReplicaError;
 use dynamokv_ring::NodeId;
 use dynamokv_security::keep_alive::KeepAlive;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
@@ -45,6 +47,8 @@ struct PeerConnections {
     requests: PeerChannel,
     bulk: PeerChannel,
     stream: Option<Stream>,
+    /// The bytes that are left for copies outside of the stream.
+    room: Arc<Semaphore>,
     last_used: u64,
 }
 
@@ -89,6 +93,18 @@ impl ConnectionPool {
             });
             connections.stream.insert(stream).queue()
         })
+    }
+
+    /// Reserves room for a copy that is sent to `address` outside of the stream. Returns `None` if
+    /// too many others wait for their answers.
+    pub(super) fn reserve(
+        &self,
+        address: &str,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, ReplicaError> {
+        let room = self.with_connections(address, |connections| Arc::clone(&connections.room))?;
+        let bytes = bytes.min(COPIES_BYTES_MAX) as u32;
+        Ok(room.try_acquire_many_owned(bytes).ok())
     }
 
     /// Returns when a slow message has last moved on a connection to `address`.
@@ -148,6 +164,7 @@ impl ConnectionPool {
             requests: channel(),
             bulk: channel(),
             stream: None,
+            room: Arc::new(Semaphore::new(COPIES_BYTES_MAX)),
             last_used: now,
         })
     }
@@ -174,5 +191,7 @@ impl PeerConnections {
     }
 }
 
+/// Greatest size in bytes of the copies that are on their way to one node outside of the stream.
+const COPIES_BYTES_MAX: usize = 16 << 20;
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::repair::RepairTransport;
 use dynamokv_coordinator::{Fence, ReplicaError};
-use dynamokv_handoff::{Entry, Page, RangeRequest};
+use dynamokv_handoff::{Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 
 use crate::{ItemScan, ItemStates, Peers};
@@ -28,6 +28,7 @@ macro_rules! by_own_methods {
 impl RepairTransport for Peers {
     by_own_methods! {
         send_hints(&[Entry]) -> Vec<bool> = send_hints;
+        fetch_hints(&HintRequest) -> Page = fetch_hints;
         fetch_range(&RangeRequest) -> Page = fetch_range;
         exchange_trees(&ExchangeRequest<Entry>) -> ExchangeResponse<Entry> = exchange_trees;
         fetch_items(&ItemScan) -> ItemStates = fetch_items;

@@ -118,7 +118,7 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
         Err(refused) => {
             let method = path.to_owned();
             let refuse = async move {
-                let denied = refused.into_failure(&method, RequestId::current()).await;
+                let denied = refused.report(&method, RequestId::current()).await;
                 Ok(status_of(denied.into()).into_http())
             };
             return Either::Right(refuse.boxed());
@@ -232,7 +232,6 @@ mod tests {
         for (path, role) in [
             ("Admin/CreateToken", Role::Operate),
             ("Backups/ReadTokens", Role::Operate),
-            ("Backups/RestoreRecords", Role::Operate),
             ("Recovery/RestoreBatch", Role::Operate),
             ("RawKV/RawGet", Role::Read),
             ("RawKV/RawScan", Role::Read),

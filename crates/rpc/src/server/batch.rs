@@ -96,14 +96,6 @@ pub(super) fn start<'a>(
         .boxed()
 }
 
-/// Lets degraded replies pass into the messages of `Kv`, unless the cluster withholds them. These
-/// messages have no mark, and their conversion fails a read that has one.
-pub(super) fn release_degraded(store: &dyn Store, replies: &mut [pb::Reply]) {
-    if !store.withholds_degraded() {
-        replies.iter_mut().for_each(|reply| reply.degraded = false);
-    }
-}
-
 /// The replies of a store. If it panics, the operations that it has not answered fail.
 struct Replies<'a> {
     /// `None` after a panic.

@@ -8,9 +8,7 @@ use bytes::Bytes;
 use dynamokv_api::cluster_id::{self, CLUSTER_HEADER};
 use dynamokv_api::{
     Caller, Deleted, ErrorKind, Failure, Items, Keys, Method, Operation, Reason, Store, Values,
-    adapt_caller, adapt_store,
 };
-use dynamokv_proto::too_degraded_for_kv;
 use dynamokv_security::Access;
 use dynamokv_serve::Account;
 use futures_util::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
@@ -18,7 +16,6 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Permit;
-use super::batch::release_degraded;
 use super::budgeted::Charges;
 use super::call::{stop_if_cancelled, within};
 use super::late::arrival_of;
@@ -41,7 +38,7 @@ pub struct KvFrontEnd {
     topology: Arc<dyn Fn() -> Result<Arc<Topology>, Failure> + Send + Sync>,
     /// The caller of requests that did not pass a server.
     local: Option<Arc<dyn Caller>>,
-    pub(crate) timeout_max: Duration,
+    pub(super) timeout_max: Duration,
 }
 
 impl KvFrontEnd {
@@ -52,7 +49,7 @@ impl KvFrontEnd {
         topology: impl Fn() -> Result<Arc<Topology>, Failure> + Send + Sync + 'static,
     ) -> Self {
         Self {
-            store: adapt_store(store),
+            store,
             topology: Arc::new(topology),
             local: None,
             timeout_max: Method::TIMEOUT_MAX,
@@ -90,7 +87,7 @@ impl KvFrontEnd {
     /// it. By default they are refused.
     #[must_use]
     pub fn local_caller(self, caller: Arc<dyn Caller>) -> Self {
-        let local = Some(adapt_caller(caller));
+        let local = Some(caller);
         Self { local, ..self }
     }
 
@@ -168,7 +165,6 @@ impl KvFrontEnd {
         P: TryFrom<dynamokv_api::Response, Error = Failure> + Into<R>,
     {
         let carried = self.carried(&call);
-        let sees_mark = !is_of_older_client(&call);
         let sent = async move {
             let caller = self.caller(&mut call)?;
             let store = self.store(&call);
@@ -179,16 +175,8 @@ impl KvFrontEnd {
             within(&mut request, carried);
             arrival.admit(&request)?;
 
-            let is_read = !request.method().is_write();
             let response = store.send(caller.as_ref(), request).await?;
-            let is_degraded = is_degraded(&response);
-            if is_degraded
-                && may_mislead(&response, is_read, sees_mark)
-                && store.withholds_degraded()
-            {
-                return Err(too_degraded_for_kv());
-            }
-            Ok((is_degraded, P::try_from(response)?))
+            Ok((is_degraded(&response), P::try_from(response)?))
         };
 
         let outcome = sent.await;
@@ -258,28 +246,11 @@ impl KvFrontEnd {
     }
 }
 
-/// Returns whether a call has the form of those Rust clients and gateways that know no degraded
-/// reads. They send no version, and their successors use the service `Store`.
-fn is_of_older_client<M>(call: &Request<M>) -> bool {
-    let metadata = call.metadata();
-    let agent = metadata.get("user-agent");
-    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"tonic/"))
-        && metadata.contains_key("grpc-timeout")
-}
-
 fn is_degraded(response: &dynamokv_api::Response) -> bool {
     match response {
         dynamokv_api::Response::Items(items) => items.degraded,
         dynamokv_api::Response::Values(values) => values.degraded,
         _ => false,
-    }
-}
-
-/// Returns whether a caller of `Kv` could lose updates by a degraded response.
-fn may_mislead(response: &dynamokv_api::Response, is_read: bool, sees_mark: bool) -> bool {
-    match response {
-        dynamokv_api::Response::Values(values) => is_read && (values.last_writer || !sees_mark),
-        _ => true,
     }
 }
 
@@ -367,11 +338,8 @@ impl pb::kv_server::Kv for KvFrontEnd {
         let response = self
             .several(request.map(|message| message.operations))
             .await?;
-        Ok(response.map(|mut replies| {
-            release_degraded(self.store.as_ref(), &mut replies);
-            pb::BatchResponse {
-                results: replies.into_iter().map(Into::into).collect(),
-            }
+        Ok(response.map(|replies| pb::BatchResponse {
+            results: replies.into_iter().map(Into::into).collect(),
         }))
     }
 

@@ -1,5 +1,6 @@
 //! Serves `DynamoRPC` and `Peer` from a [`PeerService`].
 
+use std::future::ready;
 use std::sync::Arc;
 
 use dynamokv_coordinator::{Forwarded, Terms};
@@ -39,9 +40,20 @@ impl<S: PeerService> Handler<S> {
         message.map_err(|error| status::of_message(&error))
     }
 
+    /// Checks that a call is for this node, and that its sender may take part.
     fn check_envelope(&self, metadata: &MetadataMap) -> Result<(), Status> {
+        let envelope = self.check_addressee(metadata)?;
+        if envelope.is_some_and(|sender| self.service.is_outdated(&sender)) {
+            let reason = "the caller runs too old a release for this cluster; upgrade it";
+            return Err(Status::unavailable(reason));
+        }
+        Ok(())
+    }
+
+    fn check_addressee(&self, metadata: &MetadataMap) -> Result<Option<Envelope>, Status> {
         let envelope = Envelope::read(metadata)?;
-        Ok(self.service.check_envelope(envelope.as_ref())?)
+        self.service.check_envelope(envelope.as_ref())?;
+        Ok(envelope)
     }
 }
 
@@ -96,7 +108,16 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         let stopping = stopping_of(&mut request);
         let arrival = arrival_of(&mut request);
         let pulses = Pulses::of(&request);
-        let requests = request.into_inner().take_until(stopping);
+
+        // The stream may have opened before gossip told the release of its sender.
+        let sender = Envelope::read(request.metadata())?;
+        let service = Arc::clone(&self.service);
+        let is_heard = move |_: &_| ready(!sender.is_some_and(|it| service.is_outdated(&it)));
+        let requests = request
+            .into_inner()
+            .take_while(is_heard)
+            .take_until(stopping);
+
         let service = Arc::clone(&self.service);
         let admission = self.admission.clone();
         let replication = Replication::new(service, requests, pulses, admission, arrival);
@@ -213,7 +234,7 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         &self,
         request: Request<pb::PushGossipRequest>,
     ) -> Result<Response<pb::PushGossipResponse>, Status> {
-        let accepted_envelope = self.check_envelope(request.metadata());
+        let accepted_envelope = self.check_addressee(request.metadata());
         let message = request.into_inner().message;
         if let Err(refusal) = accepted_envelope {
             let overheard = message.and_then(|message| Message::decode(&message.message).ok());

@@ -63,9 +63,6 @@ pub(super) trait Input: Message + Default + 'static {
     type Call: Into<pb::Call> + Send;
     type Output: From<pb::Replies> + Message;
 
-    /// Whether the output can mark a reply as degraded.
-    const HAS_MARKS: bool;
-
     fn into_calls(self) -> Vec<Self::Call>;
 
     /// Returns whether a call begins or cancels a watch.
@@ -77,7 +74,6 @@ pub(super) trait Input: Message + Default + 'static {
 impl Input for pb::Calls {
     type Call = pb::Call;
     type Output = pb::Replies;
-    const HAS_MARKS: bool = true;
 
     fn into_calls(self) -> Vec<Self::Call> {
         self.calls
@@ -91,7 +87,6 @@ impl Input for pb::Calls {
 impl Input for pb::PipelineRequest {
     type Call = pb::NumberedOperation;
     type Output = pb::PipelineResponse;
-    const HAS_MARKS: bool = false;
 
     fn into_calls(self) -> Vec<Self::Call> {
         self.operations
@@ -305,11 +300,8 @@ where
                 self.failure = Some(failure);
                 self.watches.cancel_all();
             }
-            let mut results = self.finished(context);
+            let results = self.finished(context);
             if !results.is_empty() {
-                if !M::HAS_MARKS {
-                    batch::release_degraded(self.shared.store.as_ref(), &mut results);
-                }
                 let replies = pb::Replies::new(results, (self.topology)());
                 return Poll::Ready(Some(Ok(replies.into())));
             }

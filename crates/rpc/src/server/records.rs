@@ -70,15 +70,6 @@ impl<S: RecordService> Backups for Handler<S> {
         for_caller(request, finish).await
     }
 
-    async fn restore_records(
-        &self,
-        request: Request<pb::RestoreRecordsRequest>,
-    ) -> Answer<pb::WriteRecordsResponse> {
-        let restore =
-            |caller, some| async move { self.service.restore_records(&caller, some).await };
-        for_caller(request, restore).await
-    }
-
     async fn restore_tokens(
         &self,
         request: Request<pb::RestoreTokensRequest>,
@@ -120,10 +111,7 @@ impl<S: RecordService> Recovery for Handler<S> {
         &self,
         _: Request<pb::ReadClusterStateRequest>,
     ) -> Answer<pb::ClusterState> {
-        let state = self.service.read_cluster_state().await;
-        state
-            .map(Response::new)
-            .ok_or_else(|| Status::unimplemented("ReadClusterState"))
+        Ok(Response::new(self.service.read_cluster_state().await))
     }
 
     async fn restore_batch(

@@ -14,14 +14,13 @@ use super::batch::OPERATIONS_MAX;
 use crate::pb;
 
 /// The lists that have a limit of their own. Tests compare it with the comment of the field.
-const LIMITS: [(&str, usize); 10] = [
+const LIMITS: [(&str, usize); 9] = [
     ("Calls.calls", OPERATIONS_MAX),
     ("BatchRequest.operations", OPERATIONS_MAX),
     ("PipelineRequest.operations", OPERATIONS_MAX),
     ("CrdtNames.names", ELEMENTS_MAX),
     ("CrdtPut.entries", ELEMENTS_MAX),
     ("WriteRecordsRequest.records", 1_024),
-    ("RestoreRecordsRequest.records", 1_024),
     ("RestoreBatchRequest.records", 1_024),
     ("RestoreTokensRequest.tokens", 1_024),
     // Its elements are large, and nodes send at most 1,024.

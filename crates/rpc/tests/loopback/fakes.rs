@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse as TreeAnswer};
+use dynamokv_api::{Caller, Failure, Outcomes, Request, Store, concurrently};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Error, Fence, Forwarded, GetReply, GetRequest, Options, PutReply,
     PutRequest, Replica, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaState, ReplicaWrite,
 };
 use dynamokv_gossip::Message;
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
+use dynamokv_objects::{Call, Reply, parse};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{
-    AdminError, AdminService, Envelope, KeyPage, KeyScan, KeyStates, KeysRequest, KvService,
-    PeerService, Topology, WrongNode, pb,
+    AdminError, AdminService, Envelope, KeyPage, KeyScan, KeyStates, KeysRequest, KvFrontEnd,
+    PeerService, ServerBuilder, ServerConfig, Topology, WrongNode, pb,
 };
 use dynamokv_storage::{ObjectKey, State, StateHash, Value};
 use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
@@ -119,7 +121,38 @@ pub(crate) fn topology() -> pb::Topology {
     }
 }
 
-impl KvService for FakeKv {
+/// Returns a server with the services for clients.
+pub(crate) fn serving(config: ServerConfig, fake: Arc<FakeKv>) -> ServerBuilder {
+    let store = Arc::new(FakeStore {
+        kv: Arc::clone(&fake),
+        value_bytes_max: config.value_bytes_max,
+    });
+    let topology = move || fake.topology().ok_or_else(|| Error::NotMember.into());
+    ServerBuilder::new(config).store(KvFrontEnd::new(store, topology))
+}
+
+/// Checks requests and words responses as a node does.
+struct FakeStore {
+    kv: Arc<FakeKv>,
+    value_bytes_max: usize,
+}
+
+impl Store for FakeStore {
+    fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        concurrently(requests, |request| async move {
+            let (call, responder) = parse(request, self.value_bytes_max)?;
+            let reply = match call {
+                Call::Get(get) => Reply::Get(self.kv.get(get).await?),
+                Call::Write(write) => Reply::Put(self.kv.put(write.request).await?),
+                Call::List(list) => Reply::List(list.page(|scan| self.kv.list_keys(scan)).await?),
+                _ => return Err(Failure::malformed("operation: unknown to the fake")),
+            };
+            Ok(responder.respond(reply))
+        })
+    }
+}
+
+impl FakeKv {
     /// Ignores the limit. As on a node, the keys of all keyspaces count towards a page.
     async fn list_keys(&self, request: KeysRequest) -> Result<KeyPage, Error> {
         self.fail.lock().clone().map_or(Ok(()), Err)?;

@@ -1,10 +1,10 @@
-//! A store or a caller that knows only `Operation::Write` gets each mutation in that form.
+//! The flags of a gRPC write reach the store as a mutation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::{
-    Caller, Failure, Increment, Mutation, NodeId, Operation, Outcomes, Request, Store, Values,
+    Caller, Increment, Mutation, NodeId, Operation, Outcomes, Request, Store, Trusted, Values,
     Write, concurrently,
 };
 use dynamokv_proto::KvRequest;
@@ -12,37 +12,16 @@ use dynamokv_rpc::pb::kv_server::Kv;
 use dynamokv_rpc::{KvFrontEnd, pb};
 use parking_lot::Mutex;
 
-/// Records the operations that it is given, as a store that takes mutations or as a caller.
+/// Records the operations that it is given.
 #[derive(Default)]
 struct Recorder(Mutex<Vec<Operation>>);
 
-impl Caller for Recorder {
-    fn authorize(&self, request: &Request) -> Result<(), Failure> {
-        self.0.lock().push(request.operation.clone());
-        Ok(())
-    }
-}
-
 impl Store for Recorder {
-    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+    fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         concurrently(requests, |request| async move {
-            caller.authorize(&request)?;
             self.0.lock().push(request.operation);
             Ok(Values::new(Default::default(), Vec::new(), NodeId(1)).into())
         })
-    }
-
-    fn takes_mutations(&self) -> bool {
-        true
-    }
-}
-
-/// Wraps a store, and implements only the required method.
-struct Wrapper(Arc<Recorder>);
-
-impl Store for Wrapper {
-    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
-        self.0.call(caller, requests)
     }
 }
 
@@ -84,10 +63,9 @@ fn writes() -> [(Write, &'static str); 6] {
     writes
 }
 
-/// Sends a write alone and in a batch. The caller must see its flags both times.
+/// Sends a write alone and in a batch.
 async fn send_twice(store: impl Store, write: &Write) {
-    let caller = Arc::new(Recorder::default());
-    let front_end = KvFrontEnd::standalone(store).local_caller(caller.clone());
+    let front_end = KvFrontEnd::standalone(store).local_caller(Arc::new(Trusted));
 
     let operation = Some(match Request::new("", "k", write.clone()).try_into() {
         Ok(KvRequest::Put(put)) => {
@@ -102,29 +80,14 @@ async fn send_twice(store: impl Store, write: &Write) {
         }
         other => panic!("no write: {other:?}"),
     });
-    let converted = Request::try_from(pb::Operation {
-        operation: operation.clone(),
-    });
-    assert_eq!(converted.unwrap().operation, write.clone().into());
 
     let operations = vec![pb::Operation { operation }];
     let batch = tonic::Request::new(pb::BatchRequest { operations });
     front_end.batch(batch).await.unwrap();
-
-    assert_eq!(*caller.0.lock(), vec![Operation::Write(write.clone()); 2]);
 }
 
 #[tokio::test]
-async fn a_store_gets_flags_by_default() {
-    for (write, _) in writes() {
-        let store = Arc::new(Recorder::default());
-        send_twice(Wrapper(store.clone()), &write).await;
-        assert_eq!(*store.0.lock(), vec![Operation::Write(write); 2]);
-    }
-}
-
-#[tokio::test]
-async fn a_store_that_takes_mutations_gets_them() {
+async fn a_store_gets_mutations() {
     for (write, name) in writes() {
         let store = Arc::new(Recorder::default());
         send_twice(store.clone(), &write).await;

@@ -19,7 +19,7 @@ use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::fakes::{FakeKv, FakePeer, NODE, Received, write};
+use crate::fakes::{FakeKv, FakePeer, NODE, Received, serving, write};
 use crate::peers::patient;
 use crate::running::{TIMEOUT, in_time};
 
@@ -107,7 +107,7 @@ async fn a_write_that_arrives_cancelled_does_not_start() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 
     let fake = Arc::new(FakeKv::default());
-    let server = ServerBuilder::new(ServerConfig::default()).kv(Arc::clone(&fake));
+    let server = serving(ServerConfig::default(), Arc::clone(&fake));
     tokio::spawn(server.serve(listener, std::future::pending()));
     in_time(client.put(put("wanted"))).await.unwrap();
     let states = fake.states.lock();
@@ -136,7 +136,7 @@ async fn many_calls_that_arrive_cancelled_leave_the_connection_open() {
     cancelled.await.unwrap_err();
     tokio::time::sleep(Duration::from_millis(1)).await;
 
-    let server = ServerBuilder::new(ServerConfig::default()).kv(Arc::new(FakeKv::default()));
+    let server = serving(ServerConfig::default(), Arc::new(FakeKv::default()));
     tokio::spawn(server.serve(listener, std::future::pending()));
     in_time(get()).await.unwrap();
 }

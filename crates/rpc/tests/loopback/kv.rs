@@ -4,12 +4,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_coordinator::Error;
 use dynamokv_rpc::pb::{self, kv_client::KvClient};
-use dynamokv_rpc::{ServerBuilder, ServerConfig, failure_in, topology_version};
+use dynamokv_rpc::{ServerConfig, failure_in, topology_version};
 use dynamokv_storage::ObjectKey;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::fakes::{FakeKv, NODE, key, siblings};
+use crate::fakes::{FakeKv, NODE, key, serving, siblings};
 use crate::running::{Running, in_time};
 
 const VALUE_BYTES_MAX: usize = 1000;
@@ -20,7 +20,7 @@ async fn server() -> (KvClient<Channel>, Arc<FakeKv>, Running) {
         value_bytes_max: VALUE_BYTES_MAX,
         ..ServerConfig::default()
     };
-    let server = Running::start(ServerBuilder::new(config).kv(Arc::clone(&fake))).await;
+    let server = Running::start(serving(config, Arc::clone(&fake))).await;
     (KvClient::new(server.channel()), fake, server)
 }
 
@@ -501,8 +501,7 @@ async fn operations_of_a_batch_fail_separately_and_keep_their_order() {
 async fn the_response_to_a_batch_is_limited_but_has_every_write() {
     use pb::operation_result::Result as Told;
     let fake = Arc::new(FakeKv::default());
-    let server =
-        Running::start(ServerBuilder::new(ServerConfig::default()).kv(Arc::clone(&fake))).await;
+    let server = Running::start(serving(ServerConfig::default(), Arc::clone(&fake))).await;
     let mut client = KvClient::new(server.channel()).max_decoding_message_size(64 << 20);
     let value = "v".repeat(4 << 20);
     client
@@ -596,8 +595,7 @@ async fn a_pipeline_limits_the_operations_in_progress() {
         barrier: crate::fakes::Barrier::closed(),
         ..FakeKv::default()
     });
-    let server =
-        Running::start(ServerBuilder::new(ServerConfig::default()).kv(Arc::clone(&fake))).await;
+    let server = Running::start(serving(ServerConfig::default(), Arc::clone(&fake))).await;
     let mut client = KvClient::new(server.channel());
     let (send, requests) = tokio::sync::mpsc::channel(1);
     let requests = futures_util::stream::unfold(requests, |mut requests| async move {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use dynamokv_api::{Caller, Failure};
 use dynamokv_rpc::pb::{self, store_client::StoreClient};
-use dynamokv_rpc::{AdminError, RecordService, ServerBuilder, ServerConfig, failure_in};
+use dynamokv_rpc::{AdminError, RecordService, ServerConfig, failure_in};
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, Full};
 use prost::Message;
@@ -19,7 +19,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::transport::Channel;
 
-use crate::fakes::{FakeAdmin, FakeKv, FakePeer};
+use crate::fakes::{FakeAdmin, FakeKv, FakePeer, serving};
 use crate::running::{Running, in_time};
 
 /// Beyond each limit, and few enough for the smallest limit of a message's size.
@@ -165,19 +165,22 @@ impl RecordService for Unreached {
     unreached! {
         read_records(&dyn Caller, pb::ReadRecordsRequest) -> ReadRecordsResponse, Failure;
         write_records(&dyn Caller, pb::WriteRecordsRequest) -> WriteRecordsResponse, Failure;
-        restore_records(&dyn Caller, pb::RestoreRecordsRequest) -> WriteRecordsResponse, Failure;
+        restore_batch(&dyn Caller, pb::RestoreBatchRequest) -> RestoreBatchResponse, Failure;
         finish_backup(&dyn Caller, pb::FinishBackupRequest) -> FinishBackupResponse, Failure;
         read_tokens(pb::ReadTokensRequest) -> ReadTokensResponse, AdminError;
         restore_tokens(pb::RestoreTokensRequest) -> RestoreTokensResponse, AdminError;
         raise_versions(pb::RaiseVersionsRequest) -> RaiseVersionsResponse, AdminError;
         checkpoint(pb::CheckpointRequest) -> CheckpointResponse, AdminError;
     }
+
+    async fn read_cluster_state(&self) -> pb::ClusterState {
+        unreachable!()
+    }
 }
 
 /// Serves each service whose requests have lists.
 async fn server() -> Running {
-    let builder = ServerBuilder::new(ServerConfig::default())
-        .kv(Arc::new(FakeKv::default()))
+    let builder = serving(ServerConfig::default(), Arc::new(FakeKv::default()))
         .peer(Arc::new(FakePeer::default()))
         .admin(Arc::new(FakeAdmin::default()))
         .records(Arc::new(Unreached));

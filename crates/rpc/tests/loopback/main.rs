@@ -1,7 +1,5 @@
 //! Servers and clients over loopback, with fake services behind the servers.
 
-// The fake implements `KvService`, so these tests pass its adapter and the front end.
-#![allow(deprecated)]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod admin;

@@ -542,7 +542,7 @@ async fn errors_for_malformed_requests_name_the_field() {
                 fence,
                 key,
                 delta: "nonsense".into(),
-                hint_for: None,
+                ..Default::default()
             },
             "delta: ",
         ),

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{
-    ReplicaAnswer, ReplicaError, ReplicaState, ReplicaTransport, ReplicaWrite,
+    Refusal, ReplicaAnswer, ReplicaError, ReplicaState, ReplicaTransport, ReplicaWrite,
 };
 use dynamokv_rpc::pb::{self, dynamo_rpc_client::DynamoRpcClient};
 use dynamokv_rpc::{PeersConfig, ServerBuilder, ServerConfig};
 use dynamokv_storage::{State, Value};
 use dynamokv_testkit::network;
 use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
+use futures_util::StreamExt;
 use futures_util::future::{join, join_all};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -136,6 +137,10 @@ async fn a_copy_larger_than_a_message_is_sent_in_parts() {
         ..patient()
     };
     let peers = peers_with(server.address, config);
+    let for_repair = in_time(peers.read_for_repair(NODE, read("r"), TIMEOUT)).await;
+    assert_eq!(for_repair, Ok(ReplicaAnswer::Copy(copy.clone())));
+    fake.take_received();
+
     let read = in_time(peers.read(NODE, read("r"), TIMEOUT)).await;
     assert_eq!(read, Ok(ReplicaAnswer::Copy(copy.clone())));
     assert_eq!(fake.take_received().len(), 5, "two values a part");
@@ -155,6 +160,67 @@ async fn a_copy_larger_than_a_message_is_sent_in_parts() {
     assert_eq!(joined, copy.state);
 }
 
+#[tokio::test]
+async fn a_large_copy_is_a_call_of_its_own_with_the_id_of_its_write() {
+    let (fake, peers, _server) = start(FakePeer::default()).await;
+    let large = ReplicaWrite {
+        delta: mebibyte().delta.of_write(7),
+        ..mebibyte()
+    };
+
+    // More than may be on their way at once, so each must give its room back.
+    for _ in 0..17 {
+        let list = [large.clone(), write("small")].map(|write| (write, TIMEOUT));
+        let written: Vec<_> = in_time(peers.write_all(NODE, list.into_iter()).collect()).await;
+        assert!(written.iter().all(|(_, it)| it.is_ok()), "{written:?}");
+
+        let mut received = fake.take_received();
+        received.retain(|it| *it != Received::PutAll(vec![write("small")]));
+        let [Received::Put(put)] = &received[..] else {
+            panic!("the large copy has shared the stream");
+        };
+        assert!(*put == large && put.delta.write() == Some(7));
+    }
+}
+
+#[tokio::test]
+async fn a_large_copy_gets_the_refusal_of_its_replica() {
+    let refusal = Err(Refusal::NotOwner.into());
+    let (_, peers, _server) = start(FakePeer {
+        put: refusal.clone(),
+        ..FakePeer::default()
+    })
+    .await;
+    assert_eq!(
+        in_time(peers.write(NODE, mebibyte(), TIMEOUT)).await,
+        refusal
+    );
+}
+
+#[tokio::test]
+async fn a_read_for_repair_is_a_call_of_its_own() {
+    let copy = ReplicaState {
+        state: state("copy"),
+        marked: true,
+    };
+    for answer in [
+        Ok(ReplicaAnswer::Copy(copy)),
+        Ok(ReplicaAnswer::Same { marked: true }),
+        Err(Refusal::NotOwner.into()),
+    ] {
+        let (fake, peers, _server) = start(FakePeer {
+            get: answer.clone(),
+            ..FakePeer::default()
+        })
+        .await;
+
+        // A stream answers for this key at once, which the fake does not note.
+        let got = in_time(peers.read_for_repair(NODE, read("cached"), TIMEOUT)).await;
+        assert_eq!(got, answer);
+        assert_eq!(fake.take_received(), [Received::Get(read("cached"))]);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_queue_for_a_silent_node_is_limited() {
     // This listener takes connections; no server ever answers.
@@ -166,8 +232,8 @@ async fn the_queue_for_a_silent_node_is_limited() {
         |result| matches!(result, Err(ReplicaError::Failed(words)) if words.contains("not sent")),
     );
     let refused = refused.count();
-    // 16 MiB are queued, and nothing was sent.
-    assert_eq!(refused, 40 - 15, "{results:?}");
+    // 16 MiB are calls of their own, 16 MiB are queued, and nothing was sent.
+    assert_eq!(refused, 40 - 2 * 15, "{results:?}");
 }
 
 #[tokio::test]

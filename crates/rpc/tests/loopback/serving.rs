@@ -18,7 +18,7 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-use crate::fakes::{Barrier, FakeAdmin, FakeKv, FakePeer};
+use crate::fakes::{Barrier, FakeAdmin, FakeKv, FakePeer, serving};
 use crate::kv::get;
 use crate::running::{Running, TIMEOUT, in_time};
 
@@ -31,7 +31,7 @@ fn stuck() -> Arc<FakeKv> {
 
 #[tokio::test]
 async fn health_is_serving_once_the_node_is_ready() {
-    let builder = ServerBuilder::new(ServerConfig::default()).kv(Arc::new(FakeKv::default()));
+    let builder = serving(ServerConfig::default(), Arc::new(FakeKv::default()));
     let server = Running::start(builder).await;
     let mut client = HealthClient::new(server.channel());
     let mut status = async |service: &str| {
@@ -81,8 +81,7 @@ async fn a_request_in_http1_is_told_where_http_is_served() {
 
 #[tokio::test]
 async fn reflection_lists_the_services_and_describes_them() {
-    let builder = ServerBuilder::new(ServerConfig::default())
-        .kv(Arc::new(FakeKv::default()))
+    let builder = serving(ServerConfig::default(), Arc::new(FakeKv::default()))
         .peer(Arc::new(FakePeer::default()))
         .admin(Arc::new(FakeAdmin::default()));
     let server = Running::start(builder).await;
@@ -144,7 +143,7 @@ async fn requests_above_the_limit_are_refused_at_once() {
         client_requests_max: 1,
         ..ServerConfig::default()
     };
-    let server = Running::start(ServerBuilder::new(config).kv(Arc::clone(&fake))).await;
+    let server = Running::start(serving(config, Arc::clone(&fake))).await;
     let mut client = KvClient::new(server.channel());
     let first = tokio::spawn({
         let mut client = client.clone();
@@ -164,7 +163,7 @@ async fn requests_above_the_limit_are_refused_at_once() {
 /// A channel of tonic would end the call by a timer of its own.
 #[tokio::test(start_paused = true)]
 async fn a_call_is_cancelled_at_its_deadline() {
-    let builder = ServerBuilder::new(ServerConfig::default()).kv(stuck());
+    let builder = serving(ServerConfig::default(), stuck());
     let load = builder.load();
     let server = Running::start(builder).await;
     let stream = network::dial(&server.address.to_string()).await.unwrap();
@@ -195,7 +194,7 @@ async fn connections_above_the_limit_are_closed() {
         connections_max: 1,
         ..ServerConfig::default()
     };
-    let server = Running::start(ServerBuilder::new(config).kv(Arc::new(FakeKv::default()))).await;
+    let server = Running::start(serving(config, Arc::new(FakeKv::default()))).await;
     let mut first = KvClient::new(server.channel());
     first.get(get("k")).await.unwrap();
     let mut second = KvClient::new(server.channel());
@@ -213,7 +212,7 @@ async fn a_clean_stop_finishes_requests_and_reports_not_serving() {
         stop_grace: 10 * TIMEOUT,
         ..ServerConfig::default()
     };
-    let mut server = Running::start(ServerBuilder::new(config).kv(Arc::clone(&fake))).await;
+    let mut server = Running::start(serving(config, Arc::clone(&fake))).await;
     server.health.set_ready(true);
     let idle = KvClient::new(server.channel());
     let mut client = idle.clone();
@@ -244,7 +243,7 @@ async fn a_stuck_request_does_not_delay_the_stop() {
         stop_grace: Duration::from_millis(200),
         ..ServerConfig::default()
     };
-    let mut server = Running::start(ServerBuilder::new(config).kv(Arc::clone(&fake))).await;
+    let mut server = Running::start(serving(config, Arc::clone(&fake))).await;
     let mut client = KvClient::new(server.channel());
     let waiting = tokio::spawn(async move { client.get(get("k")).await });
     in_time(fake.barrier.wait_for_arrival()).await;

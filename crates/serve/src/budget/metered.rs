@@ -51,14 +51,6 @@ impl Store for Metered {
         call.boxed()
     }
 
-    fn takes_mutations(&self) -> bool {
-        self.store.takes_mutations()
-    }
-
-    fn withholds_degraded(&self) -> bool {
-        self.store.withholds_degraded()
-    }
-
     fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
         self.store.confirm(caller)
     }

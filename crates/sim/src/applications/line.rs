@@ -8,10 +8,7 @@ use dynamokv::api::cluster_id::CLUSTER_HEADER;
 use dynamokv::api::{self, Failure, Store, Trusted, Values};
 use dynamokv::rpc::pb::kv_server::Kv;
 use dynamokv::rpc::{KvFrontEnd, Topology, failure_in, pb, status_of};
-use dynamokv_client::{
-    Answered, AttemptError, Cause, Client, ClientConfig, Failed, Reply, Request, Transport,
-    attach_cluster_id,
-};
+use dynamokv_client::{AttemptError, Cause, Client, ClientConfig, Transport, attach_cluster_id};
 use dynamokv_proto::topology_version;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::Receiver;
@@ -175,41 +172,6 @@ impl Line {
 }
 
 impl Transport for Line {
-    async fn ask(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, Failed> {
-        Ok(self.attempt(address, request, timeout).await?)
-    }
-
-    async fn attempt(
-        &self,
-        address: &str,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Answered, AttemptError> {
-        match request {
-            Request::Topology(asked) if self.pinned.is_some() => Ok(Answered {
-                reply: Reply::Topology(Topology::of_proxy(0).answer(asked.known)),
-                topology: None,
-            }),
-            Request::Topology(asked) => {
-                let serve = |kv: KvFrontEnd, call| async move { kv.topology(call).await };
-                let response = self.call(address, asked, timeout, serve).await?;
-                Ok(answered(response, Reply::Topology))
-            }
-            // A probe. The calls of applications go by `exchange`.
-            Request::Get(get) => {
-                let serve = |kv: KvFrontEnd, call| async move { kv.get(call).await };
-                let response = self.call(address, get, timeout, serve).await?;
-                Ok(answered(response, Reply::Get))
-            }
-            _ => Err(AttemptError::said(Failure::mismatch(), None)),
-        }
-    }
-
     async fn exchange(
         &self,
         address: &str,
@@ -225,13 +187,27 @@ impl Transport for Line {
     }
 
     /// Refuses: a client with one call at a time shares no stream.
-    fn pipeline(
+    fn open_stream(
         &self,
         _: &str,
-        _: Receiver<pb::PipelineRequest>,
-    ) -> BoxStream<'static, Result<pb::PipelineResponse, Failed>> {
+        _: Receiver<pb::Calls>,
+    ) -> BoxStream<'static, Result<pb::Replies, AttemptError>> {
         let refusal = AttemptError::new(Cause::NotSent, "the simulated network has no streams");
-        stream::iter([Err(refusal.into())]).boxed()
+        stream::iter([Err(refusal)]).boxed()
+    }
+
+    async fn topology(
+        &self,
+        address: &str,
+        request: pb::TopologyRequest,
+        timeout: Duration,
+    ) -> Result<pb::TopologyResponse, AttemptError> {
+        if self.pinned.is_some() {
+            return Ok(Topology::of_proxy(0).answer(request.known));
+        }
+        let serve = |kv: KvFrontEnd, call| async move { kv.topology(call).await };
+        let response = self.call(address, request, timeout, serve).await?;
+        Ok(response.into_inner())
     }
 
     fn keep_only(&self, _: &[&str]) {}
@@ -239,13 +215,6 @@ impl Transport for Line {
     fn random_seed(&self) -> u64 {
         let stream = format!("line {} {:?}", self.client, self.pinned);
         Dice::new(self.world.plan().seed, &stream).number()
-    }
-}
-
-fn answered<M>(response: Response<M>, wrap: impl FnOnce(M) -> Reply) -> Answered {
-    Answered {
-        topology: topology_version(response.metadata()),
-        reply: wrap(response.into_inner()),
     }
 }
 

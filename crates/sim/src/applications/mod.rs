@@ -75,8 +75,7 @@ pub(crate) fn uses(key: &ObjectKey) -> bool {
 impl Applications {
     /// Creates the keyspace and connects, if the plan has applications.
     pub(crate) async fn new(world: &Arc<World>) -> Self {
-        // Before an upgrade, records have no order of writes.
-        if !world.plan().has(Fault::Applications) || world.lacks_features() {
+        if !world.plan().has(Fault::Applications) {
             return Self::default();
         }
         if !create(world, SESSIONS, "last-writer").await {

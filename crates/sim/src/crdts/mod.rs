@@ -5,6 +5,7 @@ mod call;
 pub(crate) mod carts;
 mod message;
 mod oracle;
+pub(crate) mod reuse;
 mod strings;
 
 use std::collections::BTreeMap;
@@ -84,9 +85,7 @@ impl Crdts {
             let object = self.present_object(Kind::ALL[dice.index(Kind::ALL.len())]);
             let action = self.draw_action(object, &mut dice);
             let call = Call {
-                deletes_key: matches!(action, Action::Delete { .. })
-                    && dice.chance(500)
-                    && !self.record.lacks_features(),
+                deletes_key: matches!(action, Action::Delete { .. }) && dice.chance(500),
                 ..Call::new(action, self.draw_quorum(dice.chance(500), &mut dice))
             };
             let call = self.make(store, &places, object, call, &mut dice).await;
@@ -398,10 +397,6 @@ impl Crdts {
 
         for (object, place) in objects.into_iter().zip(places.iter().cycle()) {
             while let Err(failure) = calls(object, *place).await {
-                // The operator of an upgrade may not have come that far.
-                if failure.reason == Reason::FeatureOff && self.record.lacks_features() {
-                    break;
-                }
                 // The jump of a clock outlasts the other faults, and nothing expires without a time.
                 if failure.reason == Reason::ClockDiffers
                     && self.record.plan().has(Fault::ClockJump)

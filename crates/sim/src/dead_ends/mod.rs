@@ -19,19 +19,17 @@ pub use self::lost_site::{remove_lost_site, remove_zone};
 pub use self::thin_link::{Crossing, cross_thin_link};
 use crate::dice::Dice;
 use crate::disk::EngineKind;
-use crate::limits::Limit;
 use crate::plan::Fault;
 use crate::world::World;
 
 const CHANGES_END: &str = "overfull_changes_end";
 const LINKS_CARRY: &str = "thin_links_carry";
 
-/// Plays a scenario that suits the run, if its seed has one.
-pub(crate) async fn play_one(world: &Arc<World>) {
+/// Plays a scenario that suits the run, if its seed has one. Returns whether it has.
+pub(crate) async fn play_one(world: &Arc<World>) -> bool {
     let plan = world.plan();
-    if plan.has(Fault::ManyPartitions) || world.excuses(Limit::FeatureOff, plan.has(Fault::Upgrade))
-    {
-        return;
+    if plan.has(Fault::ManyPartitions) {
+        return false;
     }
 
     let mut dice = Dice::new(plan.seed, "dead ends");
@@ -59,10 +57,11 @@ pub(crate) async fn play_one(world: &Arc<World>) {
         let ballast = Ballast::new(world, kind, values);
         (CHANGES_END, join_full_cluster(ballast).await.map(drop))
     } else {
-        return;
+        return false;
     };
 
     if let Err(story) = outcome {
         world.violate(checker, story);
     }
+    true
 }

@@ -70,8 +70,8 @@ impl Lifetimes {
     pub(super) async fn end(&mut self) {
         let plan = self.world.plan();
         let is_plain = plan.faults.len() == 1;
-        // A short grace time would do the same, and an upgrade may not have come that far.
-        let is_telling = plan.grace.is_none() && !self.world.lacks_features();
+        // A short grace time would do the same.
+        let is_telling = plan.grace.is_none();
         let waits = self
             .world
             .excuses(Limit::CollectionWaits, self.world.have_leaver());

@@ -73,7 +73,7 @@ pub(crate) fn check(leases: &[Lease], leaps: &Leaps) -> Result<u64, String> {
 /// By how much a clock may be off and still be right.
 const SKEW_MAX_MS: i64 = 1_000;
 /// For how long a node that has noticed a leap ends no lease by the clock.
-pub(crate) const HOLD: Duration = Duration::from_secs(120);
+const HOLD: Duration = Duration::from_secs(120);
 /// Time in which a node that has started measures the clocks.
 const COMPARED: Duration = Duration::from_secs(1);
 

@@ -28,7 +28,7 @@
 //! | `counters_are_exact` | a counter sums all answered increments, and some unknown ones |
 //! | `leases_last` | no lease ends before its ttl has passed |
 //! | `../backups.rs` | a backup has each key once, and the values of the members that answer |
-//! | `../dropping.rs` | a dropped keyspace stays empty, and keeps what is written later |
+//! | `../migration.rs` | the catalog is made of the newest record of settings, and finishes its drops and creations |
 //! | `../expiry.rs` | expired values are not shown, and are deleted; no other value is |
 //! | `../filling.rs` | disks that values have filled take writes again after their expiry |
 //! | `../foreign.rs` | a node of another cluster at a member's address stores nothing |

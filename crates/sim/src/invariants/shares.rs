@@ -10,7 +10,6 @@ use super::{
 use crate::end::End;
 use crate::history::{History, Moment, Quorum, Write};
 use crate::limits::Limit;
-use crate::plan::Fault;
 use crate::record::Record;
 
 /// Counts each answered read, and each write that was not refused.
@@ -59,9 +58,8 @@ fn tally_write(history: &History, end: &End, record: &Record, view: &View<'_>, w
     if write.body.is_none() {
         record.judges(deleted_stays_deleted::NAME, unknown);
     } else {
-        let excuse = Limit::FeatureOff
-            .when(record.plan().has(Fault::Upgrade))
-            .or(Limit::WrongClocks.when(history.splits_requests))
+        let excuse = Limit::WrongClocks
+            .when(history.splits_requests)
             .or_else(|| Limit::ForgottenRetry.when(repeats::may_be_forgotten(view, write)));
         record.judges(repeats::NAME, excuse);
     }

@@ -178,7 +178,7 @@ impl Nemesis {
         };
         self.world.look_at_outcomes();
         let is_admitted = self.world.outcomes.lock().has_admitted(id);
-        if is_early && !is_admitted && !self.world.lacks_features() {
+        if is_early && !is_admitted {
             self.world.outcomes.lock().forbid(Wish::LostJoin(id), 0);
             self.world.count("joiners that must stay out", 1);
         } else if failure == Failure::Dead {

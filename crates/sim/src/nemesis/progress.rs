@@ -102,13 +102,11 @@ impl<'a> Progress<'a> {
         };
         let awaits_refill = plan.has_named_quorums() && self.nodes.iter().any(lacks_source);
 
-        // The switches of an upgrade wait for all members, `absent-members` among them.
         Limit::NewReplicasWait
             .when(changes_replicas)
             .or(Limit::ChangeWaits.when(lacks_majority))
             .or(Limit::CatchUpWaits.when(catches_up))
             .or(Limit::RefillWaits.when(awaits_refill))
-            .or(Limit::FeatureOff.when(plan.has(Fault::Upgrade)))
     }
 
     /// Lists the nodes that stay, and see a change that is open or asked for.

@@ -40,7 +40,6 @@ impl Nemesis {
         let plan = self.world.plan();
         let excuse = Limit::NoReserve
             .when(plan.engine == EngineKind::Memory)
-            .or(Limit::FeatureOff.when(plan.has(Fault::Upgrade)))
             .or(Limit::ChangeWaits.when(self.world.has_absence()))
             .or(Limit::RefillWaits.when(self.operator.is_busy()));
         if self.world.judges(NAME, excuse) {

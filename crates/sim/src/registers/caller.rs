@@ -210,10 +210,7 @@ impl<'a, K: Kv> Caller<'a, K> {
     /// through any node, or gives up.
     pub(super) async fn send(&mut self, place: usize, write: &Write) -> Answer {
         let cluster = self.cluster;
-        // Only nodes with the switch serve an increment.
-        let is_increment = matches!(&write.change, Change::Put(put) if put.increment.is_some());
-        let has_receipt = is_increment || cluster.machines.have_receipts();
-        let mut answer = if has_receipt && self.dice.chance(150) {
+        let mut answer = if self.dice.chance(150) {
             self.race(place, write).await
         } else {
             cluster.attempt(place, write, Attempt::First).await
@@ -222,11 +219,8 @@ impl<'a, K: Kv> Caller<'a, K> {
         while answer == Answer::Unknown && self.dice.chance(self.persistence) {
             sleep(self.dice.duration(Duration::ZERO, PAUSE_MAX)).await;
             let place = self.any_place();
-            let attempt = self.further_attempt(has_receipt);
-            answer = match cluster.attempt(place, write, attempt).await {
-                Answer::Refused(_) if !has_receipt => Answer::Unknown,
-                answer => answer,
-            };
+            let attempt = self.further_attempt();
+            answer = cluster.attempt(place, write, attempt).await;
             let counted = match answer {
                 Answer::Unknown => "register repeats unknown",
                 Answer::Final(Reason::Settled) => "register repeats that gave a write up",
@@ -245,7 +239,7 @@ impl<'a, K: Kv> Caller<'a, K> {
     async fn race(&mut self, place: usize, write: &Write) -> Answer {
         let cluster = self.cluster;
         let other = self.any_place();
-        let attempt = self.further_attempt(true);
+        let attempt = self.further_attempt();
         let patience = Duration::from_millis((1 << self.dice.below(6)) - 1);
         let second = async {
             if !patience.is_zero() {
@@ -271,8 +265,8 @@ impl<'a, K: Kv> Caller<'a, K> {
         first
     }
 
-    fn further_attempt(&mut self, has_receipt: bool) -> Attempt {
-        if has_receipt && self.dice.chance(400) {
+    fn further_attempt(&mut self) -> Attempt {
+        if self.dice.chance(400) {
             Attempt::Settle
         } else {
             Attempt::Repeat

@@ -128,9 +128,7 @@ impl Counters {
                 let answer = cluster.attempt(caller.any_place(), &write, Attempt::Settle);
                 self.resolve(cluster, key, id, answer.await);
             }
-            if cluster.machines.have_receipts() {
-                self.answers_are_kept(&mut caller, key).await;
-            }
+            self.answers_are_kept(&mut caller, key).await;
             if !self.read(cluster, caller.any_place(), key).await {
                 cluster.broken(NAME, &name(key), "it is not readable");
             }

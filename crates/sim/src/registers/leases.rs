@@ -26,9 +26,6 @@ pub(super) struct Leases {
 
 impl Leases {
     pub(super) async fn work(&self, cluster: &Cluster<'_, impl Kv>) {
-        while !cluster.machines.have_receipts() {
-            sleep(TTL_MAX).await;
-        }
         let swaying = async {
             let mut dice = Dice::new(cluster.record.plan().seed, "sway");
             loop {
@@ -149,7 +146,7 @@ impl Leases {
         self.sway(cluster, false);
         let key = caller.dice.index(KEYS);
         // A node whose time is in doubt watches a lease of the last phase for its whole ttl.
-        if cluster.machines.have_receipts() && self.await_lease(&mut caller, key, TTL_MAX).await {
+        if self.await_lease(&mut caller, key, TTL_MAX).await {
             // A call that a fault has held up opens a breaker when it times out. Another owner then
             // proposes, and may end a lease a second late.
             sleep(CALL_MAX).await;

@@ -34,9 +34,6 @@ pub(crate) trait Machines: Send + Sync {
 
     /// Returns whether a node takes another one for leaving.
     fn have_leaver(&self) -> bool;
-
-    /// Returns whether every node has the switch `receipts` on.
-    fn have_receipts(&self) -> bool;
 }
 
 /// What the clients were told.

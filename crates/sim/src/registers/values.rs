@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::caller::{Answer, Caller, Change, Cluster};
-use crate::invariants::leases_last::HOLD;
 use crate::invariants::registers_are_linearizable::{Call, Event, NAME, Outcome, check};
 use crate::kv::Kv;
 use crate::network::Place;
@@ -125,8 +124,6 @@ impl Values {
         // With expiry the clocks have just been corrected, and the nodes must notice that.
         let plan = cluster.record.plan();
         let patience = match plan.has(Fault::Expiry) {
-            // A value from before the switch has no lease that a node could watch.
-            true if plan.has(Fault::Upgrade) && !plan.has_right_clocks() => CLOCKS_COMPARED + HOLD,
             true => CLOCKS_COMPARED,
             false => Duration::ZERO,
         };

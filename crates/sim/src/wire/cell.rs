@@ -209,9 +209,4 @@ impl Machines for Vec<Arc<Cell>> {
     fn have_leaver(&self) -> bool {
         false
     }
-
-    /// No cluster is upgraded on this path.
-    fn have_receipts(&self) -> bool {
-        true
-    }
 }

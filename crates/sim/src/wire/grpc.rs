@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::rpc::pb::admin_client::AdminClient;
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::store_client::StoreClient;

@@ -165,6 +165,23 @@ fn carts_are_judged_during_faults_and_freed_after_them() {
 }
 
 #[test]
+fn keys_are_used_again_beside_each_kind_of_old_disk() {
+    for (fault, disk) in [
+        (Fault::RestoredSnapshot, "Snapshot"),
+        (Fault::RolledBackDisk, "ColdCopy"),
+        (Fault::LostJoiners, "Joiner"),
+    ] {
+        let mut plan = plan_with(1, &[Fault::KeyExpiry, fault]);
+        // Without calls, the faults have no time to take the free places.
+        plan.operations = 0;
+        plan.grace = None;
+
+        let what = format!("keys reused beside an old disk: {disk}");
+        assert!(count(&run_checked(plan), &what) > 0, "{what}");
+    }
+}
+
+#[test]
 fn removals_arrive_after_the_next_write_has_begun() {
     situation::reach("writes right after a retried removal", 1, |seed| {
         plan_with(

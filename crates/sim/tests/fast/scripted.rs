@@ -1,5 +1,4 @@
 //! Regressions whose situation is too rare for a seed. Each test sets it up step by step.
-#![allow(deprecated)] // `KvService` replies with the coordinator and the state of a write.
 
 /// Checks that a scenario passes, and that it fails with a planted bug.
 macro_rules! check {
@@ -20,22 +19,23 @@ mod fifty_nodes;
 mod frozen_node;
 mod left_behind;
 mod one_member_away;
+mod repair_calls;
 mod sites;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv::Parts;
-use dynamokv::api::{Get, Request, Response, Trusted, Watch};
-use dynamokv::coordinator::{
-    Error, Fence, GetRequest, Options, PutReply, PutRequest, ReplicaError, ReplicaRead,
+use dynamokv::api::{
+    Failure, Get, KeyspaceSettings, Operation, Request, Response, Store, Trusted, Values, Watch,
+    Write,
 };
-use dynamokv::gossip::{KeyspaceSettings, Status};
-use dynamokv::ring::{NodeId, ReadRing};
+use dynamokv::coordinator::{Fence, ReplicaError, ReplicaRead};
+use dynamokv::ring::{NodeId, ReadRing, WriteRings};
 use dynamokv::rpc::pb::{ChangeSettingsRequest, SetPlaceRequest, SettingChange};
-use dynamokv::rpc::{AdminService, KvService, PeerService};
-use dynamokv::storage::{Batch, Family, ObjectKey, ObjectStore, State};
-use dynamokv::vclock::CausalContext;
+use dynamokv::rpc::{AdminService, PeerService};
+use dynamokv::storage::{Batch, Family, ObjectKey, ObjectStore};
 use dynamokv_sim::network::{Network, Place};
 use dynamokv_sim::{EngineKind, Fault, Plan, SETTLING_MAX, Wires, World};
 use futures_util::future::join_all;
@@ -43,6 +43,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Time in which a cluster does all that nothing blocks.
 const A_WHILE: Duration = Duration::from_secs(10);
+
+fn request_for(key: &ObjectKey, operation: impl Into<Operation>) -> Request {
+    let mut request = Request::new(key.keyspace().as_str(), key.key().clone(), operation);
+    request.sort = key.sort().cloned();
+    request
+}
 
 /// A cluster without clients and nemesis, with three replicas of each key.
 struct Cluster {
@@ -112,12 +118,12 @@ impl Cluster {
         until("the cluster is at rest", || self.world.at_rest().is_ok()).await;
     }
 
-    async fn put(&self, place: usize, key: &ObjectKey) -> PutReply {
+    async fn put(&self, place: usize, key: &ObjectKey) -> Values {
         self.try_put(place, key).await.unwrap()
     }
 
-    async fn try_put(&self, place: usize, key: &ObjectKey) -> Result<PutReply, Error> {
-        self.write(place, key, Some("value".into()), CausalContext::new())
+    async fn try_put(&self, place: usize, key: &ObjectKey) -> Result<Values, Failure> {
+        self.write(place, key, Some("value".into()), Bytes::new())
             .await
     }
 
@@ -125,27 +131,27 @@ impl Cluster {
         &self,
         place: usize,
         key: &ObjectKey,
-        value: Option<bytes::Bytes>,
-        context: CausalContext,
-    ) -> Result<PutReply, Error> {
-        let request = PutRequest {
-            key: key.clone(),
-            value,
-            content_type: None,
-            context,
-            return_values: true,
-            idempotency_key: None,
-            options: Options::default(),
-        };
-        self.node(place).service().put(request).await
+        value: Option<Bytes>,
+        context: Bytes,
+    ) -> Result<Values, Failure> {
+        let mut write = value.map_or_else(Write::default, Write::put);
+        write.context = context;
+        write.return_values = write.value.is_some();
+        let service = self.node(place).service();
+        service.send(&Trusted, request_for(key, write)).await
     }
 
-    async fn get(&self, place: usize, key: &ObjectKey) -> State {
-        let request = GetRequest {
-            key: key.clone(),
-            options: Options::default(),
-        };
-        self.node(place).service().get(request).await.unwrap().state
+    /// Returns `None` if the read fails or is degraded.
+    async fn read(&self, place: usize, request: Request) -> Option<Values> {
+        let service = self.node(place).service();
+        let read = service.send::<Values>(&Trusted, request).await;
+        read.ok().filter(|read| !read.degraded)
+    }
+
+    async fn get(&self, place: usize, key: &ObjectKey) -> Values {
+        self.read(place, request_for(key, Get::default()))
+            .await
+            .unwrap()
     }
 
     async fn put_keys(&self, place: usize, keyspace: &str) -> Vec<ObjectKey> {
@@ -214,17 +220,6 @@ impl Cluster {
         service.change_settings(request).await.unwrap();
     }
 
-    /// Drops `app` in a cluster without the catalog, and waits for the end of the drop.
-    async fn drop_keyspace(&self) {
-        self.set(&KeyspaceSettings::name_of("app"), "drop").await;
-
-        let node = self.node(0);
-        let gossip = node.gossip();
-        let has_ended = || gossip.with(|gossip| gossip.settings().drops().is_empty());
-        assert!(!has_ended());
-        until("the drop has ended", has_ended).await;
-    }
-
     /// Asks for a membership change that moves data to this node.
     async fn raise_weight(&self, place: usize) {
         let request = SetPlaceRequest {
@@ -234,13 +229,15 @@ impl Cluster {
         self.node(place).service().set_place(request).await.unwrap();
     }
 
-    /// Opens a change in which `gainer` cannot finish its transfer from `source`. The cluster must
-    /// lack the switch `absent-members`, or other sources take over.
+    /// Opens a change in which `gainer` waits for `source`, until other sources take over.
     async fn stall_transfer(&self, gainer: usize, source: usize) {
+        let is_streaming = || self.node(gainer).view().writes == WriteRings::Both;
         self.cut(gainer, source);
         self.raise_weight(gainer).await;
-        sleep(A_WHILE).await;
-        assert!(self.node(gainer).view().next.is_some());
+        moment_when(is_streaming).await;
+
+        sleep(A_WHILE / 10).await;
+        assert!(is_streaming());
     }
 
     fn record(&self, place: usize, key: &ObjectKey) -> Option<bytes::Bytes> {
@@ -315,7 +312,7 @@ async fn a_saved_peer_that_is_in_no_ring_does_not_count_as_live() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_owner_returns_no_values_before_its_transfer_has_ended() {
-    let cluster = Cluster::form(5, &[Fault::Upgrade]).await;
+    let cluster = Cluster::form(5, &[]).await;
     cluster.stall_transfer(0, 1).await;
 
     let view = cluster.node(0).view();
@@ -323,12 +320,12 @@ async fn a_new_owner_returns_no_values_before_its_transfer_has_ended() {
     let reply = cluster.put(0, &gained).await;
 
     assert_eq!(reply.coordinator, view.me);
-    assert_eq!(reply.state, None);
+    assert!(reply.values.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_proposer_that_streams_from_a_dead_node_lets_another_one_replace_it() {
-    let cluster = Cluster::form(5, &[Fault::Upgrade]).await;
+    let cluster = Cluster::form(5, &[]).await;
     let [proposer, source, seed, _, _] = cluster.by_id();
     cluster.stall_transfer(proposer, source).await;
 
@@ -342,29 +339,6 @@ async fn a_proposer_that_streams_from_a_dead_node_lets_another_one_replace_it() 
 
     cluster.rest().await;
     assert!(!cluster.node(proposer).view().has_member(dead));
-}
-
-/// Its disk may have lost a proposal, whose id the next one would get too.
-#[tokio::test(start_paused = true)]
-async fn without_the_catalog_a_node_proposes_no_change_until_it_is_refilled() {
-    let cluster = Cluster::form(3, &[Fault::Upgrade]).await;
-    let [proposer, other, unreachable] = cluster.by_id();
-    let before = cluster.node(other).view().fence;
-
-    cluster.plant_meta(proposer, "cluster/forgotten", b"all");
-    cluster.cut(proposer, unreachable);
-    cluster.restart(proposer);
-    sleep(A_WHILE).await;
-    cluster.raise_weight(other).await;
-    sleep(A_WHILE).await;
-
-    let view = cluster.node(proposer).view();
-    assert!(!view.forgotten.is_empty());
-    assert_eq!(view.fence, before);
-
-    cluster.mend();
-    let has_changed = || cluster.node(other).view().fence != before;
-    until("the change is proposed", has_changed).await;
 }
 
 /// A node that still expected its earlier ticket there would take its disk for an old copy.
@@ -427,7 +401,7 @@ async fn a_damaged_record_that_a_write_has_replaced_is_completed_after_a_restart
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_key_waits_for_no_owner_whose_transfer_may_need_it() {
-    let cluster = Cluster::form(4, &[Fault::DamagedRecord, Fault::Upgrade]).await;
+    let cluster = Cluster::form(4, &[Fault::DamagedRecord]).await;
     let receiver = cluster.node(3).id();
     let source = cluster.node(0);
     let key = key_where(|key| !source.view().stores(receiver, key.token()));
@@ -444,62 +418,32 @@ async fn a_damaged_key_waits_for_no_owner_whose_transfer_may_need_it() {
     let has_begun = || source.view().stores(receiver, key.token());
     until("the change has begun", has_begun).await;
 
-    // A node that loses data during a transfer refuses all reads of those partitions.
-    sleep(A_WHILE / 10).await;
-    cluster.plant_meta(3, "cluster/forgotten", b"all");
-    cluster.restart(3);
-    sleep(A_WHILE / 2).await;
-
     cluster.cut(0, 2);
     cluster.plant_record(0, &key, b"damaged");
     cluster.put(0, &key).await;
     assert!(!is_complete());
 
+    // The receiver fails each read of the key, and cannot fetch another copy.
+    sleep(A_WHILE / 10).await;
+    cluster.plant_record(3, &key, b"damaged");
     cluster.mend();
     cluster.world.network(hold_transfer);
     until("the key is complete", is_complete).await;
-    assert!(cluster.node(3).view().is_recovering(key.token()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_drop_waits_for_no_node_that_has_left_and_is_down() {
-    let cluster = Cluster::form(4, &[Fault::Upgrade]).await;
-    let node = cluster.node(0);
-    let leaver = cluster.node(3).id();
-    cluster.set("keyspace-drops", "on").await;
-
-    // The node leaves the ring, but cannot hand its data over and so does not say farewell.
-    let view = node.view();
-    let owned = key_where(|key| view.stores(leaver, key.token()));
-    cluster.put(3, &owned).await;
-    for owner in 0..3 {
-        let block = |network: &mut Network| network.block_calls(Place::Node(3), Place::Node(owner));
-        cluster.world.network(block);
-    }
-    let service = cluster.node(3).service();
-    service.leave(Default::default()).await.unwrap();
-    until("it is in no ring", || !node.view().has_member(leaver)).await;
-    cluster.kill(3);
-
-    cluster.drop_keyspace().await;
-
-    let gossip = node.gossip();
-    let status = gossip.with(|gossip| gossip.member(leaver).unwrap().profile.status);
-    assert_eq!(status, Status::Leaving);
+    assert_eq!(cluster.record(3, &key).unwrap(), "damaged");
+    assert!(source.view().next.is_some());
 }
 
 /// A delivery that waits for a lost message must not send what it has read before the drop.
 #[tokio::test(start_paused = true)]
 async fn hints_bring_no_dropped_keyspace_back() {
-    let cluster = Cluster::form(3, &[Fault::Upgrade]).await;
+    let cluster = Cluster::form(3, &[]).await;
     let node = cluster.node(0);
     let key = ObjectKey::new("app", "key").unwrap();
-    cluster.set("keyspace-drops", "on").await;
 
     cluster.cut(0, 2);
     cluster.put(0, &key).await;
     until("a hint waits", || node.hints().unwrap() > 0).await;
-    cluster.drop_keyspace().await;
+    cluster.set(&KeyspaceSettings::name_of("app"), "drop").await;
 
     cluster.mend();
     cluster.rest().await;
@@ -526,18 +470,14 @@ async fn a_refused_clone_serves_nothing_until_a_member_accepts_it() {
     }
     sleep(A_WHILE * 3).await;
 
-    let options = Options {
-        quorum: Some(1),
-        ..Options::default()
-    };
-    let request = GetRequest { key, options };
-    let service = cluster.node(clone).service();
-    service.get(request.clone()).await.unwrap_err();
+    let mut request = request_for(&key, Get::default());
+    request.quorum = Some(1);
+    assert_eq!(cluster.read(clone, request.clone()).await, None);
 
     world.start(0).unwrap();
     world.start(1).unwrap();
     until("the clone takes over", || cluster.node(clone).is_ready()).await;
-    service.get(request).await.unwrap();
+    cluster.read(clone, request).await.unwrap();
 }
 
 /// A write that began before the clear can store its own copy after the first deletion.
@@ -570,7 +510,7 @@ async fn a_watch_goes_on_after_a_stand_in_has_lost_the_only_copy() {
         let mut request = Request::new("app", key.key().clone(), watch);
         request.quorum = Some(1);
         let service = cluster.node(place).service();
-        match dynamokv::api::Store::send(&*service, &Trusted, request).await {
+        match service.send(&Trusted, request).await {
             Ok(Response::Watched(watched)) => *watched,
             other => panic!("{other:?}"),
         }

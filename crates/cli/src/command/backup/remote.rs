@@ -4,16 +4,16 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dynamokv::gossip::{KEY_FEATURES, KeyspaceSettings};
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::ring::Token;
 use dynamokv_backup::{Account, Cluster, Description, Keyspace, Mode};
 use dynamokv_rpc::RESTORE_HEADER;
 use dynamokv_rpc::pb::{self, RestoreMode};
-use tonic::{Code, Request, Response};
+use tonic::Request;
 
 use crate::bulk::{CHECKPOINT, Loader, Method, Nodes, Pace, Pages, Progress, Services, key_of};
+use crate::command::order;
 use crate::command::transfers::POLL;
-use crate::command::{now_ms, order};
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 
@@ -25,8 +25,6 @@ const WITHOUT_TOKENS: &str =
 /// A node confirms them one by one, within the time of one call.
 const TOKENS_AT_ONCE: usize = 64;
 const REFUSALS_SHOWN: u64 = 20;
-/// The nodes that announce this feature have the service `Recovery`.
-const FEATURE: &str = "absent-members";
 
 pub(super) struct Remote<'a> {
     nodes: &'a Nodes,
@@ -49,7 +47,6 @@ impl<'a> Remote<'a> {
         pages: Pages<'a>,
         writes: Pace,
     ) -> Result<Self> {
-        prefer_upgraded(nodes).await?;
         let state = cluster_state(nodes).await?;
 
         Ok(Self {
@@ -61,7 +58,7 @@ impl<'a> Remote<'a> {
             rejected: 0,
             progress: RefCell::default(),
             connected: Instant::now(),
-            connected_ms: state.map_or_else(now_ms, |state| Ok(state.now_ms))?,
+            connected_ms: state.now_ms,
         })
     }
 
@@ -103,35 +100,9 @@ impl<'a> Remote<'a> {
     }
 }
 
-/// Avoids the members of earlier releases, and warns of them.
-async fn prefer_upgraded(nodes: &Nodes) -> Result<()> {
-    let mut members = nodes.admin().await?.members().await?;
-    members.retain(|member| member.live);
-    let live = members.len();
-
-    members.retain(|member| {
-        member
-            .details
-            .get(KEY_FEATURES)
-            .is_some_and(|all| all.contains(FEATURE))
-    });
-    if members.len() < live {
-        note(
-            "warning: nodes of an earlier release are used only if no other answers; through them a backup lacks revocations, and a restore can shorten leases and undo deletes of linearizable keys",
-        );
-        nodes.prefer(members.into_iter().map(|member| member.address).collect());
-    }
-    Ok(())
-}
-
-/// Returns `None` if the release of the node lacks the call.
-async fn cluster_state(nodes: &Nodes) -> Result<Option<pb::ClusterState>> {
-    let read = |node: Services, request| async {
-        match node.recovery().read_cluster_state(request).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-            answer => answer.map(|response| response.map(Some)),
-        }
-    };
+async fn cluster_state(nodes: &Nodes) -> Result<pb::ClusterState> {
+    let read =
+        |node: Services, request| async { node.recovery().read_cluster_state(request).await };
     nodes
         .call(None, &pb::ReadClusterStateRequest::default(), read)
         .await
@@ -147,7 +118,7 @@ impl Cluster for Remote<'_> {
 
     async fn describe(&self) -> Result<Description> {
         let status = &self.nodes.status;
-        let state = cluster_state(self.nodes).await?.unwrap_or_default();
+        let state = cluster_state(self.nodes).await?;
 
         let mut described = Description::default();
         described.name.clone_from(&status.cluster_name);

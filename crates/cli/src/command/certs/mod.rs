@@ -37,7 +37,6 @@ async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     let value = denied.then(|| "denied".to_owned());
     let hint = "`dynamokv settings` lists the denied certificates; it is safe to retry";
     let admin = args.connect.admin().await?;
-    order::require_catalog(&admin).await?;
     order::change_setting(&admin, name, value, hint).await?;
     if denied {
         warn_without_tls(&admin, "the denial").await;

@@ -1,14 +1,10 @@
 //! Writes the rows of a file or a pipe into a keyspace.
 
-use std::mem::replace;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_client::Reason;
-use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::Format;
-use dynamokv_rpc::pb::Record;
 
 use super::input::Input;
 use super::rejects::Rejects;
@@ -16,7 +12,7 @@ use super::row::Row;
 use super::target;
 use crate::args::ImportArgs;
 use crate::bulk::{Loader, Nodes, Pace, Progress};
-use crate::command::{connected, printed};
+use crate::command::printed;
 use crate::element::expiry_note;
 use crate::error::{Error, Result};
 use crate::output::Screen;
@@ -45,10 +41,7 @@ pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> R
     let mut loader = Loader::new(Arc::clone(&nodes), Pace::new(args.rate));
     let progress = Progress::new("importing", screen);
     let mut checks = Checks {
-        args,
         nodes: &nodes,
-        has_elements: false,
-        has_expiries: false,
         keeps_siblings: None,
     };
     let mut text_bytes = 0;
@@ -97,10 +90,7 @@ pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> R
 
 /// Asks the cluster whether it can serve a kind of row, at the first row of that kind.
 struct Checks<'a> {
-    args: &'a ImportArgs,
     nodes: &'a Nodes,
-    has_elements: bool,
-    has_expiries: bool,
     keeps_siblings: Option<bool>,
 }
 
@@ -110,14 +100,8 @@ impl Checks<'_> {
         let Ok(record) = &mut row.record else {
             return Ok(());
         };
-        if element_of(&record.sort).is_some() && !replace(&mut self.has_elements, true) {
-            check_release(self.args, record).await?;
-        }
 
         if let Some(end_ms) = row.key_expires_ms {
-            if !replace(&mut self.has_expiries, true) {
-                target::check_reads_notes(self.nodes).await?;
-            }
             record
                 .values
                 .push(expiry_note(Some(end_ms).filter(|ms| *ms > 0)));
@@ -134,24 +118,6 @@ impl Checks<'_> {
             }
         }
         Ok(())
-    }
-}
-
-/// Fails for a node of an earlier release, which would store an element as an ordinary item.
-async fn check_release(args: &ImportArgs, element: &Record) -> Result<()> {
-    let client = connected(&args.connect)
-        .await?
-        .in_keyspace(&element.keyspace);
-
-    match client.types(element.key.clone()).await {
-        Err(dynamokv_client::Error::Precondition(refusal))
-            if refusal.reason == Reason::FeatureOff =>
-        {
-            let hint = "earlier rows may have been written; retry the command after the upgrade";
-            Err(Error::Refused(refusal.message).with_hint(hint))
-        }
-        // The import needs no role to read, and reports other failures itself.
-        _ => Ok(()),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::storage::{self, ObjectKey};
 use dynamokv_objects::crdt::element_of;
 use dynamokv_rpc::pb::{Record, RecordValue};

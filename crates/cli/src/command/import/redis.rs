@@ -122,9 +122,7 @@ impl Plan {
                 // The keys of two databases could have one name.
                 (Some(_), _) => Err("a keyspace takes one database".to_owned()),
                 (None, Some(name)) if database == 0 || is_database(nodes, &name).await? => Ok(name),
-                (None, Some(name)) => Err(format!(
-                    "{name} has another use, or a node is of an earlier release"
-                )),
+                (None, Some(name)) => Err(format!("{name} has another use")),
                 (None, None) => Err("its number has no keyspace".to_owned()),
             };
 

@@ -54,7 +54,6 @@ impl Target {
                  `--kind linearizable` for all types of Redis, or `--kind last-writer` for a cache"
             )));
         }
-        check_reads_notes(nodes).await?;
 
         let read =
             |node: Services, request| async { node.recovery().read_cluster_state(request).await };
@@ -181,19 +180,6 @@ pub(super) async fn facts(nodes: &Nodes, keyspace: &str) -> Result<Facts> {
         Err(error) if error.is_not_done() => Err(error),
         answer => Ok(answer.unwrap_or_default()),
     }
-}
-
-/// Fails if a node may be of a release that cannot expire or replace a whole counter, set or map.
-pub(super) async fn check_reads_notes(nodes: &Nodes) -> Result<()> {
-    let is_on = |setting: &pb::ClusterSetting| setting.name == "format-9" && setting.value == "on";
-    if nodes.settings().await?.settings.iter().any(is_on) {
-        return Ok(());
-    }
-
-    let message = "this cluster cannot expire or replace a whole counter, set or map yet";
-    Err(Error::Refused(message.to_owned()).with_hint(
-        "upgrade all nodes, and wait or run `dynamokv settings format-9=on`; then retry the import",
-    ))
 }
 
 /// Returns whether Redis clients get a keyspace that has the name of a database as that database.

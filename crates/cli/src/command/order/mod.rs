@@ -4,7 +4,6 @@ pub(super) mod stranded;
 
 use std::time::Duration;
 
-use dynamokv::gossip::Feature;
 use dynamokv_rpc::pb::{ChangeSettingsRequest, SettingChange, SettingsResponse};
 
 use crate::error::{Error, Result};
@@ -78,28 +77,6 @@ pub(super) async fn tell_lacking(admin: &Admin, lacking: &[String]) {
              reconnect"
         ));
     }
-}
-
-/// Returns the value of the setting `catalog`; `None` if the release of the node has none.
-pub(super) fn catalog_in(answer: &SettingsResponse) -> Option<&str> {
-    let catalog = answer
-        .settings
-        .iter()
-        .find(|setting| setting.name == Feature::Catalog.name());
-    catalog.map(|setting| setting.value.as_str())
-}
-
-/// Fails if the release of the node has no catalog. It would call the command malformed.
-pub(super) async fn require_catalog(admin: &Admin) -> Result<()> {
-    if catalog_in(&admin.settings(false).await?).is_some() {
-        return Ok(());
-    }
-    let message = format!(
-        "{} runs an older release that does not support this admin command",
-        admin.address
-    );
-    Err(Error::Refused(message)
-        .with_hint("upgrade all nodes, then run `dynamokv settings catalog=on`"))
 }
 
 async fn names(admin: &Admin, nodes: &[String]) -> String {

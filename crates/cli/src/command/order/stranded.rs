@@ -48,11 +48,10 @@ async fn find(admin: &Admin, changes: &[SettingChange]) -> Result<FindStrandedRe
         Ok(Some(Outcome::FindStranded(found))) => Ok(found),
         Ok(_) => Ok(FindStrandedResponse::default()),
         Err(status) => match status.code() {
-            // An earlier release cannot search. A refusal is left to the change, which is audited.
-            Code::Unimplemented
-            | Code::InvalidArgument
-            | Code::PermissionDenied
-            | Code::Unauthenticated => Ok(FindStrandedResponse::default()),
+            // A refusal is left to the change, which is audited.
+            Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
+                Ok(FindStrandedResponse::default())
+            }
             _ => Err(Error::of_status(&admin.address, &status)),
         },
     }

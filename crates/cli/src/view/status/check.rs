@@ -42,8 +42,7 @@ impl Status {
             return Some(format!("{name} does not see all other nodes"));
         }
 
-        let problems = self.problems.iter().map(|problem| &problem.kind);
-        let mut reported = problems.chain(self.bare_warnings());
+        let mut reported = self.problems.iter().map(|problem| &problem.kind);
         let kind =
             reported.find(|kind| check == Check::Healthy || WEAKENING.contains(&kind.as_str()))?;
         Some(format!("{name} reports `{kind}`"))

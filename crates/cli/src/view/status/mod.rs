@@ -249,15 +249,7 @@ impl Status {
         for it in &self.problems {
             text += &problem_lines(it.not_ready, &it.what, it.lasts_ms, &it.help, ink);
         }
-        for warning in self.bare_warnings() {
-            text += &line(Tone::Warn, &format!("warning: {warning}"), ink);
-        }
         text
-    }
-
-    /// Returns the warnings of a node of an earlier release, which reports no problems.
-    fn bare_warnings(&self) -> impl Iterator<Item = &String> {
-        self.warnings.iter().filter(|_| self.problems.is_empty())
     }
 }
 

@@ -27,18 +27,9 @@ impl Statuses {
         }
 
         let mut text = lines(table) + &causes(diagnosis, ink);
-        for node in &self.nodes {
-            for warning in node.bare_warnings() {
-                text += &line(
-                    Tone::Warn,
-                    &format!("warning: {}: {warning}", node.name),
-                    ink,
-                );
-            }
-        }
         if let Some(end_ms) = self.rollback_ends_ms {
             let notice = format!(
-                "the time for a rollback ends at {}, when new features turn on; \
+                "the time for a rollback to the last release ends at {}, when new features turn on; \
                  `dynamokv settings feature-delay-s=0` keeps them off",
                 utc(end_ms)
             );

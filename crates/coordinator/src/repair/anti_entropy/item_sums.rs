@@ -147,11 +147,6 @@ impl<'a> ItemDiff<'a> {
 
     /// Returns the next range that may differ, or `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<ItemRange>, Error> {
-        // Earlier releases can only list items.
-        if !self.peer.repair.host.compares_spans() {
-            return Ok(self.rest.take());
-        }
-
         loop {
             while let Some(page) = self.open.next() {
                 if let Some(range) = self.narrow(page).await? {

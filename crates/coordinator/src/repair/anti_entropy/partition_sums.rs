@@ -4,11 +4,11 @@
 //! hashes differ is split, and its parts are compared in the next request. A write that was in
 //! flight has arrived by then, so it costs no further step.
 
-use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse, Prefix, SubtreeHash, leads};
+use dynamokv_antientropy::{Prefix, SubtreeHash, leads};
 use dynamokv_ring::{NodeId, PartitionId};
 use prost::Message;
 
-use super::peer::{ANSWER_TIMEOUT, ExchangePeer, unexpected_response};
+use super::peer::{ANSWER_TIMEOUT, ExchangePeer};
 use crate::View;
 use crate::repair::question::Question;
 use crate::repair::{Error, Repair};
@@ -100,16 +100,6 @@ impl ExchangePeer<'_> {
         spans.retain(|span| !span.is_empty());
         let mut narrowed = Narrowed::default();
 
-        // Earlier releases know only the span of all partitions.
-        if !self.repair.host.compares_spans() {
-            if spans == [&led] && self.has_same_overview(&led).await? {
-                narrowed.equal = led;
-            } else {
-                narrowed.open = spans.concat();
-            }
-            return Ok(narrowed);
-        }
-
         while !spans.is_empty() {
             let question = Question::ComparePartitions(Spans {
                 leader: self.view.me.0,
@@ -136,18 +126,6 @@ impl ExchangePeer<'_> {
             first: partitions.first().map_or(0, |id| id.0),
             last: partitions.last().map_or(0, |id| id.0),
             sum: sum.map_or(Vec::new(), |sum| sum.to_be_bytes().into()),
-        }
-    }
-
-    async fn has_same_overview(&self, led: &[PartitionId]) -> Result<bool, Error> {
-        let Some(sum) = sum_of(self.repair, self.view, led) else {
-            return Ok(false);
-        };
-
-        let from = self.view.me;
-        match self.ask(&ExchangeRequest::Overview { from, sum }).await? {
-            ExchangeResponse::Same(is_same) => Ok(is_same),
-            _ => Err(unexpected_response()),
         }
     }
 }

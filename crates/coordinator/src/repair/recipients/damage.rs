@@ -71,7 +71,11 @@ async fn read(
     let is_future = !view.current.owners(token).contains(&owner)
         && !view.read_ring().owners(token).contains(&owner);
 
-    let read = |timeout| repair.transport.read(owner, request.clone(), timeout);
+    let read = |timeout| {
+        repair
+            .transport
+            .read_for_repair(owner, request.clone(), timeout)
+    };
     match repair.call(owner, READ_TIMEOUT, read).await {
         Err(ReplicaError::Failed(_)) if is_future => {
             tracing::debug!(%owner, "future replica skipped in repair");

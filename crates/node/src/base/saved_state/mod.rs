@@ -265,7 +265,7 @@ pub(crate) fn save_new_cluster(store: &ObjectStore, facts: &ClusterFacts) -> Res
     Ok(store.meta_put(MEMBER, "yes")?)
 }
 
-/// Returns whether this node has created its cluster, with a release that has the catalog.
+/// Returns whether this node has created its cluster, with data format 5 or a later one.
 pub(crate) fn is_founder(store: &ObjectStore) -> Result<bool, Error> {
     Ok(store.meta_get(FOUNDER)?.is_some())
 }

@@ -13,7 +13,7 @@ use dynamokv_coordinator::{
     ReplicaWrite, Terms,
 };
 use dynamokv_gossip::{GossipTransport, Message, TransportError};
-use dynamokv_handoff::{CollectRequest, Entry, Page, RangeRequest};
+use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{ItemScan, ItemStates, KeyScan, KeyStates};
 use futures_util::Stream;
@@ -52,7 +52,6 @@ macro_rules! calls {
         pub(crate) trait Calls: Send + Sync {
             $(fn $call<'a>(&'a self, $($argument: $type),*) -> $answer;)*
 
-            fn carries_catalog(&self) -> bool;
             fn last_progress(&self, with: NodeId) -> Option<Instant>;
         }
 
@@ -60,10 +59,6 @@ macro_rules! calls {
             $(fn $call<'a>(&'a self, $($argument: $type),*) -> $answer {
                 Box::pin(self.0.$call($($argument),*))
             })*
-
-            fn carries_catalog(&self) -> bool {
-                self.0.carries_catalog()
-            }
 
             fn last_progress(&self, with: NodeId) -> Option<Instant> {
                 self.0.last_progress(with)
@@ -79,6 +74,8 @@ type List<R> = std::vec::IntoIter<(R, Duration)>;
 calls! {
     fn write(to: NodeId, request: ReplicaWrite, timeout: Duration) -> BoxedAnswer<'a, ()>;
     fn read(to: NodeId, request: ReplicaRead, timeout: Duration) -> BoxedAnswer<'a, ReplicaAnswer>;
+    fn read_for_repair(to: NodeId, request: ReplicaRead, timeout: Duration)
+        -> BoxedAnswer<'a, ReplicaAnswer>;
     fn write_all(to: NodeId, requests: List<ReplicaWrite>) -> BoxStream<'a, (usize, Answer<()>)>;
     fn read_all(to: NodeId, requests: List<ReplicaRead>)
         -> BoxStream<'a, (usize, Answer<ReplicaAnswer>)>;
@@ -94,6 +91,8 @@ calls! {
 
     fn send_hints(to: NodeId, fence: Fence, entries: &'a [Entry], timeout: Duration)
         -> BoxedAnswer<'a, Vec<bool>>;
+    fn fetch_hints(from: NodeId, fence: Fence, request: &'a HintRequest, timeout: Duration)
+        -> BoxedAnswer<'a, Page>;
     fn collect_tombstones(to: NodeId, fence: Fence, request: &'a CollectRequest, timeout: Duration)
         -> BoxedAnswer<'a, Vec<bool>>;
     fn fetch_range(from: NodeId, fence: Fence, request: &'a RangeRequest, timeout: Duration)
@@ -138,6 +137,15 @@ impl ReplicaTransport for DynTransport {
         timeout: Duration,
     ) -> impl Future<Output = Answer<ReplicaAnswer>> + Send {
         self.0.read(to, request, timeout)
+    }
+
+    fn read_for_repair(
+        &self,
+        to: NodeId,
+        request: ReplicaRead,
+        timeout: Duration,
+    ) -> impl Future<Output = Answer<ReplicaAnswer>> + Send {
+        self.0.read_for_repair(to, request, timeout)
     }
 
     fn forward(
@@ -203,6 +211,7 @@ macro_rules! for_repair {
 impl RepairTransport for DynTransport {
     for_repair! {
         send_hints(&[Entry]) -> Vec<bool> = send_hints;
+        fetch_hints(&HintRequest) -> Page = fetch_hints;
         fetch_range(&RangeRequest) -> Page = fetch_range;
         exchange_trees(&ExchangeRequest<Entry>) -> ExchangeResponse<Entry> = exchange_trees;
         fetch_items(&ItemScan) -> ItemStates = fetch_items;

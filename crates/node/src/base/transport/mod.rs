@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{Fence, ReplicaError, ReplicaTransport};
 use dynamokv_gossip::GossipTransport;
-use dynamokv_handoff::{CollectRequest, Entry, Page, RangeRequest};
+use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Connector, ItemScan, ItemStates, KeyScan, KeyStates, Listener, Peers};
 
@@ -29,6 +29,20 @@ pub trait HandoverTransport: Send + Sync + 'static {
         entries: &[Entry],
         timeout: Duration,
     ) -> impl Future<Output = Result<Vec<bool>, ReplicaError>> + Send;
+
+    /// Fetches a page of the hints that `from` keeps, which releases none of them. Without this
+    /// call, a node that starts waits until they are sent.
+    fn fetch_hints(
+        &self,
+        _from: NodeId,
+        _fence: Fence,
+        _request: &HintRequest,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<Page, ReplicaError>> + Send {
+        ready(Err(ReplicaError::Failed(
+            "fetching hints is not supported".to_owned(),
+        )))
+    }
 
     /// Asks `to` to confirm or delete tombstones. Returns for each whether it agrees.
     fn collect_tombstones(
@@ -63,24 +77,14 @@ pub trait HandoverTransport: Send + Sync + 'static {
         )))
     }
 
-    /// Returns whether [`ask_catalog`](Self::ask_catalog) is implemented. Otherwise the cluster keeps
-    /// its settings and tokens in gossip.
-    fn carries_catalog(&self) -> bool {
-        false
-    }
-
     /// Sends an encoded question, about the catalog or anything else. Returns the encoded answer.
     fn ask_catalog(
         &self,
-        _to: NodeId,
-        _fence: Fence,
-        _request: Bytes,
-        _timeout: Duration,
-    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send {
-        ready(Err(ReplicaError::Failed(
-            "the catalog is not supported".to_owned(),
-        )))
-    }
+        to: NodeId,
+        fence: Fence,
+        request: Bytes,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send;
 }
 
 /// Compares replicas with another owner.
@@ -163,13 +167,10 @@ impl ExchangeTransport for Peers {
 impl HandoverTransport for Peers {
     over_grpc! {
         send_hints(&[Entry]) -> Vec<bool>;
+        fetch_hints(&HintRequest) -> Page;
         collect_tombstones(&CollectRequest) -> Vec<bool>;
         fetch_range(&RangeRequest) -> Page;
         ask_catalog(Bytes) -> Bytes;
-    }
-
-    fn carries_catalog(&self) -> bool {
-        true
     }
 
     async fn restart_ticket(

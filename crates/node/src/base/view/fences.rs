@@ -9,22 +9,12 @@
 use dynamokv_coordinator::replication::OVERTAKEN;
 use dynamokv_coordinator::{Fence, ReplicaError};
 use dynamokv_gossip::{Stage, StageMark};
-use dynamokv_storage::planted::{self, Bug};
 
 use super::ViewPublisher;
 
 const BEHIND: &str = "this node has not caught up with a membership change yet";
 
 impl ViewPublisher {
-    /// Lets requests tell their [lag](Stage::lag) from now on. All members must know lags.
-    pub(crate) fn tell_lag(&self) {
-        let mut inputs = self.inputs.lock();
-        if !inputs.tells_lag && !planted::is(Bug::LagNotTold) {
-            inputs.tells_lag = true;
-            self.republish(inputs);
-        }
-    }
-
     /// Refuses senders that are behind this stage from now on. The stage must be durable.
     pub(crate) fn seal(&self, mark: StageMark) {
         let mut inputs = self.inputs.lock();
@@ -68,7 +58,7 @@ impl ViewPublisher {
         let is_behind = match theirs.change().saturating_sub(self.fence().number) {
             0 | 1 => false,
             // A node that has only announced that ring does not use it yet.
-            2 => theirs.lag() < Stage::Announced.lag() && self.inputs.lock().tells_lag,
+            2 => theirs.lag() < Stage::Announced.lag(),
             _ => true,
         };
         if is_behind { Err(behind()) } else { Ok(()) }

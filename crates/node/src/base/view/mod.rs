@@ -20,6 +20,7 @@ use dynamokv_coordinator::{Fence, Membership, View};
 use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, KEY_RECOVERING, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_rpc::ClusterRings;
+use dynamokv_storage::planted::{self, Bug};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -59,8 +60,6 @@ struct ViewInputs {
     mark: Option<StageMark>,
     /// The last stage that this node has [sealed](fences).
     sealed: Option<StageMark>,
-    /// Whether requests tell their [lag](Stage::lag), which earlier releases misread.
-    tells_lag: bool,
     /// Rebuilt only when the cluster facts change.
     rings: ClusterRings,
     /// The number of the latest ring that this node is [prepared](ViewPublisher::allow_ring) for.
@@ -86,7 +85,6 @@ impl ViewPublisher {
             mark,
             // Seals are not saved, so a start assumes one.
             sealed: mark,
-            tells_lag: false,
             rings,
             allowed_ring: 0,
             assumed_live,
@@ -332,7 +330,7 @@ fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> Vie
     // A change may leave nodes behind, which lags and seals keep out.
     let stage = inputs.rings.stage(inputs.mark);
     let open = view.fence.number + 1;
-    if let Some(stage) = stage.filter(|_| inputs.tells_lag) {
+    if let Some(stage) = stage.filter(|_| !planted::is(Bug::LagNotTold)) {
         view.fence.seen = Fence::lagging(open, stage.lag());
     }
     if let Some(oldest) = Stage::oldest_admitted(stage, inputs.sealed == inputs.mark) {

@@ -106,8 +106,7 @@ impl Worker {
                 .catch_unwind()
                 .await
             {
-                Ok(Err(error @ (Error::OlderDisk { .. } | Error::Stopped))) => return error,
-                Ok(Err(error)) if self.rules.is_critical => return error,
+                Ok(Err(error)) if error.is_final() || self.rules.is_critical => return error,
                 Err(_) if self.rules.is_critical => return self.ended(),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "it has panicked; report what it has logged".to_owned(),

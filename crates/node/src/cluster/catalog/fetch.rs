@@ -57,7 +57,7 @@ pub(crate) async fn run(base: &Base, catalog: &Catalog, worker: &Worker) -> Ende
     let mut open_ballots = BTreeMap::new();
 
     loop {
-        if catalog.is_on() {
+        if catalog.exists() {
             if let Some(now_ms) = base.clock.confirmed_ms() {
                 catalog.forget(now_ms / 1_000 / FORGET_EVERY_S * FORGET_EVERY_S);
             }
@@ -86,6 +86,10 @@ pub(crate) async fn run(base: &Base, catalog: &Catalog, worker: &Worker) -> Ende
 /// Fetches from all nodes that can be reached. Returns whether this node now has, durably, all that
 /// a majority has accepted or confirmed. It is then a voter, unless it was demoted meanwhile.
 pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
+    if !catalog.exists() {
+        return false;
+    }
+
     let cluster = &base.cluster;
     let view = cluster.view();
     let members = Members::of_catch_up(&view, cluster.given_up());

@@ -73,8 +73,8 @@ pub(crate) struct Catalog {
 #[derive(Default)]
 struct State {
     table: Table,
-    /// Whether the cluster is known to use the catalog.
-    is_on: bool,
+    /// See [`Catalog::exists`].
+    exists: bool,
     /// Whether `table` is a complete copy, even if an outdated one.
     has_copy: bool,
     /// Whether `table` has every vote that this node has cast.
@@ -124,7 +124,7 @@ impl Catalog {
         };
 
         for saved in store.meta_values(RECORDS)? {
-            state.is_on = true;
+            state.exists = true;
             if let Some(record) = saved.and_then(|saved| CatalogRecord::decode(saved).ok()) {
                 state.table.merge(record);
             } else {
@@ -140,18 +140,19 @@ impl Catalog {
             observer,
             state: Mutex::new(state),
         };
-        if catalog.is_on() {
+        if catalog.exists() {
             catalog.tell_all(&catalog.state.lock());
         }
         Ok(catalog)
     }
 
-    /// Returns whether the cluster is known to use the catalog.
-    pub(crate) fn is_on(&self) -> bool {
-        self.state.lock().is_on
+    /// Returns whether this node knows that its cluster has a catalog. Until then it takes no part in
+    /// one, since nodes without entries would agree that there are none.
+    pub(crate) fn exists(&self) -> bool {
+        self.state.lock().exists
     }
 
-    /// Switches the catalog on with these records, at least one. [`sync`](Self::sync) must follow.
+    /// Begins the catalog with these records, at least one. [`sync`](Self::sync) must follow.
     pub(crate) fn begin(&self, records: Vec<CatalogRecord>, has_copy: bool, is_voter: bool) {
         let mut state = self.state.lock();
         for record in records {
@@ -161,7 +162,7 @@ impl Catalog {
 
         state.has_copy = has_copy;
         state.is_voter = is_voter;
-        state.is_on = true;
+        state.exists = true;
         state.are_flags_unsaved = true;
         self.tell_all(&state);
     }
@@ -194,7 +195,7 @@ impl Catalog {
     /// The digest of the records, unless this node is a learner or has an open ballot.
     pub(crate) fn settled(&self) -> Option<u64> {
         let state = self.state.lock();
-        let is_settled = !state.is_on || state.is_voter && state.table.open.is_empty();
+        let is_settled = state.is_voter && state.table.open.is_empty();
         is_settled.then(|| state.table.digest())
     }
 
@@ -372,7 +373,6 @@ impl Catalog {
             stage(CATALOG_VOTER, state.is_voter.then(Vec::new));
         }
 
-        self.store.allow_keyspace_incarnations()?;
         state.written = Some(self.store.write(batch)?);
         state.unsaved.clear();
         state.are_flags_unsaved = false;

@@ -44,7 +44,7 @@ const PAUSES: Backoff = Backoff {
 /// Among far members, the first pause lasts up to so many round trips. A rival needs two without
 /// interruption, or proposers outbid each other in turn.
 const PAUSE_ROUND_TRIPS: u32 = 4;
-/// Interval at which a live member is asked again that does not use the catalog yet.
+/// Interval at which a live member is asked again that does not know of the catalog yet.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The rank and the value that a command gives an entry. The rank counts steps that are never
@@ -240,6 +240,12 @@ impl<'a> Proposer<'a> {
         }
     }
 
+    /// Sends this node's entry of a name to the members that can be reached, however few they are.
+    pub(crate) async fn spread(&self, name: &str) {
+        let commit = CatalogRecord::of(name, self.catalog.entry(name));
+        self.broadcast(&commit, None).await;
+    }
+
     /// Shows operators which members the command waits for, and pauses before the next attempt.
     ///
     /// # Errors
@@ -282,6 +288,9 @@ impl<'a> Proposer<'a> {
             answers: Answers::new(),
             is_outbid: false,
         };
+        if !self.catalog.exists() {
+            return sent;
+        }
 
         // Send to all nodes at once. A commit waits for all of them, since a client may use the
         // entry at any node as soon as the command has ended.
@@ -339,8 +348,8 @@ impl<'a> Proposer<'a> {
         loop {
             let timeout = until.saturating_duration_since(Instant::now());
             match MergeCatalog(record.clone()).ask(base, to, timeout).await {
-                // An empty response means that the member has not switched the catalog on yet.
-                // Gossip is about to make it do so.
+                // An empty response means that the member does not know of the catalog yet.
+                // Gossip is about to tell it.
                 Ok(Response { standing, .. }) if standing.generations.is_empty() => {
                     sleep(ASK_AGAIN).await
                 }

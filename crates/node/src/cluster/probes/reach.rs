@@ -1,13 +1,13 @@
 //! Whether this node reaches enough members. Each error is a text for people.
 
 use std::collections::BTreeSet;
-use std::num::{NonZeroU32, NonZeroUsize};
+use std::num::NonZeroUsize;
 
-use dynamokv_api::added_settings::AddedSettings;
+use dynamokv_api::{KeyspaceQuorum, KeyspaceSettings};
 use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::{Gossip, KeyspaceSettings};
+use dynamokv_gossip::Gossip;
 use dynamokv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
@@ -46,28 +46,17 @@ pub(crate) fn check_quorums(base: &Base, view: &View) -> Result<(), String> {
 }
 
 /// Checks that this node can read or write some key of a keyspace. O(members + partitions).
-pub(crate) fn check_keyspace(
-    base: &Base,
-    keyspace: &KeyspaceSettings,
-    added: AddedSettings,
-) -> Result<(), String> {
+pub(crate) fn check_keyspace(base: &Base, keyspace: &KeyspaceSettings) -> Result<(), String> {
     let view = base.cluster.view();
     let missing = missing(base, &view, PeerHealth::Unreachable);
 
-    let or_usual = |own: Option<NonZeroU32>, named, usual: NonZeroUsize| match named {
-        Some(named) => fewest_copies(&view, named),
-        None => own.map_or(usual.get(), |own| own.get() as usize),
+    let or_usual = |own, usual: NonZeroUsize| match own {
+        Some(KeyspaceQuorum::Copies(copies)) => copies.get() as usize,
+        Some(KeyspaceQuorum::Zones(zones)) => fewest_copies(&view, zones),
+        None => usual.get(),
     };
-    let read = or_usual(
-        keyspace.read_quorum,
-        added.read_quorum,
-        base.read_quorum(&view),
-    );
-    let write = or_usual(
-        keyspace.write_quorum,
-        added.write_quorum,
-        base.write_quorum(),
-    );
+    let read = or_usual(keyspace.read_quorum, base.read_quorum(&view));
+    let write = or_usual(keyspace.write_quorum, base.write_quorum());
     let quorum = read.min(write);
     if !keyspace.linearizable && !keyspace.strict {
         return check_count(&view, &missing, quorum);

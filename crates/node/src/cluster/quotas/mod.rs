@@ -12,8 +12,8 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::Error;
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_serve::Budget;
 use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 use parking_lot::Mutex;

@@ -11,9 +11,7 @@ use dynamokv_coordinator::Membership;
 use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_gossip::{ClusterFacts, Status};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::Keyspace;
 
-use super::Metadata;
 use crate::base::Base;
 use crate::cluster::catalog::reachable;
 
@@ -26,7 +24,6 @@ pub(crate) struct Attendance {
     /// Whether a node that leaves, is removed or has failed to join may return with keys. It is
     /// never awaited.
     has_lost_holder: bool,
-    allows_absence: bool,
     write_quorum: usize,
 }
 
@@ -39,15 +36,12 @@ pub(crate) struct Missing {
 
 impl Attendance {
     /// O(members).
-    pub(crate) fn now(base: &Base, metadata: &Metadata) -> Self {
-        let allows_absence = metadata.allows_absent_members();
+    pub(crate) fn now(base: &Base) -> Self {
         let mut present = reachable(base);
-        if allows_absence {
-            present.retain(|node| {
-                let health = base.cluster.breakers.health(*node);
-                !matches!(health, PeerHealth::Impaired | PeerHealth::Unreachable)
-            });
-        }
+        present.retain(|node| {
+            let health = base.cluster.breakers.health(*node);
+            !matches!(health, PeerHealth::Impaired | PeerHealth::Unreachable)
+        });
 
         base.cluster.gossip().with(|gossip| {
             let mut members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
@@ -68,11 +62,9 @@ impl Attendance {
             });
 
             Self {
-                has_lost_holder: allows_absence
-                    && (removes_any || has_former_joiner || !leaving.is_subset(&members)),
+                has_lost_holder: removes_any || has_former_joiner || !leaving.is_subset(&members),
                 members,
                 present,
-                allows_absence,
                 write_quorum: base.write_quorum().get(),
             }
         })
@@ -85,21 +77,17 @@ impl Attendance {
 
     /// Returns whether every creation goes on without this node.
     pub(crate) fn skips(&self, node: NodeId) -> bool {
-        self.allows_absence
-            && !self.present.contains(&node)
+        !self.present.contains(&node)
             && self.members.difference(&self.present).count() < self.write_quorum
     }
 
     /// Returns the members for which `is_done` does not hold.
-    pub(crate) fn missing(&self, keyspace: &Keyspace, is_done: impl Fn(NodeId) -> bool) -> Missing {
+    pub(crate) fn missing(&self, is_done: impl Fn(NodeId) -> bool) -> Missing {
         let members = self.members.iter().copied();
         let mut awaited: Vec<NodeId> = members.filter(|node| !is_done(*node)).collect();
         let away = awaited.iter().filter(|node| !self.present.contains(node));
 
-        // Without the switch, the keys of a skipped member are discarded. That is acceptable only
-        // for a name that an operator has emptied before.
-        let may_skip = self.allows_absence || keyspace.incarnation() > 0;
-        let skips_members = may_skip && (1..self.write_quorum).contains(&away.count());
+        let skips_members = (1..self.write_quorum).contains(&away.count());
         if skips_members {
             awaited.retain(|node| self.present.contains(node));
         }

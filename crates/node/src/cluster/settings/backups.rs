@@ -58,7 +58,7 @@ pub(crate) async fn checkpoint(
     text: Option<String>,
 ) -> Result<String, AdminError> {
     if text.is_none() {
-        metadata.gossiped(base).require_catalog()?;
+        metadata.require_catalog(base)?;
         fetch::catch_up(base, &metadata.catalog).await;
     }
 
@@ -130,7 +130,6 @@ async fn publish(
     entry: Entry,
 ) -> Result<(), AdminError> {
     let mut proposer = metadata.proposer(base, COMMAND_WAIT).await?;
-    metadata.gossiped(base).require_catalog()?;
 
     proposer.declare(CatalogRecord::of(name, entry));
     proposer.confirm(name, |_, _| true).await

@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::View;
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
 
@@ -44,13 +44,6 @@ pub(crate) async fn change(
     within: Duration,
 ) -> Result<Changed, CommandError> {
     let mut proposer = metadata.proposer(base, within).await?;
-    if let Some(changed) = metadata
-        .gossiped(base)
-        .change(changes, &mut proposer)
-        .await?
-    {
-        return Ok(changed);
-    }
 
     let steps = DryRun::of(base, metadata, changes)?.steps;
     let mut replaced = BTreeMap::new();

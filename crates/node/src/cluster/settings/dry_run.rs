@@ -46,7 +46,7 @@ impl<'a> DryRun<'a> {
         metadata: &Metadata,
         changes: &[Change<'a>],
     ) -> Result<Self, AdminError> {
-        // Cluster settings come first, since a keyspace of the same command may need them.
+        // Cluster settings come first, since they limit the quorums of the command's keyspaces.
         let mut changes = changes.to_vec();
         changes.sort_by_key(|change| !matches!(Name::of(change.name), Name::Setting(_)));
 
@@ -108,11 +108,6 @@ pub(crate) async fn refusal<F: Future<Output = bool>>(
     changes: &[Change<'_>],
     has_keys: impl Fn(Keyspace) -> F,
 ) -> Option<AdminError> {
-    // The gossiped record takes all changes at once.
-    if metadata.gossiped(base).is_in_use() {
-        return None;
-    }
-
     // Most commands need no message for this. An invalid one is refused when it is carried out.
     let first = DryRun::of(base, metadata, changes).ok()?;
     let is_in_doubt = first.refusal.is_some() || !first.must_be_empty.is_empty();

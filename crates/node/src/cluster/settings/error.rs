@@ -44,16 +44,6 @@ impl From<CommandError> for AdminError {
     }
 }
 
-pub(super) fn refusal(error: dynamokv_gossip::Error) -> AdminError {
-    match error {
-        dynamokv_gossip::Error::FeatureUnknown { .. } => AdminError::Precondition(error.to_string()),
-        dynamokv_gossip::Error::TooLong { .. } => AdminError::Precondition(
-            "there are too many keyspaces for a cluster without the catalog; run `dynamokv settings catalog=on`".to_owned(),
-        ),
-        error => invalid(error),
-    }
-}
-
 pub(super) fn invalid(reason: impl ToString) -> AdminError {
     AdminError::InvalidArgument(reason.to_string())
 }

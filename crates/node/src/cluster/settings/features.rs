@@ -1,44 +1,35 @@
 //! Rolls out features in an upgraded cluster.
 //!
-//! Each node gossips the features that it supports. Once all members support one, the member that
-//! proposes membership changes switches it on. A feature that excludes earlier releases first waits
-//! for `feature-delay-s`, so that the upgrade can still be rolled back.
+//! Each node gossips the features that it supports. Once all members have supported one for
+//! `feature-delay-s`, the member that proposes membership changes switches it on. Until then, the
+//! upgrade can be rolled back.
 //!
 //! Invariant: a switch that an operator has set, on or off, is left as it is.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv_gossip::{Feature, Gossip, KEY_FEATURES};
+use dynamokv_gossip::{ClusterSettings, Gossip, KEY_FEATURES};
 use dynamokv_rpc::AdminError;
 use dynamokv_rpc::operator::KEY_ROLLBACK_ENDS;
 use tokio::time::Instant;
 
-use super::added::{ADDED, JOINT_REMOVAL, missing_before};
+use super::definitions;
 use super::names::ON;
 use super::{COMMAND_WAIT, Metadata};
 use crate::Error;
 use crate::base::Base;
 use crate::base::workers::Worker;
 use crate::cluster::catalog::{Entry, Next, Proposer};
+use crate::cluster::migration;
 
-/// Tells gossip which features and settings this node supports.
+/// Tells gossip which features this node supports.
 pub(super) fn announce(base: &Base) -> Result<(), Error> {
-    let carries_catalog = base.transport.carries_catalog();
-    let mut supported: Vec<&str> = Feature::KNOWN
-        .iter()
-        .filter(|feature| carries_catalog || !feature.needs_catalog())
-        .map(|feature| feature.name())
-        .collect();
-    if carries_catalog {
-        supported.extend(ADDED.iter().map(|setting| setting.name));
-        supported.push(JOINT_REMOVAL);
-    }
+    let supported = migration::switches::features().chain(definitions::switches());
+    let supported = Vec::from_iter(supported).join(",");
 
-    base.cluster.gossip().with(|gossip| {
-        gossip.define_settings(ADDED);
-        gossip.set_kv(KEY_FEATURES, supported.join(","))
-    })?;
+    let gossip = base.cluster.gossip();
+    gossip.with(|gossip| gossip.set_kv(KEY_FEATURES, supported))?;
     Ok(())
 }
 
@@ -51,56 +42,40 @@ pub(super) struct Rollout {
     announced: Option<Instant>,
 }
 
-/// A switch that was never set, and that all members support.
-struct Switch {
-    name: &'static str,
-    waits_for_delay: bool,
-    /// Whether it shuts out a release that could still run.
-    ends_rollback: bool,
-    /// Whether another switch must be on first. The delay runs meanwhile.
-    waits_for_switch: bool,
-}
-
 impl Rollout {
     /// Turns on the switches that are due.
     pub(super) async fn step(&mut self, base: &Base, metadata: &Metadata, worker: &Worker) {
-        let (coming, delay_s, leads) = base.cluster.gossip().with(|gossip| {
-            let delay_s = gossip.gossiped_settings().feature_delay_s();
-            (switches_to_come(gossip), delay_s, gossip.is_proposer())
-        });
-        self.supported_since
-            .retain(|name, _| coming.iter().any(|switch| switch.name == *name));
+        let gossip = base.cluster.gossip();
+        let has_copy = metadata.catalog.exists() && base.keyspaces.is_known();
+        let mut coming = gossip.with(|gossip| switches_to_come(gossip));
+        coming.retain(|_| has_copy);
 
-        let mut rollback_ends = None::<Instant>;
-        for switch in coming {
-            // Every member keeps the time, since any of them can become the leader.
-            let name = switch.name;
-            let since = self
-                .supported_since
+        // Every member keeps the time, since any of them can become the leader.
+        self.supported_since.retain(|name, _| coming.contains(name));
+        for name in coming {
+            self.supported_since
                 .entry(name)
                 .or_insert_with(Instant::now);
-            if let Some(delay_s) = delay_s.filter(|_| switch.ends_rollback)
-                && let Some(end) = since.checked_add(Duration::from_secs(delay_s))
-            {
-                rollback_ends = Some(rollback_ends.map_or(end, |other| other.min(end)));
+        }
+
+        let Some(delay) = gossip.with(|gossip| delay(gossip)) else {
+            return self.announce_rollback_end(base, None);
+        };
+        let first = self.supported_since.values().min();
+        self.announce_rollback_end(base, first.map(|since| *since + delay));
+
+        if !gossip.with(|gossip| gossip.is_proposer()) || base.cluster.is_quarantined() {
+            return;
+        }
+        for (name, since) in &self.supported_since {
+            if since.elapsed() < delay {
+                continue;
             }
-
-            let is_due = !switch.waits_for_switch
-                && delay_s.is_some_and(|delay_s| {
-                    !switch.waits_for_delay || since.elapsed().as_secs() >= delay_s
-                });
-
-            if leads && is_due && base.keyspaces.is_known() && !base.cluster.is_quarantined() {
-                match switch_on(base, metadata, name).await {
-                    Ok(()) if switch.ends_rollback => {
-                        tracing::warn!(name, "feature switched on; no rollback from now on");
-                    }
-                    Ok(()) => tracing::info!(name, "cluster feature switched on"),
-                    Err(error) => worker.note(format_args!("{name} not switched on: {error}")),
-                }
+            match switch_on(base, metadata, name).await {
+                Ok(()) => tracing::warn!(name, "feature switched on; no rollback from now on"),
+                Err(error) => worker.note(format_args!("{name} not switched on: {error}")),
             }
         }
-        self.announce_rollback_end(base, rollback_ends);
     }
 
     /// Tells the log, and `dynamokv status --all` through gossip, when the time for a rollback ends.
@@ -112,7 +87,7 @@ impl Rollout {
         let left_s = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs());
         if let Some(left_s) = left_s.filter(|left_s| *left_s > 0) {
             let help = "`dynamokv settings feature-delay-s=0` keeps the new features off";
-            tracing::warn!(left_s, help, "time for a rollback ends soon");
+            tracing::warn!(left_s, help, "time for a rollback will end");
         }
 
         let end_s = left_s.map(|left_s| left_s.saturating_add(base.clock.machine_ms() / 1_000));
@@ -123,32 +98,28 @@ impl Rollout {
     }
 }
 
-fn switches_to_come(gossip: &Gossip) -> Vec<Switch> {
-    // The catalog has shut out the releases before it already.
-    let has_catalog = gossip.gossiped_settings().is_on(Feature::Catalog);
-    let known = gossip.features_to_come().into_iter().map(|feature| Switch {
-        name: feature.name(),
-        waits_for_delay: feature.excludes_earlier_releases(),
-        ends_rollback: feature.excludes_earlier_releases()
-            && !(has_catalog && feature < Feature::Catalog),
-        waits_for_switch: false,
-    });
-    // Each added switch excludes the releases before it.
-    let added = gossip.added_switches_to_come().into_iter();
-    let added = added.map(|name| Switch {
-        name,
-        waits_for_delay: true,
-        ends_rollback: true,
-        waits_for_switch: missing_before(name, &gossip.gossiped_settings()).is_some(),
-    });
-    known.chain(added).collect()
+/// Returns the switches that were never set and that all members support, if this node is a member.
+fn switches_to_come(gossip: &Gossip) -> Vec<&'static str> {
+    let settings = gossip.settings();
+    let facts = gossip.facts();
+    let is_member = facts.is_some_and(|facts| facts.current.contains(gossip.id()));
+
+    let is_to_come = |name: &&str| {
+        is_member && settings.get(name).is_none() && gossip.unaware_of(name).is_empty()
+    };
+    definitions::switches().filter(is_to_come).collect()
+}
+
+/// Returns for how long all members must have supported a feature; `None` if only an operator
+/// switches it on.
+fn delay(gossip: &Gossip) -> Option<Duration> {
+    let delay_s = definitions::value_in(&gossip.settings(), ClusterSettings::FEATURE_DELAY)?
+        .parse()
+        .ok()?;
+    (delay_s > 0).then(|| Duration::from_secs(delay_s))
 }
 
 async fn switch_on(base: &Base, metadata: &Metadata, name: &str) -> Result<(), AdminError> {
-    if metadata.gossiped(base).switch_on(name).await? {
-        return Ok(());
-    }
-
     // An operator may have set the switch meanwhile.
     let on_if_unset = |entry: &Entry| {
         Ok(entry.value.is_none().then(|| Next {

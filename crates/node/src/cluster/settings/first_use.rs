@@ -6,10 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv_api::added_settings::AddedSettings;
-use dynamokv_api::{Failure, NodeId, Reason};
+use dynamokv_api::{Failure, KeyspaceSettings, NodeId, Reason};
 use dynamokv_coordinator::{Error, ErrorKind};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_redis::database_number;
 use dynamokv_storage::Keyspace;
 use tokio::time::Instant;
@@ -58,13 +56,13 @@ pub(crate) fn is_due(keyspaces: &Keyspaces, keyspace: &Keyspace) -> bool {
 
 /// Returns whether Redis clients may use a keyspace if it keeps siblings. That of a database never
 /// gives up agreement by a forgotten `--kind`: it needs a setting that shows the intent.
-pub(crate) fn may_keep_siblings(keyspace: &str, added: AddedSettings) -> bool {
-    database_number(keyspace).is_none() || shows_intent(added)
+pub(crate) fn may_keep_siblings(keyspace: &str, settings: &KeyspaceSettings) -> bool {
+    database_number(keyspace).is_none() || shows_intent(settings)
 }
 
 /// Returns whether a keyspace has a setting that is meant for Redis strings with siblings.
-pub(crate) fn shows_intent(added: AddedSettings) -> bool {
-    added.non_exclusive_nx || added.read_quorum.or(added.write_quorum).is_some()
+pub(crate) fn shows_intent(settings: &KeyspaceSettings) -> bool {
+    settings.non_exclusive_nx || settings.read_zones().or(settings.write_zones()).is_some()
 }
 
 /// Returns whether a keyspace has the name of a database from 1 to 15, and was created by a release
@@ -74,10 +72,10 @@ pub(crate) fn is_foreign(keyspaces: &Keyspaces, metadata: &Metadata, keyspace: &
     keyspaces.is_created(keyspace) && Name::database(keyspace).is_some_and(is_missing)
 }
 
-/// Returns the members that are down, if the keyspace cannot be created without them.
-pub(crate) fn blocked_by(base: &Base, metadata: &Metadata, keyspace: &Keyspace) -> Vec<NodeId> {
+/// Returns the members that are down, if no keyspace can be created without them.
+pub(crate) fn blocked_by(base: &Base) -> Vec<NodeId> {
     let live = reachable(base);
-    let missing = Attendance::now(base, metadata).missing(keyspace, |node| live.contains(&node));
+    let missing = Attendance::now(base).missing(|node| live.contains(&node));
     missing.awaited
 }
 
@@ -101,13 +99,12 @@ pub(crate) async fn create(base: &Base, metadata: &Metadata, present: &Keyspace)
         return has_keys(base.me, keyspace);
     }
 
-    let failed = |cause| Error::Relayed {
-        node: base.me,
-        kind: ErrorKind::NotApplied,
-        message: format!("the keyspace {keyspace} cannot be created now: {cause}"),
+    let failed = |cause| {
+        let message = format!("the keyspace {keyspace} cannot be created now: {cause}");
+        Error::unnamed(base.me, ErrorKind::NotApplied, message)
     };
     // A creation would stay pending until they return, and refuse even reads meanwhile.
-    let down = blocked_by(base, metadata, present);
+    let down = blocked_by(base);
     if !down.is_empty() {
         let names = base.cluster.names(down);
         return failed(format!("too many members are down; start {names}"));

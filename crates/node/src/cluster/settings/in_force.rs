@@ -1,24 +1,23 @@
 //! Puts the entries of the catalog in force on this node.
 //!
 //! The catalog reports each change of entries. Tokens go to the table that authenticates callers,
-//! keyspaces to the table that requests look up, and settings to atomic switches and to gossip.
+//! keyspaces to the table that requests look up, and settings to gossip.
 //!
 //! Invariant: a change is applied before the catalog acknowledges it, so a confirmed command holds
 //! for every later request to the members that it reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dynamokv_gossip::{ClusterSettings, Feature, KeyspaceSettings};
+use dynamokv_gossip::ClusterSettings;
 use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::added::{ABSENT_MEMBERS, CRDTS, FORMAT_9, FORMAT_10, WITHHOLD_DEGRADED, missing_before};
+use super::definitions::FORMAT_11;
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
-use super::names::{Name, OFF, ON};
+use super::names::{CATALOG, Name, ON};
 use super::restores::Restores;
 use super::tokens::ClusterTokens;
 use crate::base::keyspaces::{Defined, Keyspaces};
@@ -28,16 +27,6 @@ use crate::cluster::quotas::Quotas;
 
 /// What requests and workers need of the cluster settings.
 pub(crate) struct InForce {
-    named_messages: AtomicBool,
-    expiry: AtomicBool,
-    items: AtomicBool,
-    write_order: AtomicBool,
-    receipts: AtomicBool,
-    absent_members: AtomicBool,
-    crdts: AtomicBool,
-    format_9: AtomicBool,
-    format_10: AtomicBool,
-    withholds_degraded: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
     /// The meters of the quotas of the keyspaces.
@@ -61,14 +50,14 @@ struct Listed {
 }
 
 /// A change of the table of keyspaces.
-pub(super) struct TableUpdate {
-    pub(super) changed: Vec<Defined>,
+pub(crate) struct TableUpdate {
+    pub(crate) changed: Vec<Defined>,
     /// Whether `changed` replaces the whole table.
-    pub(super) is_all: bool,
+    pub(crate) is_all: bool,
     /// Whether the table then has all keyspaces of the cluster.
-    pub(super) is_known: bool,
+    pub(crate) is_known: bool,
     /// Whether keyspaces that were not created are refused.
-    pub(super) requires_creation: bool,
+    pub(crate) requires_creation: bool,
 }
 
 impl InForce {
@@ -79,16 +68,6 @@ impl InForce {
         cluster: Arc<ViewPublisher>,
     ) -> Self {
         Self {
-            named_messages: AtomicBool::default(),
-            expiry: AtomicBool::default(),
-            items: AtomicBool::default(),
-            write_order: AtomicBool::default(),
-            receipts: AtomicBool::default(),
-            absent_members: AtomicBool::default(),
-            crdts: AtomicBool::default(),
-            format_9: AtomicBool::default(),
-            format_10: AtomicBool::default(),
-            withholds_degraded: AtomicBool::new(true),
             store,
             keyspaces,
             quotas,
@@ -101,40 +80,9 @@ impl InForce {
         }
     }
 
-    /// Returns whether the feature is switched on. One atomic load.
-    pub(crate) fn is_on(&self, feature: Feature) -> bool {
-        self.switch(feature)
-            .is_some_and(|switch| switch.load(Ordering::Acquire))
-    }
-
-    /// Returns whether the switch [`ABSENT_MEMBERS`] is on.
-    pub(crate) fn allows_absent_members(&self) -> bool {
-        self.absent_members.load(Ordering::Acquire)
-    }
-
-    /// Returns whether the switch [`CRDTS`] is on.
-    pub(crate) fn has_crdts(&self) -> bool {
-        self.crdts.load(Ordering::Acquire)
-    }
-
-    /// Returns whether the switch [`FORMAT_9`] is on.
-    pub(crate) fn has_format_9(&self) -> bool {
-        self.format_9.load(Ordering::Acquire)
-    }
-
-    /// Returns whether the switch [`FORMAT_10`] is on.
-    pub(crate) fn has_format_10(&self) -> bool {
-        self.format_10.load(Ordering::Acquire)
-    }
-
-    /// Returns whether the setting [`WITHHOLD_DEGRADED`] is on.
-    pub(crate) fn withholds_degraded(&self) -> bool {
-        self.withholds_degraded.load(Ordering::Acquire)
-    }
-
     /// Returns for how long a counter, set or map outlives its last write, in any incarnation.
     pub(crate) fn crdt_ttl(&self, keyspace: &Keyspace) -> Option<Duration> {
-        let ttl_s = self.keyspaces.added(keyspace.as_str()).crdt_ttl_s;
+        let ttl_s = self.keyspaces.by_name(keyspace.as_str()).crdt_ttl_s;
         ttl_s.map(Duration::from_secs)
     }
 
@@ -194,7 +142,6 @@ impl InForce {
             .settings
             .get(ClusterSettings::REQUIRE_KEYSPACES)
             .is_some_and(|value| value == ON);
-        self.show_in_gossip(&defined);
         self.define(TableUpdate {
             changed: defined,
             is_all: changes.is_all,
@@ -202,17 +149,6 @@ impl InForce {
             requires_creation,
         });
         self.publish(&self.record_of(&listed));
-    }
-
-    /// Lets a program that embeds this node find the keyspaces in `Gossip::settings`.
-    fn show_in_gossip(&self, changed: &[Defined]) {
-        self.cluster.gossip().with(|gossip| {
-            for defined in changed {
-                let name = KeyspaceSettings::name_of(defined.keyspace.as_str());
-                let value = defined.settings.map(|settings| settings.to_string());
-                gossip.set_local_setting(name, value);
-            }
-        });
     }
 
     /// Returns the settings as a record for gossip, which plans membership changes by them and
@@ -224,7 +160,7 @@ impl InForce {
             values.insert(name.to_owned(), value.to_owned());
         }
 
-        values.insert(Feature::Catalog.name().to_owned(), ON.to_owned());
+        values.insert(CATALOG.to_owned(), ON.to_owned());
         if self.keyspaces.serves_linearizable() {
             values.insert(ClusterSettings::HAS_LINEARIZABLE.to_owned(), ON.to_owned());
         }
@@ -232,7 +168,7 @@ impl InForce {
     }
 
     /// Updates the table of keyspaces and their quotas, and wakes the workers that follow them.
-    pub(super) fn define(&self, update: TableUpdate) {
+    pub(crate) fn define(&self, update: TableUpdate) {
         let is_metered = |defined: &Defined| {
             defined.keeps_late_keys || defined.settings.as_ref().is_some_and(Quotas::are_needed)
         };
@@ -260,65 +196,18 @@ impl InForce {
         self.purge_now.notify_one();
     }
 
-    /// Sets the switches by a record, and gossips it.
-    pub(super) fn publish(&self, record: &ClusterSettings) {
-        // If the data format is not raised here, the first write with marks raises it.
-        if record.is_on(Feature::WriteOrder)
-            && let Err(error) = self.store.begin_marks()
-        {
-            tracing::warn!(%error, "data format not raised");
-        }
-
-        for feature in Feature::KNOWN {
-            if let Some(switch) = self.switch(*feature) {
-                switch.store(record.is_on(*feature), Ordering::Release);
+    /// Acts on the switches of a record, and gossips it.
+    fn publish(&self, record: &ClusterSettings) {
+        let gossip = self.cluster.gossip();
+        if record.is_on(FORMAT_11) {
+            gossip.with(|gossip| gossip.require_feature(FORMAT_11));
+            if let Err(error) = self.store.raise_format(11) {
+                tracing::warn!(%error, "data format not raised");
             }
         }
-        let allows_absence = record.get(ABSENT_MEMBERS) == Some(ON);
-        if allows_absence {
-            self.cluster.tell_lag();
-        }
-        self.absent_members.store(allows_absence, Ordering::Release);
-        self.crdts
-            .store(record.get(CRDTS) == Some(ON), Ordering::Release);
-        self.withholds_degraded.store(
-            record.get(WITHHOLD_DEGRADED) != Some(OFF),
-            Ordering::Release,
-        );
 
-        // The entries of the switches may arrive in any order.
-        let [has_format_9, has_format_10] = [FORMAT_9, FORMAT_10]
-            .map(|name| record.get(name) == Some(ON) && missing_before(name, record).is_none());
-        let raised = match (has_format_9, has_format_10) {
-            (_, true) => self.store.begin_format_10(),
-            (true, false) => self.store.begin_format_9(),
-            (false, false) => Ok(()),
-        };
-        if let Err(error) = raised {
-            tracing::warn!(%error, "data format not raised");
-        }
-        self.format_10.store(has_format_10, Ordering::Release);
-        if self.format_9.swap(has_format_9, Ordering::AcqRel) != has_format_9 {
-            self.cluster.wake();
-        }
-
-        if let Err(error) = self
-            .cluster
-            .gossip()
-            .with(|gossip| gossip.set_settings(record))
-        {
+        if let Err(error) = gossip.with(|gossip| gossip.set_settings(record)) {
             tracing::error!(%error, "cluster settings not gossiped");
-        }
-    }
-
-    fn switch(&self, feature: Feature) -> Option<&AtomicBool> {
-        match feature {
-            Feature::NamedMessages => Some(&self.named_messages),
-            Feature::Expiry => Some(&self.expiry),
-            Feature::Items => Some(&self.items),
-            Feature::WriteOrder => Some(&self.write_order),
-            Feature::Receipts => Some(&self.receipts),
-            _ => None,
         }
     }
 }
@@ -328,7 +217,6 @@ fn defined_by(name: &str, entry: &Entry) -> Option<Defined> {
     Some(Defined {
         keyspace: Keyspace::new(name).ok()?.in_incarnation(entry.rank),
         settings: settings_in(entry).filter(|settings| settings.dropped.is_none()),
-        added: stored.added,
         has_local_writes: stored.has_local_writes,
         version: entry.version,
         keeps_late_keys: stored.keeps_late_keys,

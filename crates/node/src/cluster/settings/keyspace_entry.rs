@@ -1,14 +1,11 @@
-//! The value of a keyspace's entry in the catalog.
+//! The value of a keyspace's entry in the catalog: its settings, and two marks behind them.
 //!
-//! [`KeyspaceSettings`] is released and cannot grow, so later facts are words behind its text. In
-//! entries of their own they would need a second vote: a member could learn of the next incarnation
-//! before the mark of its late keys, and delete them. Each word waits for a switch, and no client
-//! gets it.
+//! In entries of their own the marks would need a second vote: a member could learn of the next
+//! incarnation before the mark of its late keys, and delete them. No client gets the marks.
 
 use std::fmt;
 
-use dynamokv_api::added_settings::AddedSettings;
-use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_api::KeyspaceSettings;
 
 use crate::cluster::catalog::Entry;
 
@@ -16,47 +13,37 @@ const LATE_KEYS: &str = " late-keys";
 const LOCAL_WRITES: &str = " local-writes";
 
 #[derive(Clone, Copy, Default)]
-pub(crate) struct KeyspaceEntry<'a> {
-    /// The text of the [`KeyspaceSettings`].
-    pub(crate) settings: &'a str,
-    /// They need the switch `format-9`.
-    pub(crate) added: AddedSettings,
+pub(crate) struct KeyspaceEntry {
+    pub(crate) settings: KeyspaceSettings,
     /// Whether the write quorum is `local`, or once was.
     pub(crate) has_local_writes: bool,
-    /// Needs the switch `absent-members`.
     pub(crate) keeps_late_keys: bool,
 }
 
-impl<'a> KeyspaceEntry<'a> {
-    pub(super) fn of(entry: &'a Entry) -> Option<Self> {
+impl KeyspaceEntry {
+    pub(super) fn of(entry: &Entry) -> Option<Self> {
         let value = entry.value.as_deref()?;
         let unmarked = value.strip_suffix(LATE_KEYS);
         let text = unmarked.unwrap_or(value);
         let before_local = text.strip_suffix(LOCAL_WRITES);
 
-        let mut settings = before_local.unwrap_or(text);
-        let mut added = AddedSettings::default();
-        while let Some((rest, word)) = settings.rsplit_once(' ')
-            && added.apply(word) != Ok(false)
-        {
-            settings = rest;
-        }
-
         Some(Self {
-            settings,
-            added,
+            settings: before_local.unwrap_or(text).parse().ok()?,
             has_local_writes: before_local.is_some(),
             keeps_late_keys: unmarked.is_some(),
         })
     }
 }
 
-impl fmt::Display for KeyspaceEntry<'_> {
+impl fmt::Display for KeyspaceEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.settings)?;
-        if !self.added.is_empty() {
-            write!(f, " {}", self.added)?;
+        // Nodes of 0.1.1 read the words only in this order.
+        let (together, apart) = self.settings.split();
+        together.fmt(f)?;
+        if apart != KeyspaceSettings::default() {
+            write!(f, " {apart}")?;
         }
+
         if self.has_local_writes {
             f.write_str(LOCAL_WRITES)?;
         }
@@ -66,5 +53,27 @@ impl fmt::Display for KeyspaceEntry<'_> {
 
 /// Returns the settings in the entry of a keyspace; those of a dropped one only tell its kind.
 pub(super) fn settings_in(entry: &Entry) -> Option<KeyspaceSettings> {
-    KeyspaceEntry::of(entry)?.settings.parse().ok()
+    KeyspaceEntry::of(entry).map(|stored| stored.settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_keeps_the_spelling_in_which_it_is_stored() {
+        for value in [
+            "",
+            " late-keys",
+            " non-exclusive-nx",
+            "strict write-quorum=2 crdt-ttl-s=60 read-quorum=local",
+            "ttl-max-s=60 write-quorum=local local-writes late-keys",
+        ] {
+            let entry = Entry {
+                value: Some(value.to_owned()),
+                ..Entry::default()
+            };
+            assert_eq!(KeyspaceEntry::of(&entry).unwrap().to_string(), value);
+        }
+    }
 }

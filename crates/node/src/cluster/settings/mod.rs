@@ -5,29 +5,27 @@
 //!
 //! 1. [`commands`] and [`token_commands`] check a change by the [`rules`], and propose it.
 //! 2. The catalog commits the entry, and brings it to every member.
-//! 3. On each member, [`in_force`] turns it into the tables and switches that requests read.
+//! 3. On each member, [`in_force`] turns it into the tables that requests read.
 //!
 //! Invariant: a node serves no keyspace before it knows the keyspaces of its cluster, and takes its
 //! tokens as current only after it has asked the other members for changes.
 //!
-//! All that serves a cluster without the catalog is in [`gossiped`].
+//! The data of an earlier release may have no catalog yet. The [`migration`] makes it.
 
-pub(crate) mod added;
-mod added_words;
 pub(crate) mod attendance;
 pub(crate) mod backups;
 pub(crate) mod commands;
+pub(crate) mod definitions;
 pub(crate) mod dry_run;
 mod error;
 mod features;
 pub(crate) mod first_use;
-pub(crate) mod gossiped;
-mod in_force;
+pub(crate) mod in_force;
 mod keyspace_command;
 pub(crate) mod keyspace_entry;
 pub(crate) mod majority_loss;
 pub(crate) mod names;
-mod origin;
+pub(crate) mod origin;
 mod restores;
 pub(crate) mod rules;
 pub(crate) mod stranding;
@@ -51,6 +49,7 @@ use crate::Error;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, saved_state};
 use crate::cluster::catalog::{Catalog, Changes, Proposer, fetch};
+use crate::cluster::migration;
 use crate::cluster::quotas::Quotas;
 
 /// Longest interval between checks whether a feature can be switched on automatically.
@@ -70,7 +69,7 @@ pub(crate) struct Metadata {
     has_asked: Mutex<bool>,
     /// Whether this node has not fetched the catalog since it was last cut off.
     was_cut_off: AtomicBool,
-    gossiped: gossiped::State,
+    pub(super) migration: migration::Lock,
     first_use: first_use::Attempts,
 }
 
@@ -125,12 +124,13 @@ impl Metadata {
             own_request: tokio::sync::Mutex::default(),
             has_asked: Mutex::default(),
             was_cut_off: AtomicBool::default(),
-            gossiped: gossiped::State::default(),
+            migration: migration::Lock::default(),
             first_use: first_use::Attempts::default(),
         };
 
-        let has_settings = metadata.gossiped(base).load()?;
-        if !has_settings {
+        // A crash may have come between the creation of a cluster and that of its catalog.
+        let has_settings = migration::load(base, &metadata)?;
+        if !has_settings && saved_state::is_founder(store)? {
             metadata.found(base)?;
         }
 
@@ -139,30 +139,22 @@ impl Metadata {
         Ok(metadata)
     }
 
-    /// Begins the settings of a node that has saved none: it has created its cluster, or the
-    /// cluster is as old as the first release.
+    /// Begins the catalog of a cluster that this node has created.
     pub(crate) fn found(&self, base: &Base) -> Result<(), Error> {
-        if base.transport.carries_catalog() && saved_state::is_founder(&base.store)? {
-            origin::found(base.me, &self.catalog);
-            Ok(())
-        } else {
-            self.gossiped(base).begin_empty()
-        }
+        migration::raise_format(base)?;
+        origin::found(base.me, &self.catalog);
+        Ok(())
     }
 
     /// Returns the members that the creation of a keyspace waits for.
     pub(crate) fn creation_waits_for(&self, base: &Base, keyspace: &str) -> Vec<NodeId> {
-        let table = base.keyspaces.table();
-        let awaited = self.creations.lock().waits_for.get(keyspace).cloned();
-        let Some((defined, awaited)) = table.by_name.get(keyspace).zip(awaited) else {
+        let Some(awaited) = self.creations.lock().waits_for.get(keyspace).cloned() else {
             return Vec::new();
         };
 
         // The next step may skip a member that has gone down since the last one.
         let is_done = |node| !awaited.contains(&node);
-        Attendance::now(base, self)
-            .missing(&defined.keyspace, is_done)
-            .awaited
+        Attendance::now(base).missing(is_done).awaited
     }
 
     /// Returns whether the other members may have keyspaces that this node lacks. O(members).
@@ -173,8 +165,7 @@ impl Metadata {
     /// Fetches the catalog of all members that can be reached. Returns whether this node then has
     /// every confirmed entry.
     pub(crate) async fn fetch_catalog(&self, base: &Base) -> bool {
-        let is_complete =
-            self.gossiped(base).is_in_use() || fetch::catch_up(base, &self.catalog).await;
+        let is_complete = !self.catalog.exists() || fetch::catch_up(base, &self.catalog).await;
         if is_complete {
             self.was_cut_off.store(false, Ordering::Release);
         }
@@ -190,7 +181,7 @@ impl Metadata {
         // The time of the command includes the catching up.
         let proposer = Proposer::new(base, &self.catalog, within);
 
-        self.gossiped(base).follow().await.map_err(failed)?;
+        migration::step(base, self).await.map_err(failed)?;
         if !base.keyspaces.is_known() {
             self.fetch_catalog(base).await;
         }
@@ -199,7 +190,22 @@ impl Metadata {
             let reason = "this node does not know the settings of a cluster yet; retry later or on another node";
             return Err(AdminError::Precondition(reason.to_owned()));
         }
+        self.require_catalog(base)?;
         Ok(proposer)
+    }
+
+    /// Refuses an admin command while the migration has not made the catalog.
+    pub(crate) fn require_catalog(&self, base: &Base) -> Result<(), AdminError> {
+        let missing = migration::waits_for(base, self);
+        let reason = match base.cluster.names(missing).as_str() {
+            _ if self.catalog.exists() => return Ok(()),
+            "" => "this node has no catalog of settings and keyspaces yet; retry later".to_owned(),
+            names => format!(
+                "the migration of settings and keyspaces waits for {names}; start each with this \
+                 release, or run `dynamokv remove` for one that is permanently lost"
+            ),
+        };
+        Err(AdminError::Precondition(reason))
     }
 
     /// Notes that this node is cut off, and fetches the catalog when that has ended.
@@ -225,36 +231,37 @@ impl Metadata {
 /// all that the cluster has confirmed.
 ///
 /// # Errors
-/// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace
-/// was dropped.
+/// Those of [`migration::step`].
 pub(crate) async fn catch_up(base: &Base, metadata: &Metadata) -> Result<bool, Error> {
-    let followed = metadata.gossiped(base).follow().await;
+    migration::step(base, metadata).await?;
     let is_complete = metadata.fetch_catalog(base).await;
     metadata.review_tokens(base, true);
-    followed.map(|()| is_complete)
+    migration::switches::turn_on(base, metadata).await;
+    Ok(is_complete)
 }
 
 /// Keeps the metadata up to date, and switches features on. Runs for as long as the node does.
 pub(crate) async fn run(base: &Base, metadata: &Metadata, worker: &Worker) -> Ended {
-    let gossiped = metadata.gossiped(base);
     let mut changes = base.cluster.changes();
     let mut rollout = Rollout::default();
 
     loop {
-        gossiped.follow().await?;
+        migration::step(base, metadata).await?;
 
         // The quarantine catches up by itself; a node that had none does so here.
         let must_ask = !base.cluster.is_quarantined() && !*metadata.has_asked.lock();
-        let lacks_catalog = !gossiped.is_in_use() && !base.keyspaces.is_known();
+        let lacks_catalog = metadata.catalog.exists() && !base.keyspaces.is_known();
         if must_ask || lacks_catalog {
             catch_up(base, metadata).await?;
         }
         metadata.review_tokens(base, false);
         metadata.follow_isolation(base).await;
 
+        migration::switches::turn_on(base, metadata).await;
         rollout.step(base, metadata, worker).await;
 
-        let pause = if base.keyspaces.is_known() && !metadata.may_be_outdated(base) {
+        let has_copy = metadata.catalog.exists() && base.keyspaces.is_known();
+        let pause = if has_copy && !metadata.may_be_outdated(base) {
             LOOK_EVERY
         } else {
             base.config.gossip_interval()

@@ -1,19 +1,21 @@
 //! The names of the entries of the catalog. Operators use the same ones.
 
-use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_api::KeyspaceSettings;
+use dynamokv_gossip::ClusterSettings;
 use dynamokv_redis::database_number;
 
 use crate::cluster::catalog::CHANGE;
 
 /// Name of the entry with which each catalog begins.
 pub(super) const ORIGIN: &str = "origin";
+/// The setting by which a node gossips that its cluster has a catalog. It has no entry.
+pub(crate) const CATALOG: &str = "catalog";
 pub(crate) const ON: &str = "on";
 pub(crate) const OFF: &str = "off";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
 const BACKUP: &str = "backup/";
-// These three lie below `backup/`, since earlier releases keep such entries and ignore them. They
-// would take any new name for a setting.
+// These three lie below `backup/` in stored catalogs, although they are no facts about backups.
 const DATABASE: &str = "backup/database/";
 const RESTORE: &str = "backup/restoring/";
 const LOSS_REPORT: &str = "backup/linearizable-loss";
@@ -24,7 +26,7 @@ pub(crate) const DENIED: &str = "denied";
 /// The value that revokes a token.
 pub(super) const REVOKED: &str = "revoked";
 /// The setting for the number of copies.
-pub(crate) const REPLICAS: &str = "replicas";
+pub(crate) const REPLICAS: &str = ClusterSettings::REPLICAS;
 /// Lies below [`CHANGE`], since it is no setting.
 const VERDICTS: &str = "change/verdicts";
 const LOSS: &str = "linearizable-loss";
@@ -34,7 +36,7 @@ pub(super) const ACCEPTED: &str = "accepted";
 /// What an entry is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Name<'a> {
-    /// The version of the gossiped record that switched the catalog on.
+    /// The record with which the catalog has begun.
     Origin,
     Setting(&'a str),
     Keyspace(&'a str),

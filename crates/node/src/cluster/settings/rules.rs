@@ -3,24 +3,25 @@
 //! Nothing here has an effect, so a proposer may ask again whenever it finds a later entry. The
 //! rank of a keyspace's entry is its incarnation: a drop or a clear raises it.
 
-use std::collections::BTreeMap;
-
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
-use dynamokv_gossip::{ClusterSettings, Feature, Gossip, KeyspaceSettings};
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
-use super::added::{ABSENT_MEMBERS, FORMAT_9, missing_before};
-use super::added_words;
-use super::error::{invalid, refusal};
+use super::definitions::{Definition, Kind, REPLICAS_MAX};
+use super::error::invalid;
 use super::keyspace_command::KeyspaceCommand;
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
-use super::names::{ACCEPTED, DENIED, Name, ON, REVOKED};
+use super::names::{ACCEPTED, DENIED, Name, ON, REPLICAS, REVOKED};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next};
+use crate::cluster::migration::switches::fixed_value;
 
 /// Greatest number of keyspaces that were created and not dropped.
 pub(crate) const KEYSPACES_MAX: usize = 10_000;
+/// Greatest number of characters of an unknown name that an error repeats.
+const SHOWN_MAX: usize = 64;
+const QUORUM_RULE: &str = "a quorum must not exceed the number of replicas of each key";
 
 /// One part of a command.
 #[derive(Debug, Clone, Copy)]
@@ -41,11 +42,15 @@ pub(super) struct Assumed<'a> {
 }
 
 impl Assumed<'_> {
-    /// Returns whether a switch that cannot be switched off is on by now.
-    fn is_on(&self, base: &Base, switch: &str) -> bool {
-        let switches_on = |change: &Change<'_>| change.name == switch && change.value == Some(ON);
-        let was_on = |gossip: &mut Gossip| gossip.gossiped_settings().get(switch) == Some(ON);
-        self.settings.iter().any(switches_on) || base.cluster.gossip().with(was_on)
+    /// Returns the number of replicas that an operator has set by now.
+    fn ordered_replicas(&self, base: &Base) -> Option<usize> {
+        match self.settings.iter().rfind(|change| change.name == REPLICAS) {
+            Some(change) => change.value?.parse().ok(),
+            None => base
+                .cluster
+                .gossip()
+                .with(|gossip| gossip.settings().replicas()),
+        }
     }
 }
 
@@ -83,49 +88,99 @@ pub(super) fn next(
             | Name::Setting(_),
             _,
         ) => {
-            let value = next_setting(base, assumed, change)?;
-            // The switch `catalog` has no entry of its own: it is on wherever there are entries.
-            let is_changed = value != entry.value && name != Feature::Catalog.name();
-            Ok(is_changed.then_some(Next {
+            let is_changed = check_setting(base, change, entry)? && value != entry.value.as_deref();
+            Ok(is_changed.then(|| Next {
                 rank: entry.rank,
-                value,
+                value: value.map(str::to_owned),
             }))
         }
     }
 }
 
-/// Returns the new value of a cluster setting, if all keyspaces can follow it.
-fn next_setting(
-    base: &Base,
-    assumed: &Assumed<'_>,
-    change: Change<'_>,
-) -> Result<Option<String>, AdminError> {
-    // Keyspaces with the same settings allow the same changes, so one of each kind is checked.
-    let table = base.keyspaces.table();
-    let kinds: BTreeMap<String, &str> = table
-        .created()
-        .map(|(name, settings)| (without_quotas(*settings).to_string(), name.as_str()))
-        .collect();
+/// Checks the change of a cluster setting. Returns whether the setting can change at all.
+fn check_setting(base: &Base, change: Change<'_>, entry: &Entry) -> Result<bool, AdminError> {
+    let Change { name, value } = change;
+    let broken = |rule: &str| invalid(format!("{name}: {rule}"));
 
-    base.cluster.gossip().with(|gossip| {
-        for (kind, keyspace) in kinds {
-            let keyspaces = BTreeMap::from([(KeyspaceSettings::name_of(keyspace), kind)]);
-            checked_value(gossip, keyspaces, assumed, change)?;
+    if let Some(fixed) = fixed_value(name) {
+        if value.is_some_and(|value| value != fixed) {
+            return Err(broken(&format!("is always `{fixed}` in this release")));
         }
-        checked_value(gossip, BTreeMap::new(), assumed, change)
+        return Ok(false);
+    }
+
+    let Some(definition) = Definition::of(name) else {
+        // A setting of another release can be reset.
+        let is_set = matches!(Name::of(name), Name::Setting(_)) && entry.value.is_some();
+        if is_set && value.is_none() {
+            return Ok(true);
+        }
+        let shown: String = name.chars().take(SHOWN_MAX).collect();
+        return Err(invalid(format!("{shown}: unknown cluster setting")));
+    };
+    if let Some(value) = value {
+        definition.check(value).map_err(broken)?;
+    }
+
+    let is_on = entry.value.as_deref() == Some(ON);
+    match definition.kind {
+        Kind::Switch if is_on && value != Some(ON) => return Err(broken("cannot be switched off")),
+        Kind::Switch if !is_on && value == Some(ON) => check_support(base, name)?,
+        Kind::Replicas => check_replicas(base, value.and_then(|value| value.parse().ok()))?,
+        Kind::Switch | Kind::Flag | Kind::Seconds => {}
+    }
+    Ok(true)
+}
+
+/// Checks that all members support a feature.
+fn check_support(base: &Base, feature: &str) -> Result<(), AdminError> {
+    let unaware = base
+        .cluster
+        .gossip()
+        .with(|gossip| gossip.unaware_of(feature));
+    if unaware.is_empty() {
+        return Ok(());
+    }
+
+    Err(AdminError::Precondition(format!(
+        "{feature}: not known to be supported by {}; upgrade or start each, or remove one that is \
+         permanently lost",
+        base.cluster.names(unaware)
+    )))
+}
+
+/// Checks that the cluster and all its keyspaces can follow a number of replicas.
+fn check_replicas(base: &Base, ordered: Option<usize>) -> Result<(), AdminError> {
+    if ordered == Some(1) && kept_replicas(base) > Some(1) {
+        return Err(invalid(format!(
+            "{REPLICAS}: must be at least 2 in a cluster that keeps several copies of each key"
+        )));
+    }
+
+    let replicas = fewest_replicas(base, ordered);
+    let table = base.keyspaces.table();
+    let stuck = table
+        .created()
+        .filter(|(_, it)| it.has_quorum_above(replicas));
+    match stuck.map(|(keyspace, _)| keyspace).min() {
+        Some(keyspace) => Err(invalid(format!("{keyspace}: {QUORUM_RULE}"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the number of replicas after the open membership change.
+fn kept_replicas(base: &Base) -> Option<usize> {
+    base.cluster.gossip().with(|gossip| {
+        let facts = gossip.facts()?;
+        let open = facts.open.as_ref();
+        Some(open.map_or(&facts.current, |open| &open.target).replicas)
     })
 }
 
-/// Sets each quota to 1: the rules ask only whether a keyspace has it.
-fn without_quotas(mut settings: KeyspaceSettings) -> KeyspaceSettings {
-    for quota in [
-        &mut settings.keys_max,
-        &mut settings.bytes_max,
-        &mut settings.requests_per_second,
-    ] {
-        *quota = quota.and(Some(std::num::NonZeroU64::MIN));
-    }
-    settings
+/// Returns the smaller of the number of replicas that is kept, and the one that is `ordered`.
+fn fewest_replicas(base: &Base, ordered: Option<usize>) -> usize {
+    let numbers = kept_replicas(base).into_iter().chain(ordered);
+    numbers.min().unwrap_or(REPLICAS_MAX)
 }
 
 fn next_keyspace(
@@ -137,21 +192,10 @@ fn next_keyspace(
 ) -> Result<Option<Next>, AdminError> {
     Keyspace::new(keyspace).map_err(invalid)?;
     let stored = KeyspaceEntry::of(entry).unwrap_or_default();
-    let mut added = value.map(|_| stored.added).unwrap_or_default();
-    let others = value.map(|value| added_words::take(value, &mut added));
-    let others = others.transpose()?;
-    let command = KeyspaceCommand::of(others.as_deref());
+    let command = KeyspaceCommand::of(value);
 
     let saved = settings_in(entry);
     let before = saved.filter(|settings| settings.dropped.is_none());
-
-    let name = &KeyspaceSettings::name_of(keyspace);
-    let check = |value: Option<&str>| {
-        let keyspaces =
-            BTreeMap::from_iter(before.map(|before| (name.clone(), before.to_string())));
-        let gossip = base.cluster.gossip();
-        gossip.with(|gossip| checked_value(gossip, keyspaces, assumed, Change { name, value }))
-    };
 
     let unmarked = KeyspaceEntry {
         keeps_late_keys: false,
@@ -166,7 +210,6 @@ fn next_keyspace(
     }
 
     if command.ends_incarnation() {
-        check(Some(KeyspaceSettings::DROP))?;
         let incarnation = entry.rank + 1;
         if command == KeyspaceCommand::Clear {
             return Ok(Some(Next {
@@ -185,17 +228,14 @@ fn next_keyspace(
         }));
     }
 
-    let value = command.value(keyspace, before)?;
-    let value = check(value.as_deref())?;
-    if value == before.map(|before| before.to_string()) && added == stored.added {
+    let after = command.settings(keyspace, before)?;
+    if after == before {
         return Ok(None);
     }
 
-    if let Some(settings) = &value {
-        added_words::check(&added, &settings.parse().map_err(refusal)?)?;
-    }
-    if !assumed.is_on(base, FORMAT_9) {
-        added_words::refuse_any(&added)?;
+    let replicas = fewest_replicas(base, assumed.ordered_replicas(base));
+    if after.is_some_and(|after| after.has_quorum_above(replicas)) {
+        return Err(invalid(format!("{keyspace}: {QUORUM_RULE}")));
     }
 
     let created = || base.keyspaces.table().created().count();
@@ -206,58 +246,14 @@ fn next_keyspace(
     }
 
     let replaces = matches!(command, KeyspaceCommand::Replace(_));
-    if replaces && !assumed.is_on(base, ABSENT_MEMBERS) {
-        return Err(AdminError::Precondition(format!(
-            "the keys of keyspace {keyspace:?} cannot be set aside before `dynamokv settings {ABSENT_MEMBERS}=on`"
-        )));
-    }
-
-    let next = value.as_deref().map(|settings| KeyspaceEntry {
+    let next = after.map(|settings| KeyspaceEntry {
         settings,
-        added,
-        has_local_writes: stored.has_local_writes || added.write_quorum == Some(ZoneQuorum::Local),
+        has_local_writes: stored.has_local_writes
+            || settings.write_zones() == Some(ZoneQuorum::Local),
         keeps_late_keys: stored.keeps_late_keys || replaces,
     });
     Ok(Some(Next {
         rank: entry.rank + u64::from(replaces),
         value: next.map(|next| next.to_string()),
     }))
-}
-
-/// Returns the value that a change leaves in a record of the cluster settings and of `keyspaces`.
-/// A record checks each change, but has no room for all keyspaces of a catalog.
-fn checked_value(
-    gossip: &Gossip,
-    keyspaces: BTreeMap<String, String>,
-    assumed: &Assumed<'_>,
-    change: Change<'_>,
-) -> Result<Option<String>, AdminError> {
-    // Left in the record, these could be reset by an operator.
-    let kept_by_nodes = [
-        ClusterSettings::HAS_LINEARIZABLE,
-        ClusterSettings::LAST_DROP,
-    ];
-    let record = gossip.gossiped_settings();
-    let values = record
-        .iter()
-        .filter(|(name, _)| !kept_by_nodes.contains(name))
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .chain(keyspaces)
-        .collect();
-    let known = ClusterSettings::new(record.version(), record.writer(), values);
-
-    let changes = assumed.settings.iter().copied().chain([change]);
-    let changed = gossip
-        .order_settings_on(&known, changes.map(|change| (change.name, change.value)))
-        .map_err(refusal)?;
-
-    if change.value == Some(ON)
-        && let Some(missing) = missing_before(change.name, &changed)
-    {
-        return Err(invalid(format!(
-            "{}: set `{missing}=on` first",
-            change.name
-        )));
-    }
-    Ok(changed.get(change.name).map(str::to_owned))
 }

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dynamokv_api::added_settings::AddedSettings;
-use dynamokv_gossip::{ClusterSettings, Feature, KeyspaceSettings};
+use dynamokv_api::KeyspaceSettings;
+use dynamokv_gossip::ClusterSettings;
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::DEFAULT_KEYSPACE;
 
 use super::Metadata;
 use super::dry_run::DryRun;
 use super::first_use::may_keep_siblings;
-use super::keyspace_entry::{KeyspaceEntry, settings_in};
+use super::keyspace_entry::settings_in;
 use super::names::{Name, ON};
 use super::rules::Change;
 use crate::base::Base;
@@ -25,8 +25,6 @@ use crate::base::keyspaces::Table;
 pub(crate) enum Obstacle {
     /// Concerns all keys.
     NotCreated,
-    /// Concerns items, and so counters, sets and maps.
-    ItemsOff,
     /// Concerns counters, sets and maps.
     LastWriter,
     /// Concerns siblings, where the last writer wins.
@@ -40,9 +38,8 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 6] = [
         Self::NotCreated,
-        Self::ItemsOff,
         Self::LastWriter,
         Self::OneValue,
         Self::Ttl,
@@ -50,19 +47,15 @@ impl Obstacle {
         Self::NoRedis,
     ];
 
-    fn holds(self, cluster: Switches, name: &str, keyspace: OfKeyspace) -> bool {
-        let settings = keyspace.settings;
+    /// `created` has the settings of the keyspace, if it is created.
+    fn holds(self, requires_creation: bool, name: &str, created: Option<KeyspaceSettings>) -> bool {
+        let settings = created.unwrap_or_default();
         match self {
-            Self::NotCreated => {
-                cluster.requires_creation && settings.is_none() && name != DEFAULT_KEYSPACE
-            }
-            Self::ItemsOff => !cluster.has_items,
-            Self::LastWriter | Self::OneValue => {
-                settings.is_some_and(|settings| settings.last_writer)
-            }
-            Self::Ttl => settings.is_some_and(|settings| settings.ttl_s.is_some()),
-            Self::NoCrdtTtl => keyspace.added.crdt_ttl_s.is_none(),
-            Self::NoRedis => !may_keep_siblings(name, keyspace.added),
+            Self::NotCreated => requires_creation && created.is_none() && name != DEFAULT_KEYSPACE,
+            Self::LastWriter | Self::OneValue => settings.last_writer,
+            Self::Ttl => settings.ttl_s.is_some(),
+            Self::NoCrdtTtl => settings.crdt_ttl_s.is_none(),
+            Self::NoRedis => !may_keep_siblings(name, &settings),
         }
     }
 
@@ -72,10 +65,6 @@ impl Obstacle {
             Self::NotCreated => {
                 "has keys, which `require-keyspaces` makes unreadable unless the keyspace is \
                  created; run `dynamokv keyspace create` for it"
-            }
-            Self::ItemsOff => {
-                "has items, counters, sets or maps, which cannot be read or written without \
-                 `items=on`"
             }
             Self::LastWriter => {
                 "has counters, sets or maps, which cannot be read or written with \
@@ -101,28 +90,13 @@ impl Obstacle {
     }
 }
 
-/// The cluster settings that can strand data.
-#[derive(Clone, Copy)]
-struct Switches {
-    requires_creation: bool,
-    has_items: bool,
-}
-
-/// The settings of one keyspace.
-#[derive(Clone, Copy)]
-struct OfKeyspace {
-    /// `None` if it is not created.
-    settings: Option<KeyspaceSettings>,
-    added: AddedSettings,
-}
-
 /// The settings before and after a command.
 pub(crate) struct Forecast {
-    before: Switches,
-    after: Switches,
     table: Arc<Table>,
+    /// Whether keyspaces that were not created are refused after it.
+    requires_creation: bool,
     /// The new settings of the keyspaces that the command names.
-    changed: BTreeMap<String, OfKeyspace>,
+    changed: BTreeMap<String, Option<KeyspaceSettings>>,
     /// The keyspaces that it empties, or that open only if they are empty.
     emptied: BTreeSet<String>,
 }
@@ -134,25 +108,17 @@ impl Forecast {
         metadata: &Metadata,
         changes: &[Change<'_>],
     ) -> Result<Option<Self>, AdminError> {
-        if metadata.gossiped(base).is_in_use() {
-            return Ok(None);
-        }
+        metadata.require_catalog(base)?;
 
         let table = base.keyspaces.table();
-        let before = Switches {
-            requires_creation: table.requires_creation,
-            has_items: metadata.is_on(Feature::Items),
-        };
         let mut forecast = Self {
-            before,
-            after: before,
+            requires_creation: table.requires_creation,
             table,
             changed: BTreeMap::new(),
             emptied: BTreeSet::new(),
         };
 
         for (name, entry) in DryRun::of(base, metadata, changes)?.entries {
-            let is_on = entry.value.as_deref() == Some(ON);
             match Name::of(&name) {
                 Name::Keyspace(keyspace) => {
                     let settings = settings_in(&entry).filter(|of| of.dropped.is_none());
@@ -161,16 +127,11 @@ impl Forecast {
                         forecast.emptied.insert(keyspace.to_owned());
                     }
 
-                    let after = OfKeyspace {
-                        settings,
-                        added: KeyspaceEntry::of(&entry).unwrap_or_default().added,
-                    };
-                    forecast.changed.insert(keyspace.to_owned(), after);
+                    forecast.changed.insert(keyspace.to_owned(), settings);
                 }
                 Name::Setting(ClusterSettings::REQUIRE_KEYSPACES) => {
-                    forecast.after.requires_creation = is_on;
+                    forecast.requires_creation = entry.value.as_deref() == Some(ON);
                 }
-                _ if name == Feature::Items.name() => forecast.after.has_items = is_on,
                 _ => {}
             }
         }
@@ -187,13 +148,11 @@ impl Forecast {
             return Vec::new();
         }
 
-        let before = OfKeyspace {
-            settings: self.table.by_name.get(name).and_then(|of| of.settings),
-            added: self.table.added(name),
-        };
+        let before = self.table.by_name.get(name).and_then(|of| of.settings);
         let after = self.changed.get(name).copied().unwrap_or(before);
         let is_new = |obstacle: &Obstacle| {
-            obstacle.holds(self.after, name, after) && !obstacle.holds(self.before, name, before)
+            obstacle.holds(self.requires_creation, name, after)
+                && !obstacle.holds(self.table.requires_creation, name, before)
         };
         Obstacle::ALL.into_iter().filter(is_new).collect()
     }

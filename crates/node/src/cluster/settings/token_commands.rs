@@ -15,6 +15,7 @@ use super::tokens::{TOKENS_MAX, record_of, unknown};
 use super::{COMMAND_WAIT, Metadata};
 use crate::base::Base;
 use crate::cluster::catalog::{Proposer, fetch};
+use crate::cluster::migration;
 
 const RECORD_BYTES_MAX: usize = 1_024;
 
@@ -51,11 +52,6 @@ pub(crate) async fn create(
         ));
     }
 
-    if metadata.gossiped(base).create_token(&record).await? {
-        let lacking = BTreeSet::new();
-        return Ok(Created { token, lacking });
-    }
-
     if metadata.tokens.are_at_least(TOKENS_MAX, now_s) {
         return Err(AdminError::Precondition(format!(
             "the cluster has {TOKENS_MAX} valid tokens, which is the limit; revoke one first"
@@ -82,7 +78,6 @@ pub(crate) async fn restore(
 ) -> Result<(), AdminError> {
     check_roles(&token.identity)?;
     let mut proposer = metadata.proposer(base, COMMAND_WAIT).await?;
-    metadata.gossiped(base).require_catalog()?;
     publish(token, &mut proposer).await
 }
 
@@ -102,14 +97,11 @@ pub(crate) async fn revoke(
     within: Duration,
 ) -> Result<(), AdminError> {
     let mut proposer = metadata.proposer(base, within).await?;
-    if metadata.gossiped(base).revoke_token(id).await? {
-        return Ok(());
-    }
     revoke_by(base, metadata, id, &mut proposer).await
 }
 
-/// Revokes a token of the catalog. That is in force on the members that this node reaches even if
-/// the command ends as unknown.
+/// As [`revoke`], within a command. The revocation is in force on the members that this node
+/// reaches even if the command ends as unknown.
 pub(super) async fn revoke_by(
     base: &Base,
     metadata: &Metadata,
@@ -131,8 +123,9 @@ pub(super) async fn revoke_by(
 
 /// Returns at most `limit` records, ascending from the id `first` on.
 pub(crate) fn list(base: &Base, metadata: &Metadata, first: u64, limit: usize) -> Vec<TokenRecord> {
-    if let Some(records) = metadata.gossiped(base).list_tokens(first, limit) {
-        return records;
+    if let Some(records) = migration::tokens(base, metadata) {
+        let from_first = records.into_iter().filter(|record| record.id >= first);
+        return from_first.take(limit).collect();
     }
 
     let ids = metadata.tokens.ids(first, limit).into_iter();

@@ -17,7 +17,7 @@ use crate::cluster::catalog::{CatalogRecord, Entry};
 /// Greatest number of valid tokens.
 pub(crate) const TOKENS_MAX: usize = 100_000;
 /// Seconds for which the record of an expired token is kept, since clocks differ.
-pub(super) const KEPT_S: u64 = 24 * 3_600;
+const KEPT_S: u64 = 24 * 3_600;
 
 #[derive(Debug, Default)]
 pub(crate) struct ClusterTokens {
@@ -110,7 +110,7 @@ impl ClusterTokens {
 }
 
 /// Returns a token as the catalog has it.
-pub(super) fn record_of(token: &TokenRecord) -> CatalogRecord {
+pub(crate) fn record_of(token: &TokenRecord) -> CatalogRecord {
     let entry = Entry {
         rank: token.hash.is_none().into(),
         value: Some(token.to_string()),

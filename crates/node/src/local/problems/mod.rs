@@ -218,6 +218,13 @@ kinds! {
          towards their read quorums"
         => "wait if the other replicas are up; `dynamokv exchanges` shows the progress. If a \
          replica is down, start it, or run `dynamokv remove` if it is permanently lost"
+    Outdated "release-too-old" Observed after 0:
+        "NODE runs too old a release: its calls are refused, and it counts as down"
+        => "upgrade it, and start it again with its data directory"
+    Migration "migration-waits" Observed after 3:
+        "the migration of settings and keyspaces waits for NODE: admin commands are refused, and \
+         membership changes wait"
+        => "start it with this release, or run `dynamokv remove NODE` if it is permanently lost"
     Down "down" Observed after 3:
         "NODE is down"
         => "start it again, or run `dynamokv remove NODE` if it is permanently lost"

@@ -61,7 +61,7 @@ impl ChangeExecutor {
         if missed.gained.is_empty() {
             return Ok(());
         }
-        if missed.lacks_changes || self.has_old_disk(&complete.current, &now.current) {
+        if missed.lacks_changes || has_old_disk(&complete.current, &now.current) {
             self.give_up_votes(&missed.gained)?;
         }
         self.begin_refill(&missed.gained)
@@ -126,7 +126,7 @@ impl ChangeExecutor {
         if stage < Some(Stage::Streamed) && lost.stage >= Stage::Streamed {
             let gained = gains::partitions(&self.base, &facts)?;
             let open = facts.open.as_ref();
-            if open.is_some_and(|open| self.has_old_disk(&facts.current, &open.target)) {
+            if open.is_some_and(|open| has_old_disk(&facts.current, &open.target)) {
                 self.give_up_votes(&gained)?;
             }
             self.begin_refill(&gained)?;
@@ -192,12 +192,6 @@ impl ChangeExecutor {
         saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
     }
 
-    /// Returns whether the way between these rings has waited for this node, so that it can have
-    /// missed it only by going back to an old disk.
-    fn has_old_disk(&self, from: &RingMembers, to: &RingMembers) -> bool {
-        !self.metadata.allows_absent_members() || from.replicas != to.replicas
-    }
-
     /// Makes this node a learner of these partitions and of the catalog. A node that was only absent
     /// has forgotten no vote, and keeps its standing.
     fn give_up_votes(&self, partitions: &BTreeSet<PartitionId>) -> Result<(), Error> {
@@ -218,4 +212,10 @@ impl ChangeExecutor {
         self.base.cluster.begin_refill(partitions);
         saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
     }
+}
+
+/// Returns whether the way between these rings has waited for every node, so that one can have
+/// missed it only by going back to an old disk.
+fn has_old_disk(from: &RingMembers, to: &RingMembers) -> bool {
+    from.replicas != to.replicas
 }

@@ -40,7 +40,7 @@ use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, joiner_copies};
 use crate::cluster::probes::reach;
 use crate::cluster::settings::{self, Metadata};
-use crate::membership::absence::{self, Absences};
+use crate::membership::absence::Absences;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::rebalance::Streaming;
 use crate::membership::verdict::judge::Judge;
@@ -198,22 +198,22 @@ impl ChangeExecutor {
         // Gossip may have brought other facts during the save.
         let is_outdated = self.with_gossip(|gossip| gossip.facts() != self.saved.facts.as_ref());
         self.seal()?;
-        Ok(is_outdated || self.resume().await? || self.propose().await? || self.step().await?)
+        if is_outdated || self.resume().await? {
+            return Ok(true);
+        }
+
+        // The catalog decides on changes, so they wait until this node knows of it.
+        Ok(self.metadata.catalog.exists() && (self.propose().await? || self.step().await?))
     }
 
     /// Tells gossip which change is chosen or aborted, which requests wait, and which nodes are
     /// absent.
     fn review(&self) {
-        if self.metadata.allows_absent_members() {
-            let catalog = &self.metadata.catalog;
-            choice::follow(&self.base, catalog);
-            verdict::follow(&self.base, catalog);
-            self.judge.hold_requests(&Ledger::of(catalog));
-            self.absences.review(&self.base);
-        } else if self.with_gossip(|gossip| absence::is_allowed_elsewhere(gossip)) {
-            // The others may leave this node behind before it has their catalog.
-            self.base.cluster.tell_lag();
-        }
+        let catalog = &self.metadata.catalog;
+        choice::follow(&self.base, catalog);
+        verdict::follow(&self.base, catalog);
+        self.judge.hold_requests(&Ledger::of(catalog));
+        self.absences.review(&self.base);
     }
 
     /// Refuses reads from the old ring, once only absent nodes may still send them.
@@ -457,10 +457,9 @@ impl ChangeExecutor {
                     return Ok(false);
                 }
 
-                // A node that does not know the switch yet may have opened a change without a vote.
+                // An earlier release may have opened a change without a vote.
                 self.review();
-                let is_chosen = self.with_gossip(|gossip| gossip.is_chosen());
-                if self.metadata.allows_absent_members() && !is_chosen {
+                if !self.with_gossip(|gossip| gossip.is_chosen()) {
                     self.vote(facts, None).await;
                     return Ok(false);
                 }

@@ -1,14 +1,11 @@
 //! Proposes the next membership change, if this node is the present member with the lowest id.
 //!
-//! The catalog makes the [`choice`] between rivals. Before the switch `absent-members`, the change is
-//! opened at once, and the rules of [`ClusterFacts`] decide.
+//! The catalog makes the [`choice`] between rivals.
 
-use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{Change, ClusterFacts, Gossip};
 
 use super::ChangeExecutor;
 use crate::Error;
-use crate::base::saved_state::SavedMembership;
 use crate::cluster::catalog::{Entry, Next, Proposer};
 use crate::cluster::settings::COMMAND_WAIT;
 use crate::cluster::settings::names::REPLICAS;
@@ -39,19 +36,7 @@ impl ChangeExecutor {
         };
         facts.open(change.clone())?;
 
-        let is_open = if self.metadata.allows_absent_members() {
-            let terms = self
-                .metadata
-                .has_format_9()
-                .then(|| self.terms(&change, &ledger));
-            self.vote(&facts, terms).await
-        } else if self.may_have_forgotten_a_change() {
-            return Ok(false);
-        } else {
-            self.open_without_vote(&facts, &change).await?
-        };
-
-        if is_open {
+        if self.vote(&facts, Some(self.terms(&change, &ledger))).await {
             let members = change.target.members.len();
             tracing::info!(change = %change.id(), members, "membership change proposed");
             self.with_gossip(|gossip| audit::record(gossip, &facts.current, &change.target));
@@ -120,34 +105,6 @@ impl ChangeExecutor {
                 .note(format_args!("membership change not chosen: {error}"));
             false
         })
-    }
-
-    /// Returns `false` if a competing proposal has arrived meanwhile, which this node then follows.
-    async fn open_without_vote(
-        &mut self,
-        facts: &ClusterFacts,
-        change: &Change,
-    ) -> Result<bool, Error> {
-        // Save the change before gossip has it. Otherwise this node could forget it in a crash, and
-        // propose another one with the same id.
-        self.save(SavedMembership {
-            facts: Some(facts.clone()),
-            ..self.saved.clone()
-        })
-        .await?;
-        Ok(self
-            .with_gossip(|gossip| gossip.open(change.clone()))
-            .is_ok())
-    }
-
-    /// Returns whether this node may have proposed a change that its disk has lost, so that a new
-    /// proposal would reuse its id. That is possible until the refill has ended: the other owners
-    /// refuse to refill a node that does not know their latest change.
-    fn may_have_forgotten_a_change(&self) -> bool {
-        let view = self.base.cluster.view();
-        // `forgotten` has the partitions whose refill has not ended.
-        let mut refilled = view.forgotten.iter();
-        refilled.any(|partition| view.current.owns(view.me, *partition))
     }
 
     /// Requests the removal of dead members that other nodes want to replace, if this node has to.

@@ -18,7 +18,6 @@ use super::Open;
 use super::ledger::Ledger;
 use crate::base::question::{Question, question};
 use crate::base::{Base, joiner_copies};
-use crate::cluster::settings::Metadata;
 use crate::membership::absence::GRACE_INTERVALS;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,17 +51,12 @@ struct Record {
 
 impl Joiners {
     /// Calls for as long as the node runs. `review` follows each round of calls.
-    pub(crate) async fn watch(
-        &self,
-        base: &Base,
-        metadata: &Metadata,
-        review: impl Fn(),
-    ) -> Infallible {
+    pub(crate) async fn watch(&self, base: &Base, review: impl Fn()) -> Infallible {
         let mut changes = base.cluster.changes();
         loop {
             let joiners = base.cluster.gossip().with(|gossip| known(gossip));
             self.0.lock().retain(|id, _| joiners.contains(id));
-            if joiners.is_empty() || !metadata.has_format_9() {
+            if joiners.is_empty() {
                 changes.changed().await;
                 continue;
             }

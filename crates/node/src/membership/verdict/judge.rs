@@ -42,7 +42,7 @@ impl Judge {
         let review = || self.hold_requests(&Ledger::of(&self.metadata.catalog));
         tokio::select! {
             biased;
-            never = self.joiners.watch(&self.base, &self.metadata, review) => never,
+            never = self.joiners.watch(&self.base, review) => never,
             never = self.propose_verdicts(worker) => never,
         }
     }
@@ -54,7 +54,7 @@ impl Judge {
         let mut held = HeldRequests::default();
         held.twins = !planted::is(Bug::TwinAdmitted);
 
-        if self.metadata.has_format_9() && !planted::is(Bug::LostJoinerAdmitted) {
+        if !planted::is(Bug::LostJoinerAdmitted) {
             held.joiners = self.joiners.held(base, ledger);
         }
         if !planted::is(Bug::VacancyIgnored) {

@@ -33,9 +33,6 @@ pub(super) fn convert(snapshot: &Path, to: &Path, kind: EngineKind) -> Result<()
         engine: kind,
         ..NodeConfig::default()
     })?;
-    // Keep the format that older releases read. Only the running node knows whether its cluster
-    // still needs that.
-    target.hold_format(true);
 
     let entries = source.snapshot();
     let mut batch = Batch::new();

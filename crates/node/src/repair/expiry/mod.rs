@@ -6,28 +6,11 @@
 pub(crate) mod deletion;
 
 use dynamokv_coordinator::{Error, PutRequest};
-use dynamokv_gossip::Feature;
 use dynamokv_storage::crdt::{Lifetime, is_counter};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State, Value, hide_expired, next_expiry};
 
-use crate::cluster::settings::Metadata;
 use crate::local::clock::{Basis, Clock};
-
-/// Checks whether a client's write can have its ttl; see also [`check_clock`].
-///
-/// # Errors
-/// [`Error::ExpiryOff`] or [`Error::ClockDiffers`]; nothing was done.
-pub(crate) fn admit(
-    clock: &Clock,
-    metadata: &Metadata,
-    request: &mut PutRequest,
-) -> Result<(), Error> {
-    if has_ttl(request) && !metadata.is_on(Feature::Expiry) {
-        return Err(Error::ExpiryOff);
-    }
-    check_clock(clock, request)
-}
 
 /// Checks whether this node can tell when a value will expire. The reply to the write has the key's
 /// values only if it can tell which of them have expired.

@@ -53,7 +53,6 @@ use self::search::Search;
 use crate::NodeConfig;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
-use crate::cluster::settings::Metadata;
 use crate::local::words::counted;
 use crate::repair::agenda::Agenda;
 
@@ -74,7 +73,6 @@ type Found = (ObjectKey, StateHash);
 /// What the collection of tombstones uses, and what it waits for.
 pub(crate) struct TombstoneGc {
     pub(crate) base: Arc<Base>,
-    pub(crate) metadata: Arc<Metadata>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) agenda: Arc<Agenda>,
@@ -94,7 +92,6 @@ impl TombstoneGc {
         Some(Schedule {
             config: &self.config,
             keyspaces: &self.keyspaces,
-            allows_absence: self.metadata.allows_absent_members(),
             change: view.fence.number,
             now_ms: self.clock.confirmed_ms()?,
         })

@@ -4,7 +4,7 @@
 //! Invariant: readers get the same values with an obsolete record and without it, whatever an absent
 //! member brings back. `docs/internals/deletes.md` has the argument.
 
-use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{State, lives_until};
 

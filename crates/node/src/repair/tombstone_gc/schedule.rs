@@ -41,8 +41,6 @@ pub(super) enum Needs {
 pub(super) struct Schedule<'a> {
     pub(super) config: &'a NodeConfig,
     pub(super) keyspaces: &'a Keyspaces,
-    /// Whether the switch `absent-members` is on.
-    pub(super) allows_absence: bool,
     /// Number of the membership change that made the ring.
     pub(super) change: u64,
     pub(super) now_ms: u64,
@@ -113,8 +111,7 @@ impl Schedule<'_> {
         }
 
         let at_ms = expired_by_ms(state, &self.keyspaces.get(key.keyspace()))?;
-        let is_decidable = self.allows_absence && self.keyspaces.is_known();
-        is_decidable.then(|| self.harmless_in(at_ms))
+        self.keyspaces.is_known().then(|| self.harmless_in(at_ms))
     }
 
     /// Returns what is left of the grace time, or `None` without a valid confirmation. A
@@ -173,7 +170,6 @@ mod tests {
         let schedule = Schedule {
             config: &NodeConfig::default(),
             keyspaces: &Keyspaces::default(),
-            allows_absence: true,
             change: 7,
             now_ms: NOW_S * 1_000,
         };

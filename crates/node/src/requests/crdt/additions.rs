@@ -15,9 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Element, Elements, Kind};
-use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
+use dynamokv_api::{Attempt, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Error, Membership, Options, PutRequest};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::crdt::{self, ADDITION};
@@ -318,7 +317,7 @@ impl CrdtRequest<'_> {
         }
         self.renew().await?;
 
-        let content_type = match kind == Kind::Counter && self.core.metadata.has_format_10() {
+        let content_type = match kind == Kind::Counter {
             true => self.stamp_of_addition(&seen.state)?,
             false => Some(ADDITION.into()),
         };

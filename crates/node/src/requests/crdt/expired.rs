@@ -4,8 +4,8 @@
 //! run at once, and as late as they like.
 
 use bytes::Bytes;
+use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Degrade, Error, Options, PutRequest, Terms};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::ItemsRequest;
 use dynamokv_storage::crdt::{LIFETIME_SORT, Lifetime, siblings};
 use dynamokv_storage::{ItemRange, ObjectKey, State};

@@ -70,9 +70,7 @@ impl CrdtRequest<'_> {
         purpose: Purpose,
         is_found: bool,
     ) -> Result<(), Error> {
-        if std::mem::replace(&mut self.has_checked_kind, true)
-            || is_found
-            || self.lifetime.has_ended
+        if std::mem::replace(&mut self.has_checked_kind, true) || is_found || self.is_known_empty()
         {
             return Ok(());
         }

@@ -20,9 +20,9 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State, Value, join_states};
 use futures_util::future::join_all;
 
+use super::CrdtRequest;
 use super::expired::{Removal, lifetime_write};
 use super::read::{Purpose, Seen};
-use super::{CrdtRequest, admit_expiry};
 use crate::base::lost;
 use crate::base::relayed::reported;
 use crate::local::clock::Basis;
@@ -50,7 +50,7 @@ pub(super) struct Known {
 impl CrdtRequest<'_> {
     /// Returns the key of the lifetime, if the next read must take it along.
     pub(super) fn unread_lifetime(&self) -> Option<ObjectKey> {
-        let is_unread = self.lifetime.state.is_none() && self.core.metadata.has_format_9();
+        let is_unread = self.lifetime.state.is_none();
         is_unread.then(|| self.key.with_sort(LIFETIME_SORT).ok())?
     }
 
@@ -117,6 +117,15 @@ impl CrdtRequest<'_> {
         self.lifetime.current = expiry::current(&self.core.clock, stored)?;
         self.lifetime.has_ended = self.lifetime.current != stored;
         Ok(())
+    }
+
+    /// Returns whether the key has expired, and so has no elements. The lifetime of a string proves
+    /// that only until a sweep can have deleted it: an old copy may return in a later life.
+    pub(super) fn is_known_empty(&self) -> bool {
+        let ended = self.lifetime.current;
+        let unswept_ms = self.core.config.operations_ended_after().as_millis() as u64;
+        let is_recent = || self.core.clock.now_ms() < ended.start_ms.saturating_add(unswept_ms);
+        self.lifetime.has_ended && (ended.string_ms == 0 || is_recent())
     }
 
     /// Completes the lifetime by the stamps of an element, if that is the counter.
@@ -194,8 +203,8 @@ impl CrdtRequest<'_> {
 
     /// Returns whether the request must not wait for other zones, whose extensions it may so miss.
     fn stays_in_zone(&self) -> bool {
-        let added = self.core.keyspaces.added(self.key.keyspace().as_str());
-        self.options.quorum.is_none() && added.write_quorum == Some(ZoneQuorum::Local)
+        let settings = self.core.keyspaces.by_name(self.key.keyspace().as_str());
+        self.options.quorum.is_none() && settings.write_zones() == Some(ZoneQuorum::Local)
     }
 
     /// Returns whether a write must learn if the key is vacant.
@@ -261,9 +270,8 @@ impl CrdtRequest<'_> {
     /// Ends a delete: lets a key whose elements were all removed begin without its old end.
     /// `string_ms` is the time of the string that it has seen, or 0, if it has taken the counter.
     pub(super) async fn vacate(&mut self, string_ms: Option<u64>) -> Result<(), Error> {
-        let has_stamps = self.core.metadata.has_format_10();
         let before = self.lifetime.current;
-        let after = match string_ms.filter(|_| has_stamps) {
+        let after = match string_ms {
             Some(string_ms) => before.without_strings_until(string_ms),
             None => before,
         };
@@ -276,10 +284,7 @@ impl CrdtRequest<'_> {
         // A concurrent addition has found the expiry, so its caller will set no new one.
         self.lifetime.current = after;
         let stored = if self.find_kinds(all_elements(), None, 2).await?.is_empty() {
-            let emptied = match has_stamps {
-                true => after.without_strings_until(0).emptied(),
-                false => after.without_string().ending(End::Unset),
-            };
+            let emptied = after.without_strings_until(0).emptied();
 
             // An element that is written meanwhile must still expire where all keys do.
             let end = self.sliding_ttl().map(|ttl| self.end_after(ttl));
@@ -379,10 +384,8 @@ impl CrdtRequest<'_> {
         Ok(())
     }
 
-    /// Returns the end that a caller asks for, if cluster and keyspace allow it.
+    /// Returns the end that a caller asks for, if the keyspace allows it.
     pub(super) fn check_expiry(&self, expiry: Expiry) -> Result<End, Error> {
-        admit_expiry(self.core)?;
-
         let ttl = match expiry {
             Expiry::After(ttl) => ttl,
             Expiry::At(end_ms) => {

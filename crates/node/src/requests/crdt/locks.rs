@@ -51,10 +51,12 @@ impl Claim {
             Action::List { .. } => Self::new(SCAN, 0),
             Action::Get(_) | Action::Kinds | Action::Size { .. } => return None,
 
-            // The last of concurrent strings wins, and the latest of concurrent ends.
             Action::Set {
-                must_exist: None, ..
-            } => Self::new(STRING, !STRING),
+                must_exist: None,
+                expiry,
+                ..
+            } => Self::of_string(*expiry),
+            // The latest of concurrent ends wins.
             Action::Expire(Expiry::After(_) | Expiry::Never) => Self::new(EXPIRY, 0),
 
             Action::Remove(_) if kind == Some(Kind::Counter) => Self::WHOLE_KEY,
@@ -63,6 +65,23 @@ impl Claim {
             }
             _ => Self::WHOLE_KEY,
         })
+    }
+
+    /// Returns the claim of a plain string. Of two in one millisecond, either may stay, with the
+    /// later of their ends. So only those that ask for the same expiry share a turn.
+    fn of_string(expiry: Option<Expiry>) -> Self {
+        let code = match expiry {
+            None => 0,
+            Some(Expiry::After(ttl)) => ttl.as_millis() << 2 | 1,
+            Some(Expiry::At(end_ms)) => u128::from(end_ms) << 2 | 2,
+            Some(_) => 3,
+        };
+
+        // Each bit of the code takes one of two bits, so no claim is part of another.
+        let width = (u64::from(u128::BITS) - FIRST_NAME) / 2;
+        let mask = (1 << width) - 1;
+        let uses = STRING | ((code & mask) << width | !code & mask) << FIRST_NAME;
+        Self::new(uses, !uses)
     }
 
     /// Returns the claim of a write of the named elements.
@@ -187,7 +206,8 @@ mod tests {
             Claim::WHOLE_KEY,
             Claim::new(SCAN, 0),
             Claim::new(EXPIRY, 0),
-            Claim::new(STRING, !STRING),
+            Claim::of_string(None),
+            Claim::of_string(Some(Expiry::Never)),
             Claim::of_elements(Kind::Counter, &[""]),
             Claim::of_elements(Kind::Map, &["a"]),
             Claim::of_elements(Kind::Map, &["b"]),
@@ -195,7 +215,25 @@ mod tests {
         ])
     }
 
+    fn any_expiry() -> impl Strategy<Value = Option<Expiry>> {
+        let ms = || prop_oneof![0..4_u64, 0..1_u64 << 50];
+        proptest::option::of(prop_oneof![
+            ms().prop_map(|ms| Expiry::After(Duration::from_millis(ms))),
+            ms().prop_map(Expiry::At),
+            Just(Expiry::Never),
+        ])
+    }
+
     proptest! {
+        #[test]
+        fn strings_share_a_turn_exactly_if_they_ask_for_one_expiry(
+            one in any_expiry(),
+            other in any_expiry(),
+        ) {
+            let conflict = Claim::of_string(one).conflicts(Claim::of_string(other));
+            prop_assert_eq!(conflict, one != other);
+        }
+
         #[test]
         fn a_request_runs_exactly_when_no_earlier_one_conflicts(
             steps in vec((any_claim(), any::<Option<prop::sample::Index>>()), 0..40),

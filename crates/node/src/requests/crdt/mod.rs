@@ -21,9 +21,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
-use dynamokv_api::{Attempt, Deleted, ErrorKind, Failure, Reason};
+use dynamokv_api::{Attempt, Deleted, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Error, Options, QuorumMode};
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_objects::DeleteKeyCall;
 use dynamokv_objects::crdt::{CrdtCall, sort_key};
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, State};
@@ -33,13 +32,12 @@ use super::data_path::DataPath;
 use super::items::Filling;
 use super::time_left::{TimeLeft, check_after_read};
 use crate::base::relayed::reported;
-use crate::cluster::settings::added::{CRDTS, FORMAT_9, FORMAT_10};
 use crate::cluster::settings::first_use;
 
 /// Elements that are read or written at the same time. They share messages and syncs.
 const AT_ONCE: usize = 64;
 
-/// Checks that the cluster, and a keyspace with these settings, can keep counters, sets and maps.
+/// Checks that a keyspace with these settings can keep counters, sets and maps.
 pub(super) fn admit(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
@@ -54,57 +52,15 @@ pub(super) fn admit(
             .then_some("is for a linearizable database of Redis")
     };
 
-    let failure = if let Some(obstacle) = obstacle {
-        let message = format!(
-            "keyspace: {} {obstacle}; counters, sets and maps need one that keeps siblings, such \
-             as `default`",
-            name.as_str()
-        );
-        Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message)
-    } else if !core.metadata.has_crdts() || !core.metadata.is_on(Feature::WriteOrder) {
-        let message = format!(
-            "counters, sets and maps are off until all members know them; upgrade all nodes, and \
-             wait or run `dynamokv settings {CRDTS}=on`"
-        );
-        Failure::new(Error::ItemsOff.kind(), Reason::FeatureOff, message)
-    } else if !core.metadata.is_on(Feature::Items) {
-        return Err(Error::ItemsOff);
-    } else {
+    let Some(obstacle) = obstacle else {
         return Ok(());
     };
-    Err(reported(core.me, failure))
-}
-
-/// Checks that the cluster can keep the expiry of a whole key.
-pub(super) fn admit_expiry(core: &DataPath) -> Result<(), Error> {
-    require_format_9(core, "counters, sets and maps cannot expire")
-}
-
-/// Checks that the cluster can keep a [`string`].
-pub(super) fn admit_strings(core: &DataPath) -> Result<(), Error> {
-    require_format_9(core, "a keyspace with siblings cannot keep strings")
-}
-
-/// Checks that the cluster can keep the [stamps](dynamokv_storage::crdt::Stamp) of a backup.
-pub(super) fn admit_stamps(core: &DataPath) -> Result<(), Error> {
-    let obstacle = "the strings and counters of this backup cannot be stored";
-    require(core, core.metadata.has_format_10(), FORMAT_10, obstacle)
-}
-
-fn require_format_9(core: &DataPath, obstacle: &str) -> Result<(), Error> {
-    require(core, core.metadata.has_format_9(), FORMAT_9, obstacle)
-}
-
-fn require(core: &DataPath, is_on: bool, switch: &str, obstacle: &str) -> Result<(), Error> {
-    if is_on {
-        return Ok(());
-    }
-
     let message = format!(
-        "{obstacle} until all members know how; upgrade all nodes, and wait or run \
-         `dynamokv settings {switch}=on`"
+        "keyspace: {} {obstacle}; counters, sets and maps need one that keeps siblings, such as \
+         `default`",
+        name.as_str()
     );
-    let failure = Failure::new(Error::ExpiryOff.kind(), Reason::FeatureOff, message);
+    let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
     Err(reported(core.me, failure))
 }
 
@@ -241,7 +197,7 @@ impl<'a> CrdtRequest<'a> {
             attempt,
             time: TimeLeft::of(core, &options),
             options,
-            r: r.or(keyspace.read_quorum.map(|r| r.get() as usize)),
+            r: r.or(keyspace.read_copies().map(|r| r.get() as usize)),
             filling: Filling::default(),
             lifetime: lifetime::Known::default(),
             has_checked_kind: false,

@@ -1,7 +1,7 @@
 //! Sets the string of a Redis client: the bytes of a counter, and the lifetime of its key.
 //!
-//! These are two writes with one time, so the string that wins a merge has its own expiry. From
-//! format 10 on, the string also has a [`Stamp`].
+//! These are two writes with one time, so the string that wins a merge has its own expiry. The
+//! string also has a [`Stamp`].
 //!
 //! Invariant: no string that should expire is left without an end, whichever write fails. An end is
 //! stored before the new string, and removed only after the old one is replaced.
@@ -16,11 +16,15 @@ use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_storage::crdt::{End, Stamp, siblings};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_vclock::HybridTime;
+use tokio::time::sleep;
 
+use super::CrdtRequest;
 use super::read::{Purpose, Seen};
-use super::{CrdtRequest, admit_strings};
 use crate::base::keyspaces;
 use crate::base::relayed::reported;
+
+/// More than a delete adds. A start that is further ahead comes from the clock of another node.
+const START_WAIT_MAX: Duration = Duration::from_millis(2);
 
 impl CrdtRequest<'_> {
     /// Serves [`Action::Set`](dynamokv_api::crdt::Action::Set).
@@ -30,7 +34,6 @@ impl CrdtRequest<'_> {
         expiry: Option<Expiry>,
         must_exist: Option<bool>,
     ) -> Result<(), Error> {
-        admit_strings(self.core)?;
         if must_exist.is_some() {
             self.admit_condition()?;
         }
@@ -58,7 +61,7 @@ impl CrdtRequest<'_> {
     fn admit_condition(&self) -> Result<(), Error> {
         let keyspaces = &self.core.keyspaces;
         let name = self.key.keyspace().as_str();
-        if keyspaces.added(name).non_exclusive_nx {
+        if keyspaces.by_name(name).non_exclusive_nx {
             return Ok(());
         }
 
@@ -97,6 +100,7 @@ impl CrdtRequest<'_> {
         expiry: Option<Expiry>,
         is_save: bool,
     ) -> Result<(), Error> {
+        self.await_start().await;
         let end = self.end_of_string(expiry)?;
         if matches!(expiry, Some(Expiry::At(_))) && end <= self.end_after(Duration::ZERO)? {
             self.check_deadline()?;
@@ -104,11 +108,9 @@ impl CrdtRequest<'_> {
         }
 
         let mut stamp = Stamp::default();
-        if self.core.metadata.has_format_10() {
-            stamp.end = if end == End::Never { End::Unset } else { end };
-            if is_save {
-                stamp.origin_ms = Stamp::origin_of_save(&seen.state);
-            }
+        stamp.end = if end == End::Never { End::Unset } else { end };
+        if is_save {
+            stamp.origin_ms = Stamp::origin_of_save(&seen.state);
         }
 
         // A mark of the caller's attempt could disarm one of the two writes without the other.
@@ -152,6 +154,16 @@ impl CrdtRequest<'_> {
         self.lifetime.is_vacant = false;
         self.remove_expired().await;
         Ok(())
+    }
+
+    /// Lets the clock reach the start of the lifetime. A delete moves that one millisecond past the
+    /// last string, so a key that is set and deleted more often would run ahead, and its TTLs too.
+    async fn await_start(&self) {
+        let start_ms = self.lifetime.current.start_ms;
+        let ahead_ms = start_ms.saturating_sub(self.core.clock.now_ms());
+        if ahead_ms > 0 {
+            sleep(Duration::from_millis(ahead_ms).min(START_WAIT_MAX)).await;
+        }
     }
 
     async fn write_at(&self, mut write: PutRequest, time: HybridTime) -> Result<(), Error> {

@@ -47,7 +47,7 @@ impl CrdtRequest<'_> {
                 }
 
                 keyspaces::complete_ttl(self.keyspace, &mut write)?;
-                expiry::admit(&self.core.clock, &self.core.metadata, &mut write)?;
+                expiry::check_clock(&self.core.clock, &mut write)?;
                 writes.push(write);
             }
 

@@ -9,13 +9,11 @@ use dynamokv_api::Failure;
 use dynamokv_api::crdt::Kind;
 use dynamokv_objects::crdt::{EXPORTED_STRING_SORT, element_of, sort_key};
 use dynamokv_rpc::pb::RecordValue;
-use dynamokv_storage::crdt::records::{has_stamps, string_time};
+use dynamokv_storage::crdt::records::string_time;
 use dynamokv_storage::crdt::{self, Content, NUMBER};
 use dynamokv_storage::{Error, State};
 
 use super::write::Checked;
-use crate::requests::crdt::{admit_stamps, admit_strings};
-use crate::requests::data_path::DataPath;
 
 /// Returns the values of an element whose expired siblings are hidden.
 pub(super) fn values(state: &State) -> Result<Vec<RecordValue>, Error> {
@@ -75,14 +73,7 @@ impl Checked {
 }
 
 /// Checks that the values of a record suit its type, and gives its numbers and strings no ttl.
-pub(super) fn check(core: &DataPath, record: &mut Checked) -> Result<(), Failure> {
-    if record.is_string() {
-        admit_strings(core)?;
-    }
-    if record.state.as_deref().is_some_and(has_stamps) {
-        admit_stamps(core)?;
-    }
-
+pub(super) fn check(record: &mut Checked) -> Result<(), Failure> {
     let kind = record
         .key
         .sort()

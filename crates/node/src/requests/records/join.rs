@@ -89,7 +89,7 @@ impl Gate {
         for (at, step) in steps.iter().enumerate() {
             let record = &step.record;
             if let Some(state) = record.state.clone().filter(|_| step.outcome.is_ok()) {
-                let options = options(&record.settings, record.settings.write_quorum);
+                let options = options(&record.settings, record.settings.write_copies());
                 joins.push((record.key.clone(), state, options));
                 places.push(at);
             }

@@ -23,7 +23,6 @@ use super::write::{Checked, Done, Mode, options};
 use crate::base::keyspaces;
 use crate::repair::expiry;
 use crate::requests::Gate;
-use crate::requests::crdt::admit_expiry;
 use crate::requests::crdt::expired::lifetime_write;
 
 /// A lifetime, with the time of its last change.
@@ -123,12 +122,11 @@ impl Gate {
         }
     }
 
-    /// Checks that the cluster and the keyspace allow the expiry that a record states.
+    /// Checks that the keyspace allows the expiry that a record states.
     pub(super) fn check_expiry(&self, record: &Checked) -> Result<(), Failure> {
         let Some(end_ms) = record.stated_end_ms() else {
             return Ok(());
         };
-        admit_expiry(&self.core)?;
         Ok(self.check_ttl_max(record, end_ms)?)
     }
 
@@ -137,7 +135,6 @@ impl Gate {
         let mut keys = BTreeMap::<ObjectKey, Vec<usize>>::new();
         for (at, Step { record, .. }) in steps.iter().enumerate() {
             if crdt::is_element(&record.key)
-                && self.core.metadata.has_format_9()
                 && let Ok(key) = record.key.with_sort(LIFETIME_SORT)
             {
                 keys.entry(key).or_default().push(at);
@@ -296,7 +293,7 @@ impl Gate {
 
         let read = GetRequest {
             key: record.key.clone(),
-            options: options(&record.settings, record.settings.read_quorum),
+            options: options(&record.settings, record.settings.read_copies()),
         };
         let present = self.read_present(vec![read]).await.pop().transpose()?;
         let mut state = present.map_or_else(State::new, |present| present.state);
@@ -369,7 +366,7 @@ impl Change {
         }
 
         let settings = &live().next()?.record.settings;
-        let options = options(settings, settings.write_quorum);
+        let options = options(settings, settings.write_copies());
         let mut write = lifetime_write(&self.key, lifetime, options).ok()?;
         write.context = self.context.clone();
 

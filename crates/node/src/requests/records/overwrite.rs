@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use dynamokv_api::{Action, Failure, Put, Request};
+use dynamokv_api::{Action, Failure, KeyspaceSettings, Put, Request};
 use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::{Call, TTL_MS_MAX, parse};
 use dynamokv_rpc::pb;
 use dynamokv_storage::crdt::records::has_additions;
@@ -87,7 +86,7 @@ impl Gate {
             },
             return_values: false,
             idempotency_key: None,
-            options: options(settings, settings.write_quorum),
+            options: options(settings, settings.write_copies()),
         };
         Ok((write, Terms::default()))
     }

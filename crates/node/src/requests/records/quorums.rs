@@ -6,7 +6,7 @@
 
 use std::num::NonZeroU32;
 
-use dynamokv_coordinator::quorum::zones::{ZoneQuorum, majority};
+use dynamokv_coordinator::quorum::zones::majority;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_ring::Placement;
 use dynamokv_storage::{Keyspace, ObjectKey};
@@ -48,7 +48,7 @@ impl ScanQuorums {
                 let smallest = base.smallest_write_quorum(ring).get();
                 write_quorum = write_quorum.min(smallest);
                 needed = needed.max(covering(ring, smallest));
-            } else if let Some(copies) = defined.settings.and_then(|it| it.write_quorum) {
+            } else if let Some(copies) = defined.settings.and_then(|it| it.write_copies()) {
                 write_quorum = write_quorum.min(copies.get() as usize);
             }
         }
@@ -82,8 +82,11 @@ impl ScanQuorums {
 ///
 /// While too few owners can answer, all of those are asked. For a single one this returns `None`.
 pub(super) fn read_across_zones(base: &Base, key: &ObjectKey) -> Option<NonZeroU32> {
-    let added = base.keyspaces.added(key.keyspace().as_str());
-    if ![added.read_quorum, added.write_quorum].contains(&Some(ZoneQuorum::Local)) {
+    if !base
+        .keyspaces
+        .by_name(key.keyspace().as_str())
+        .has_local_quorum()
+    {
         return None;
     }
 

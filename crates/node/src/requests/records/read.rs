@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Caller, Failure, ListKeys, Reason, Request};
+use dynamokv_api::{Caller, Failure, KeyspaceSettings, ListKeys, Reason, Request};
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ErrorKind, Options};
-use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::{Versioned, resume_after};
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Token, TokenRange};

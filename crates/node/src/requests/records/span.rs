@@ -108,7 +108,7 @@ impl Gate {
             key: ObjectKey::within(record.key.keyspace().clone(), record.key.key().clone())?,
             range,
             limit,
-            options: options(settings, settings.read_quorum),
+            options: options(settings, settings.read_copies()),
         };
         let scope = Scope::Elements(OnLoss::List);
         let filling = Filling {

@@ -43,7 +43,7 @@ impl Step {
         let settings = &self.record.settings;
         GetRequest {
             key: key.clone(),
-            options: options(settings, settings.read_quorum),
+            options: options(settings, settings.read_copies()),
         }
     }
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynamokv_api::{Caller, Failure, Reason, Request, Write};
+use dynamokv_api::{Caller, Failure, KeyspaceQuorum, KeyspaceSettings, Reason, Request, Write};
 use dynamokv_coordinator::{Error, Membership, Options, PutRequest, QuorumMode};
-use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_register::Register;
 use dynamokv_register::functions::{Function, Recover, Restore};
 use dynamokv_rpc::pb;
@@ -185,9 +184,10 @@ impl Gate {
         }
 
         let (mut settings, later) = core.keyspaces.admit(key.keyspace())?;
-        settings.read_quorum = settings
-            .read_quorum
-            .max(quorums::read_across_zones(core, &key));
+        if let Some(copies) = quorums::read_across_zones(core, &key) {
+            let copies = settings.read_copies().map_or(copies, |own| own.max(copies));
+            settings.read_quorum = Some(KeyspaceQuorum::Copies(copies));
+        }
 
         if matches!(mode, Mode::Import(_))
             && key.keyspace().as_str() == dynamokv_redis::DEFAULT_KEYSPACE
@@ -199,9 +199,7 @@ impl Gate {
         }
 
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
-        if settings.linearizable && !core.metadata.is_on(Feature::Receipts) {
-            return Err(Error::ReceiptsOff { field: "records" }.into());
-        } else if mode.joins() && has_state == settings.linearizable {
+        if mode.joins() && has_state == settings.linearizable {
             return Err(Failure::malformed(
                 "keyspace: it is of another kind than the record",
             ));
@@ -236,7 +234,7 @@ impl Gate {
         if is_element(&checked.key) && checked.is_live() {
             crdt::admit(core, &settings, checked.key.keyspace())?;
             self.complete_string(&mut checked, mode);
-            elements::check(core, &mut checked)?;
+            elements::check(&mut checked)?;
             self.check_expiry(&checked)?;
         }
 
@@ -283,7 +281,6 @@ impl Gate {
             return Ok(());
         };
 
-        self.check_state(record, &state)?;
         if !is_expiring_string {
             self.check_ttl_max(record, lives_until(&state))?;
         }
@@ -312,19 +309,6 @@ impl Gate {
         if count > 1 && (settings.linearizable || settings.last_writer) {
             let message = format!("values: {count}, but a key of this keyspace has only one");
             return Err(Failure::beyond(Reason::Count, 1, message));
-        }
-        Ok(())
-    }
-
-    /// A join passes no other rule, so it must bring nothing that the cluster cannot keep.
-    fn check_state(&self, record: &Checked, state: &State) -> Result<(), Error> {
-        let is_off = |feature| !self.core.metadata.is_on(feature);
-        if record.key.sort().is_some() && is_off(Feature::Items) {
-            return Err(Error::ItemsOff);
-        } else if state.context().is_marked() && is_off(Feature::WriteOrder) {
-            return Err(Error::WriteOrderOff { field: "state" });
-        } else if dynamokv_storage::next_expiry(state).is_some() && is_off(Feature::Expiry) {
-            return Err(Error::ExpiryOff);
         }
         Ok(())
     }

@@ -83,16 +83,11 @@ impl AdminService for Services {
 
     async fn members(&self, _: pb::MembersRequest) -> Result<pb::MembersResponse, AdminError> {
         let view = self.core.cluster.view();
-        let mut members = self
+        let members = self
             .core
             .cluster
             .gossip()
             .with(|gossip| members(gossip, &view));
-        let me = self.core.me.to_string();
-        if let Some(own) = members.iter_mut().find(|member| member.node == me) {
-            own.details
-                .extend(self.core.metadata.gossiped(&self.core).imitated_keys());
-        }
         Ok(pb::MembersResponse { members })
     }
 
@@ -103,11 +98,12 @@ impl AdminService for Services {
             .locate
             .map(|locator| locate(locator, &view))
             .transpose()?;
+        let has_catalog = self.core.metadata.catalog.exists();
         let (open, mut pending) = self.core.cluster.gossip().with(|gossip| {
             let streaming = self.streaming.borrow();
             (
                 open_change(gossip, &view, streaming.as_ref()),
-                pending_requests(gossip),
+                pending_requests(gossip, has_catalog),
             )
         });
         for wish in &mut pending {

@@ -53,15 +53,19 @@ pub(super) fn open_change(
     })
 }
 
-/// Returns the membership requests that wait for a change.
-pub(super) fn pending_requests(gossip: &Gossip) -> Vec<pb::PendingWish> {
+/// Returns the membership requests that wait for a change. Without the catalog, only removals go on.
+pub(super) fn pending_requests(gossip: &Gossip, has_catalog: bool) -> Vec<pb::PendingWish> {
+    let is_held_back = |node| !has_catalog && !gossip.removals().contains(&node);
     let show = |pending: PendingRequest| pb::PendingWish {
         node: pending.node.to_string(),
         wish: pending.wish.to_string(),
-        waits_for: pending.waits_for.map_or_else(
-            || "a live member".to_owned(),
-            |wait| advice::on_wait(gossip, wait),
-        ),
+        waits_for: match pending.waits_for {
+            _ if is_held_back(pending.node) => {
+                "the migration must end first; `dynamokv status` says what it waits for".to_owned()
+            }
+            Some(wait) => advice::on_wait(gossip, wait),
+            None => "a live member".to_owned(),
+        },
     };
     gossip.pending().into_iter().map(show).collect()
 }

@@ -1,16 +1,18 @@
 //! Shows and changes cluster settings and keyspaces for operators.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynamokv_gossip::{ClusterSettings, Definition, Feature, Gossip, KeyspaceSettings};
+use dynamokv_api::KeyspaceSettings;
+use dynamokv_gossip::{ClusterSettings, Gossip};
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::Keyspace;
 use tokio::time::{Instant, timeout};
 
 use super::admin_format::names;
-use crate::cluster::settings::added::ADDED;
-use crate::cluster::settings::names::{DENIED, Name};
+use crate::cluster::migration::{self, switches::SWITCHES};
+use crate::cluster::settings::definitions::{DEFINITIONS, Definition, Kind};
+use crate::cluster::settings::names::{DENIED, Name, ON};
 use crate::cluster::settings::rules::Change;
 use crate::cluster::settings::{COMMAND_WAIT, commands, dry_run, names};
 use crate::requests::data_path::DataPath;
@@ -57,24 +59,17 @@ pub(super) async fn change(
     }
     let mut changed = commands::change(core, &core.metadata, &changes, within).await?;
 
-    let named = changes
+    let named: BTreeSet<&str> = changes
         .iter()
-        .filter_map(|change| Some((KeyspaceSettings::keyspace_of(change.name)?, change.value)));
-    let named: BTreeMap<_, _> = named.collect();
+        .filter_map(|change| KeyspaceSettings::keyspace_of(change.name))
+        .collect();
     let mut response = show(core, |keyspace| {
-        !request.without_other_keyspaces || named.contains_key(keyspace)
+        !request.without_other_keyspaces || named.contains(keyspace)
     });
     for setting in &mut response.settings {
         setting.replaced = changed.replaced.remove(&setting.name);
     }
 
-    for (keyspace, value) in named {
-        if value == Some(KeyspaceSettings::DROP) {
-            core.metadata
-                .gossiped(core)
-                .note_drop(keyspace, response.version);
-        }
-    }
     response.lacking = names(changed.lacking);
     Ok(response)
 }
@@ -83,8 +78,7 @@ pub(super) async fn change(
 pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::SettingsResponse {
     let metadata = &core.metadata;
     let gossip = core.cluster.gossip();
-    let (record, mut settings) =
-        gossip.with(|gossip| (gossip.gossiped_settings(), of_cluster(gossip)));
+    let (record, mut settings) = gossip.with(|gossip| (gossip.settings(), of_cluster(gossip)));
 
     let table = core.keyspaces.table();
     for (keyspace, of) in table
@@ -92,19 +86,23 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         .filter(|(keyspace, _)| is_wanted(keyspace.as_str()))
     {
         let name = keyspace.as_str();
-        let waits_for = match metadata.gossiped(core).waits_for(name, of) {
-            Some(members) => members,
-            None if of.pending => metadata.creation_waits_for(core, name),
-            None => Vec::new(),
+        let mut waits_for = if of.pending {
+            metadata.creation_waits_for(core, name)
+        } else {
+            Vec::new()
         };
+        if of.pending || of.dropped.is_some() {
+            waits_for.extend(migration::waits_for(core, metadata));
+        }
+
         let meaning = "settings of a keyspace: see `dynamokv keyspace`";
         let setting = pb::ClusterSetting {
             unaware: names(waits_for),
-            ..set(Name::Keyspace(name), of, meaning)
+            ..set(Name::Keyspace(name), of.split().0, meaning)
         };
         settings.push(with_usage(core, keyspace, setting));
 
-        for (listed, value) in table.added(name).listed(name) {
+        for (listed, value) in of.listed_apart(name) {
             let meaning = "one setting of a keyspace: see `dynamokv keyspace`";
             settings.push(set(listed, value, meaning));
         }
@@ -155,56 +153,40 @@ fn with_usage(
 
 /// Returns the settings that are not those of keyspaces.
 fn of_cluster(gossip: &Gossip) -> Vec<pb::ClusterSetting> {
-    let record = gossip.gossiped_settings();
-    let known = Definition::KNOWN.iter().map(
-        |&Definition {
-             name,
-             feature,
-             default,
-             meaning,
-         }| {
-            let default = match (feature, gossip.facts()) {
-                (Some(Feature::Replicas), Some(facts)) => facts.current.replicas.to_string(),
-                _ => default.to_owned(),
-            };
-            // The catalog admits only members that support everything before it.
-            let is_proven = |feature| feature <= Feature::Catalog && record.is_on(Feature::Catalog);
-            let off = feature.filter(|feature| !record.is_on(*feature) && !is_proven(*feature));
-            pb::ClusterSetting {
-                set: record.get(name).is_some(),
-                unaware: off.map_or_else(Vec::new, |feature| names(gossip.unaware_of(feature))),
-                ..set(name, record.get(name).unwrap_or(&default), meaning)
-            }
-        },
-    );
+    let record = gossip.settings();
 
-    let added = ADDED.iter().map(|added| {
-        let value = record.get(added.name);
-        pb::ClusterSetting {
-            set: value.is_some(),
-            unaware: names(gossip.unaware_of_setting(added.name)),
-            ..set(added.name, value.unwrap_or(added.default), added.meaning)
-        }
-    });
-
-    let others = record.iter().filter_map(|(name, value)| match name {
-        ClusterSettings::LAST_DROP => Some(set(
+    let defined = DEFINITIONS.iter().map(|definition| {
+        let name = definition.name;
+        let default = match (definition.kind, gossip.facts()) {
+            (Kind::Replicas, Some(facts)) => facts.current.replicas.to_string(),
+            _ => definition.default.to_owned(),
+        };
+        let mut setting = set(
             name,
-            value,
-            "version of the settings that started the last finished drop of a keyspace",
-        )),
-        ClusterSettings::HAS_LINEARIZABLE => None,
-        _ if Definition::KNOWN.iter().any(|known| known.name == name) => None,
-        _ if ADDED.iter().any(|added| added.name == name) => None,
-        _ if KeyspaceSettings::keyspace_of(name).is_some()
-            && value.parse::<KeyspaceSettings>().is_ok() =>
-        {
-            None
+            record.get(name).unwrap_or(&default),
+            definition.meaning,
+        );
+        setting.set = record.get(name).is_some();
+        if definition.kind == Kind::Switch {
+            setting.unaware = names(gossip.unaware_of(name));
         }
-        // A setting or keyspace of a later release.
-        _ => Some(set(name, value, "")),
+        setting
     });
-    known.chain(added).chain(others).collect()
+
+    let earlier =
+        SWITCHES.map(|name| set(name, ON, "on: a switch of an earlier release; always on"));
+
+    // The others are of another release.
+    let is_shown_elsewhere = |name: &str| {
+        Definition::of(name).is_some()
+            || SWITCHES.contains(&name)
+            || KeyspaceSettings::keyspace_of(name).is_some()
+            || name == ClusterSettings::HAS_LINEARIZABLE
+    };
+    let others = record.iter().filter(|(name, _)| !is_shown_elsewhere(name));
+    let others = others.map(|(name, value)| set(name, value, ""));
+
+    defined.chain(earlier).chain(others).collect()
 }
 
 fn set(name: impl ToString, value: impl ToString, meaning: &str) -> pb::ClusterSetting {

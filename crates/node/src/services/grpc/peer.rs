@@ -1,6 +1,5 @@
 //! Answers other nodes.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,8 +10,8 @@ use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
     ReplicaWrite, Terms, View,
 };
-use dynamokv_gossip::{Feature, Message};
-use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, PageLimits, RangeRequest};
+use dynamokv_gossip::Message;
+use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
 use dynamokv_storage::planted::{self, Bug};
@@ -28,10 +27,6 @@ use crate::recovery::restart_ticket;
 use crate::registers;
 use crate::repair::{expiry, tombstone_gc};
 use crate::requests::{items, keys};
-
-/// Limits of one page, whatever the request asks for.
-const PAGE_ITEMS_MAX: usize = 4_096;
-const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Adds reason and limit to the error of a forwarded write, so that the client gets them through
 /// any node. A refusal is for the node that has forwarded.
@@ -179,18 +174,8 @@ impl PeerService for Services {
 
     async fn fetch_hints(&self, fence: Fence, request: HintRequest) -> Result<Page, ReplicaError> {
         self.admit(&fence)?;
-        let items =
-            NonZeroUsize::new(request.limit.min(PAGE_ITEMS_MAX)).unwrap_or(NonZeroUsize::MIN);
-        let bytes = NonZeroUsize::MIN.saturating_add(PAGE_BYTES_MAX);
-        let limits = PageLimits {
-            items,
-            bytes,
-            held_before_ms: None,
-        };
-        let hints = &self.hints;
-        let after = request.after.as_ref();
-        let page = async { hints.page(request.target, after, &limits) };
-        Ok(self.core.blocking.run(page).await?.page)
+        let page = async { self.repair.page_of_hints(&request) };
+        self.core.blocking.run(page).await
     }
 
     async fn fetch_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
@@ -233,11 +218,7 @@ impl PeerService for Services {
     }
 
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
-        let is_meant = match envelope {
-            Some(envelope) => envelope.to.is_none_or(|to| to == self.core.me),
-            // Preview 1 sends no envelope.
-            None => !self.core.metadata.is_on(Feature::NamedMessages),
-        };
+        let is_meant = envelope.is_some_and(|it| it.to.is_none_or(|to| to == self.core.me));
         let is_meant = is_meant || planted::is(Bug::AddresseeIgnored);
         if is_meant {
             return Ok(());
@@ -251,6 +232,16 @@ impl PeerService for Services {
             node: self.core.me,
             generation,
         })
+    }
+
+    fn is_outdated(&self, sender: &Envelope) -> bool {
+        // Each batch of copies asks, so the live senders are spared the lock of gossip.
+        if self.core.cluster.view().live.contains(&sender.from) {
+            return false;
+        }
+
+        let gossip = self.core.cluster.gossip();
+        gossip.with(|gossip| gossip.is_outdated(sender.from, sender.generation))
     }
 
     fn overhear_gossip(&self, message: &Message) {

@@ -46,8 +46,8 @@ impl Services {
         let subscriptions = &self.gate.watches.subscriptions;
 
         Ok(match number_of(&request)? {
-            // An empty answer tells that this node has not switched the catalog on yet.
-            MergeCatalog::NUMBER | FetchCatalog::NUMBER if !catalog.is_on() => Bytes::new(),
+            // An empty answer tells that this node does not know of the catalog yet.
+            MergeCatalog::NUMBER | FetchCatalog::NUMBER if !catalog.exists() => Bytes::new(),
             MergeCatalog::NUMBER => {
                 let MergeCatalog(record) = decode_request(request)?;
                 MergeCatalog::answer(&catalog.answer_merge(core, fence, record).await?)

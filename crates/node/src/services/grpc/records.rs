@@ -45,17 +45,6 @@ impl RecordService for Services {
         Ok(without_kept(written))
     }
 
-    async fn restore_records(
-        &self,
-        caller: &dyn Caller,
-        request: pb::RestoreRecordsRequest,
-    ) -> Result<pb::WriteRecordsResponse, Failure> {
-        let mut batch = pb::RestoreBatchRequest::default();
-        batch.records = request.records;
-        batch.mode = request.mode;
-        self.restore_batch(caller, batch).await.map(without_kept)
-    }
-
     async fn restore_batch(
         &self,
         caller: &dyn Caller,
@@ -127,7 +116,7 @@ impl RecordService for Services {
         Ok(pb::FinishBackupResponse {})
     }
 
-    async fn read_cluster_state(&self) -> Option<pb::ClusterState> {
+    async fn read_cluster_state(&self) -> pb::ClusterState {
         let core = &self.core;
         let metadata = &core.metadata;
         // A backup must be possible in a minority too, so an incomplete fetch is no error.
@@ -150,7 +139,7 @@ impl RecordService for Services {
                 None => state.revoked_tokens.push(format!("{:016x}", token.id)),
             }
         }
-        Some(state)
+        state
     }
 
     async fn read_tokens(

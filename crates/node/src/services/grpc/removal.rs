@@ -11,7 +11,6 @@ use super::admin_fields::{node_id, zone};
 use super::admin_format::names;
 use super::preview::{REPLICAS_MAX, warn};
 use crate::base::saved_state::{self, SavedRemovals};
-use crate::cluster::settings::added::{FORMAT_9, JOINT_REMOVAL};
 use crate::local::words::counted;
 use crate::membership::{advice, cancel};
 use crate::registers;
@@ -96,11 +95,6 @@ fn check_zone(
             "replicas: {replicas}, but must be {REPLICAS_MIN} to {REPLICAS_MAX}"
         )));
     }
-    if !core.metadata.has_format_9() {
-        return Err(refused(format!(
-            "removing a zone needs the switch `{FORMAT_9}`; remove its nodes one by one"
-        )));
-    }
     if let Some(reason) = warn::larger_quorums(&core.keyspaces.table(), replicas) {
         return Err(refused(reason));
     }
@@ -148,13 +142,6 @@ fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<
         return Err(format!(
             "all nodes of the other zones must be up; start {}",
             listed(&(&others - &live))
-        ));
-    }
-    let older = &others & &BTreeSet::from_iter(gossip.unaware_of_setting(JOINT_REMOVAL));
-    if !older.is_empty() {
-        return Err(format!(
-            "an earlier release cannot remove a zone; upgrade {}",
-            listed(&older)
         ));
     }
 

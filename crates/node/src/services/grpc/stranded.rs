@@ -56,7 +56,6 @@ pub(super) async fn find(
 fn concerned(obstacle: Obstacle, count: &Count) -> Option<u64> {
     Some(match obstacle {
         Obstacle::NotCreated => count.keys,
-        Obstacle::ItemsOff => count.types?.items,
         Obstacle::LastWriter | Obstacle::NoCrdtTtl | Obstacle::NoRedis => count.types?.elements,
         Obstacle::OneValue => count.types?.with_siblings,
         Obstacle::Ttl => count.types?.numbers,

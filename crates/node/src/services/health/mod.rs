@@ -13,6 +13,7 @@ pub(crate) mod file_descriptors;
 mod keyspaces;
 pub(crate) mod losses;
 mod redis;
+mod releases;
 pub(crate) mod rollout;
 mod shared_settings;
 pub(crate) mod store_probe;
@@ -160,6 +161,7 @@ pub(crate) fn check(health: &HealthChecks) {
     keyspaces::check(health, &view);
     change_room::check(health, &view);
     redis::check(health);
+    releases::check(health);
     let problems = &health.problems;
     if let Some(memory) = health.memory.get() {
         memory.report(problems);

@@ -103,10 +103,10 @@ proptest! {
         };
         let refused = matches!(carried(refusal.into()), PutError::Refused(same) if same == refusal);
         prop_assert!(refused);
-        let relayed = PutError::Relayed { node: other, kind, message };
+        let relayed = PutError::unnamed(other, kind, message);
         let arrived = carried(relayed.clone());
         prop_assert_eq!((arrived.kind(), arrived.to_string()), (kind, relayed.to_string()));
-        let PutError::Relayed { node, kind, .. } = carried(PutError::Overloaded { limit: 7 }) else {
+        let PutError::Reported { node, kind, .. } = carried(PutError::Overloaded { limit: 7 }) else {
             return Err(TestCaseError::fail("not relayed"));
         };
         prop_assert_eq!((node, kind), (to, ErrorKind::Overloaded));

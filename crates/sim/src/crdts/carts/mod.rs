@@ -57,7 +57,7 @@ pub(crate) struct Carts {
 impl Carts {
     /// Creates the keyspace, if the plan has carts.
     pub(crate) async fn new(world: &Arc<World>) -> Self {
-        let has_carts = world.plan().has(Fault::KeyExpiry) && !world.lacks_features();
+        let has_carts = world.plan().has(Fault::KeyExpiry);
         let carts = Self {
             world: Arc::clone(world),
             phone: Phone::new(Arc::clone(world), super::CLIENT),

@@ -44,9 +44,6 @@ impl Redis {
         if !cluster.record.plan().has(Fault::Redis) {
             return;
         }
-        while !cluster.machines.have_receipts() {
-            sleep(TTL_MAX).await;
-        }
 
         let ([a, b], steady) = gateway::start(cluster, "redis", None);
         // One connection only, since a stall wakes several in no fixed order.
@@ -67,7 +64,7 @@ impl Redis {
     }
 
     pub(super) async fn end(&self, cluster: &Cluster<'_, impl Kv>) {
-        if !cluster.record.plan().has(Fault::Redis) || !cluster.machines.have_receipts() {
+        if !cluster.record.plan().has(Fault::Redis) {
             return;
         }
         let ([connection], serving) = gateway::start(cluster, "redis at the end", None);

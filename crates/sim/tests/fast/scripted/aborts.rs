@@ -3,13 +3,13 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::{NodeId, ReadRing, WriteRings};
 use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::rpc::pb::cancel_request::Scope;
 use dynamokv::rpc::{AdminError, AdminService};
 use dynamokv::storage::ObjectKey;
+use dynamokv_sim::migration::stop_without_catalog;
 use dynamokv_sim::{EngineKind, Fault, Plan};
 use tokio::time::sleep;
 
@@ -91,8 +91,8 @@ impl Cluster {
     async fn count_present(&self, keys: &[ObjectKey]) -> usize {
         let mut count = 0;
         for key in keys {
-            let state = self.get(0, key).await;
-            count += usize::from(state.values().any(|(_, value)| !value.is_tombstone()));
+            let read = self.get(0, key).await;
+            count += usize::from(!read.values.is_empty());
         }
         count
     }
@@ -243,7 +243,7 @@ fn a_joiner_that_returns_after_the_grace_time_brings_no_deleted_key_back() {
         assert!(cluster.ends_with(3).await);
 
         for key in &keys {
-            let seen = cluster.get(0, key).await.context().clone();
+            let seen = cluster.get(0, key).await.context;
             cluster.write(0, key, None, seen).await.unwrap();
         }
         let is_forgotten = |key| (0..3).all(|place| cluster.record(place, key).is_none());
@@ -313,17 +313,20 @@ fn a_dead_member_whose_replacement_has_failed_waits_for_its_removal() {
 #[test]
 fn registers_outlive_a_change_that_only_goes_forward_into_dead_joiners() {
     async fn scenario() -> bool {
-        let cluster = Cluster::start(growing(3, &[Fault::Upgrade])).await;
-        sleep(A_WHILE).await;
-        cluster
-            .set(&KeyspaceSettings::name_of("locks"), "linearizable")
-            .await;
-        sleep(A_WHILE).await;
-        let keys = cluster.put_keys(0, "locks").await;
+        let cluster = Cluster::start(growing(3, &[])).await;
+        let keys = cluster.create_registers().await;
 
+        // A change from before the catalog has no terms, and so cannot be aborted.
         let dead = cluster.add_heavy(3..6).await;
         cluster.await_double(&[3, 4, 5]).await;
         (3..6).for_each(|place| cluster.destroy(place));
+        for place in 0..3 {
+            let record = "5 0000000000000001\nkeyspace/locks=linearizable";
+            stop_without_catalog(&cluster.world, place, record).unwrap();
+        }
+        sleep(A_WHILE).await;
+        (0..3).for_each(|place| cluster.world.start(place).unwrap());
+
         cluster.add_heavy(3..6).await;
         sleep(A_WHILE).await;
         for id in dead {

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Kind};
-use dynamokv::api::{Failure, Request, Store, Trusted};
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::{Failure, KeyspaceSettings, Request, Store, Trusted};
 use dynamokv::storage::ObjectKey;
 use dynamokv_sim::network::Place;
 use tokio::time::sleep;

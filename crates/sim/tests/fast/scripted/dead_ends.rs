@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use dynamokv::api::Trusted;
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::{KeyspaceSettings, Trusted};
 use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::ReadRecordsRequest;
 use dynamokv::storage::ObjectKey;
-use dynamokv::vclock::CausalContext;
 use dynamokv_sim::dead_ends::{
     Ballast, Kind, Relief, cross_thin_link, join_full_cluster, remove_lost_site, remove_zone,
 };
@@ -160,7 +158,7 @@ async fn behind_a_thin_link(nodes: &'static [usize], replicas: usize) -> Cluster
             let key = ObjectKey::new(keyspace, number.to_string()).unwrap();
             let value = Some(vec![0; 600_000].into());
             cluster
-                .write(0, &key, value, CausalContext::new())
+                .write(0, &key, value, bytes::Bytes::new())
                 .await
                 .unwrap();
         }

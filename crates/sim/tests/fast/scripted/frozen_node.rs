@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv::api::{Action, Get, Put, Request, Store, Trusted, Values};
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::{Action, Get, KeyspaceSettings, Put, Request, Store, Trusted, Values};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 

@@ -32,7 +32,7 @@ impl Cluster {
 
     async fn assert_values(&self, place: usize, keys: &[ObjectKey]) {
         for key in keys {
-            assert_eq!(self.get(place, key).await.values().count(), 1, "{key}");
+            assert_eq!(self.get(place, key).await.values.len(), 1, "{key}");
         }
     }
 

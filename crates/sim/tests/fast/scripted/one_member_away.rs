@@ -6,8 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::api::Trusted;
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::{KeyspaceSettings, Trusted};
 use dynamokv::ring::TokenRange;
 use dynamokv::rpc::pb::kv_server::Kv;
 use dynamokv::rpc::pb::{GetRequest, PutRequest};

@@ -4,19 +4,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Crdt, Elements, Expiry, Kind};
-use dynamokv::api::{Request, Store, Trusted};
+use dynamokv::api::{Get, KeyspaceSettings, Request, Store, Trusted};
+use dynamokv::coordinator::QuorumMode;
 use dynamokv::coordinator::quorum::survival::{Quorum, Rule, Survival};
 use dynamokv::coordinator::quorum::zones::ZoneQuorum;
-use dynamokv::coordinator::{GetRequest, Options, QuorumMode};
-use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::Zone;
-use dynamokv::rpc::KvService;
 use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv::storage::{Batch, Family, ObjectKey};
 use dynamokv_sim::Sites;
 use tokio::time::sleep;
 
-use super::{A_WHILE, Cluster, moment_when, run};
+use super::{A_WHILE, Cluster, moment_when, request_for, run};
 
 const LOCAL: &str = "create read-quorum=local write-quorum=local";
 
@@ -88,9 +86,8 @@ impl Cluster {
                 assert!(written.is_ok(), "{what}: {written:?}");
             }
             if !loss.stops_reads {
-                let options = Options::default();
-                let read = node.service().get(GetRequest { key, options }).await;
-                assert!(read.is_ok(), "{what}: {read:?}");
+                let request = request_for(&key, Get::default());
+                assert!(self.read(place, request).await.is_some(), "{what}");
             }
         }
     }

@@ -9,6 +9,9 @@
 //! Once the key has had a string, `;` and the time of that follow. Format 10 may add
 //! `;ORIGIN;DELETED;FOLLOWS_DELETE;BRIEF`: two times, and twice `true` or `false`.
 //! A tombstone has it too, and so hides old copies until it is collected.
+//!
+//! Invariant: the lifetime of a string that has ended changes nothing in the next life of its key.
+//! Its tombstone has no grace time, so an old copy may return as a sibling of any later lifetime.
 
 use std::fmt;
 use std::sync::Arc;
@@ -124,33 +127,70 @@ impl Lifetime {
         let deletes =
             deletes.filter(|start_ms| string_ms > 0 && start_ms.checked_sub(1) == Some(string_ms));
         let deletes = deletes.chain((deleted_ms > 0).then(|| deleted_ms.saturating_add(1)));
-        let least_start_ms = remains.chain(deletes).max().unwrap_or(0);
 
-        let standing = || {
-            dated()
-                .filter(|(it, written)| it.overridden(*written, string_ms).is_none())
-                .map(|(it, _)| it)
+        let dated_standing =
+            || dated().filter(|(it, written)| it.overridden(*written, string_ms).is_none());
+        let standing = || dated_standing().map(|(it, _)| it);
+        let informed = || standing().filter(|it| it.string_ms == string_ms);
+
+        // An end that is set after the string has ended, and without it, belongs to the next life
+        // of the key. The string then counts as deleted.
+        let string_end = informed().map(Self::string_end).max().unwrap_or_default();
+        let is_next_life = |(it, written): (Self, HybridTime)| {
+            (it.string_ms < string_ms || !it.has_string())
+                && it.end > string_end
+                && (End::At(0)..=End::At(written.millis())).contains(&string_end)
+                && !planted::is(Bug::EndedStringExtended)
         };
+        let ended = dated_standing().any(is_next_life);
+        let ended = ended.then(|| string_ms.saturating_add(1));
+        let least_start_ms = remains.chain(deletes).chain(ended).max().unwrap_or(0);
 
         // A writer that has missed the last string has seen an earlier one expire, not that one.
-        let informed = || standing().filter(|it| it.string_ms == string_ms);
+        // Its start stays if nothing was left of the string by then.
         let corrected = |mut it: Self| {
-            if it.string_ms < string_ms && it.start_ms > string_ms {
-                let of_string = Self::longest(informed, 0).at(it.start_ms);
-                it.start_ms = of_string.start_ms.clamp(string_ms, it.start_ms);
+            let start_ms = it.start_ms;
+            let has_missed = it.string_ms < string_ms && start_ms > string_ms;
+            if has_missed && !informed().all(|other| other.is_over(start_ms)) {
+                let of_string = Self::longest(informed, 0).at(start_ms);
+                it.start_ms = of_string.start_ms.clamp(string_ms, start_ms);
             }
             it
         };
+
+        // The sweep deletes only the lifetime of a key without an end, so the additions have none
+        // that the old copy of an earlier delete could give back.
+        let sweeps = siblings(state).filter(|sibling| {
+            sibling.is_tombstone() && Self::decode(sibling).is_some_and(|it| it.is_swept)
+        });
+        let swept_at = sweeps.map(|sibling| sibling.time).max();
+        let follows_delete =
+            dated_standing().any(|(it, written)| it.follows_delete && Some(written) >= swept_at);
 
         let longest = Self::longest(|| standing().map(corrected), least_start_ms);
         Self {
             string_ms,
             origin_ms,
             deleted_ms,
-            follows_delete: longest.end == End::Unset && standing().any(|it| it.follows_delete),
+            follows_delete: follows_delete && longest.end == End::Unset,
             is_brief: last.is_some() && standing().all(|it| it.is_brief),
             ..longest
         }
+    }
+
+    /// Returns when the last string ends, or by when it has ended.
+    fn string_end(self) -> End {
+        match self.string_ms {
+            0 => End::Unset,
+            _ if self.has_string() => self.end,
+            _ => End::At(self.start_ms),
+        }
+    }
+
+    /// Returns whether this sibling keeps nothing at a time, so that it may have been collected.
+    fn is_over(self, now_ms: u64) -> bool {
+        let left = self.at(now_ms);
+        (self.is_brief || self.is_swept) && !left.has_string() && left.end == End::Unset
     }
 
     /// Takes back the string and the end of a save whose origin was deleted.
@@ -283,8 +323,7 @@ impl Lifetime {
 
     /// Returns the lifetime after a delete. It hides the last string, which may still be on its way
     /// and would otherwise arrive without its end.
-    #[must_use]
-    pub fn without_string(mut self) -> Self {
+    fn without_string(mut self) -> Self {
         if self.has_string() {
             self.start_ms = self.string_ms.saturating_add(1);
             self.is_swept = false;

@@ -13,6 +13,8 @@
 //! A part of one may not, so an actor keeps its epoch only while its record has its totals.
 
 mod lifetime;
+#[cfg(test)]
+mod lives;
 #[doc(hidden)]
 pub mod records;
 mod sibling;

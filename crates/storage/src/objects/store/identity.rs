@@ -16,16 +16,13 @@ pub(super) const ITEMS_FORMAT: u64 = 3;
 /// Format of a store that may have registers.
 pub(super) const REGISTERS_FORMAT: u64 = 4;
 /// Format of a store that may have later incarnations of keyspaces.
-pub(super) const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
+const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
 /// Format of a store whose contexts may have marks.
 pub(super) const MARKS_FORMAT: u64 = 6;
 /// Format of a store whose registers may have receipts.
 pub(super) const RECEIPTS_FORMAT: u64 = 7;
-/// Format of a store whose cluster can abort membership changes. Number 8 belongs to the files of
-/// the engine `log`.
-pub(super) const ABORTS_FORMAT: u64 = 9;
-/// Format of a store whose counters may have stamps. The newest that this release can read.
-pub(super) const STAMPS_FORMAT: u64 = 10;
+/// The newest format that this release can read.
+const NEWEST_FORMAT: u64 = 11;
 
 const FORMAT_ENTRY: &str = "format";
 const NODE_ENTRY: &str = "node";
@@ -62,9 +59,13 @@ pub(super) struct Format {
 }
 
 impl Format {
+    pub(super) fn get(&self) -> u64 {
+        self.current.load(Ordering::Acquire)
+    }
+
     /// Returns whether the format has reached `needed`. One atomic load.
     pub(super) fn has_reached(&self, needed: u64) -> bool {
-        self.current.load(Ordering::Acquire) >= needed
+        self.get() >= needed
     }
 
     /// Raises the format before the first write that needs it. One atomic load if it is high enough.
@@ -86,6 +87,15 @@ impl Format {
     }
 }
 
+/// Refuses a format that this release cannot read.
+pub(super) fn check_format(found: u64) -> Result<()> {
+    if found > NEWEST_FORMAT {
+        let supported = NEWEST_FORMAT;
+        return Err(Error::NewerFormat { found, supported });
+    }
+    Ok(())
+}
+
 /// The id of the node that the store belongs to; `None` if there is no store.
 pub(super) fn owner(engine: &dyn Engine) -> Result<Option<u64>> {
     meta::read_number(engine, NODE_ENTRY)
@@ -93,7 +103,6 @@ pub(super) fn owner(engine: &dyn Engine) -> Result<Option<u64>> {
 
 /// Gives the store to another node. As after a crash, all positions are void at the next opening.
 pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
-    engine.hold_format(true);
     let mut batch = Batch::new();
     meta::stage_number(&mut batch, NODE_ENTRY, node);
     meta::stage_removal(&mut batch, Owner::Store, CLEAN_ENTRY);
@@ -105,17 +114,12 @@ pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
 /// clean-stop mark. The batch must be durable before the store is used.
 pub(super) fn advance(engine: &dyn Engine, node: u64, batch: &mut Batch) -> Result<Identity> {
     let format = meta::read_number(engine, FORMAT_ENTRY)?;
-    if let Some(found) = format.filter(|format| *format > STAMPS_FORMAT) {
-        return Err(Error::NewerFormat {
-            found,
-            supported: STAMPS_FORMAT,
-        });
-    }
+    format.map(check_format).transpose()?;
     if let Some(found) = owner(engine)?.filter(|owner| *owner != node) {
         return Err(Error::ForeignNode { found, given: node });
     }
     if let Some(format) = format {
-        // A node may go back to an earlier release until its cluster has the catalog.
+        // Until the format is raised, the release that wrote the files must still read them.
         engine.hold_format(format < KEYSPACE_INCARNATIONS_FORMAT);
     }
     let opened = match (format, meta::read(engine, Owner::Store, CLEAN_ENTRY)?) {

@@ -53,7 +53,7 @@ impl ObjectStore {
     /// Nothing is written if the state does not change and `markers` adds nothing.
     ///
     /// # Errors
-    /// [`Error::KeyspaceDropped`], [`Error::MemoryFull`], [`Error::Closed`], [`Error::Poisoned`] or
+    /// [`Error::MemoryFull`], [`Error::Closed`], [`Error::Poisoned`] or
     /// the engine's failure.
     pub fn join<'a>(
         &self,
@@ -150,7 +150,6 @@ impl ObjectStore {
         key: &ObjectKey,
         incoming: Incoming<'_>,
     ) -> Result<StagedJoin> {
-        self.dropped.check(key)?;
         let engine_key = key.encode();
         let stored = self.load(key, &engine_key)?;
         let previous = stored.hash(key);

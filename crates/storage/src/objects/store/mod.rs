@@ -6,7 +6,6 @@ mod cache;
 mod check;
 mod counters;
 mod dead_runs;
-mod dropped;
 mod epochs;
 mod expiry;
 mod fingerprints;
@@ -64,7 +63,6 @@ pub use write::{Applied, LockedUpdate, UpdateOutcome};
 use cache::RecordCache;
 use counters::Meters;
 use dead_runs::DeadRuns;
-use dropped::DroppedKeyspaces;
 use epochs::Epochs;
 use meta::Owner;
 use replaced_damage::ReplacedDamage;
@@ -152,7 +150,6 @@ pub struct ObjectStore {
     drops_in_doubt: AtomicBool,
     /// Changes only while every stripe is locked.
     closed: AtomicBool,
-    dropped: DroppedKeyspaces,
     replaced_damage: ReplacedDamage,
     memory: OptionalGate,
     loans: loans::Loans,
@@ -232,7 +229,6 @@ impl ObjectStore {
             sync_failures_voided: AtomicU64::new(0),
             drops_in_doubt: AtomicBool::new(false),
             closed: AtomicBool::new(false),
-            dropped: DroppedKeyspaces::default(),
             replaced_damage,
             memory: OptionalGate::default(),
             loans: loans::Loans::default(),
@@ -384,46 +380,31 @@ impl ObjectStore {
         meta::read_all(self.engine().as_ref(), Owner::User, prefix)
     }
 
-    /// Makes releases that know no [incarnations](crate::Keyspace) refuse this store. Call it before
-    /// the first key of a later one is written. Durable with the next write.
-    ///
-    /// # Errors
-    /// As those of [`write`](Self::write).
-    pub fn allow_keyspace_incarnations(&self) -> Result<()> {
-        self.refuse_if_closed()?;
-        self.format
-            .raise(identity::KEYSPACE_INCARNATIONS_FORMAT, &self.sync)
-    }
-
     /// Lets all further writes have [marks](dynamokv_vclock::Mark), also after a restart. Earlier
     /// releases then refuse the store and its deltas. The first state with marks has the same effect.
     ///
     /// # Errors
     /// As those of [`write`](Self::write).
     pub fn begin_marks(&self) -> Result<()> {
-        self.refuse_if_closed()?;
-        self.format.raise(identity::MARKS_FORMAT, &self.sync)
+        self.raise_format(identity::MARKS_FORMAT)
     }
 
-    /// Raises the data format to 9, so that earlier releases refuse the store. That includes
-    /// [`begin_marks`](Self::begin_marks).
-    ///
-    /// # Errors
-    /// The failure of the engine.
-    #[doc(hidden)]
-    pub fn begin_format_9(&self) -> Result<()> {
-        self.refuse_if_closed()?;
-        self.format.raise(identity::ABORTS_FORMAT, &self.sync)
+    /// The data format, which rises with the first record that needs a later one. One atomic load.
+    #[must_use]
+    pub fn format(&self) -> u64 {
+        self.format.get()
     }
 
-    /// As [`begin_format_9`](Self::begin_format_9), for format 10.
+    /// Raises the data format, so that releases with an earlier one refuse the store. From 6 on,
+    /// that includes [`begin_marks`](Self::begin_marks). Durable with the next write.
     ///
     /// # Errors
-    /// The failure of the engine.
-    #[doc(hidden)]
-    pub fn begin_format_10(&self) -> Result<()> {
+    /// [`Error::NewerFormat`] if this release could not open the store again, or as those of
+    /// [`write`](Self::write).
+    pub fn raise_format(&self, format: u64) -> Result<()> {
         self.refuse_if_closed()?;
-        self.format.raise(identity::STAMPS_FORMAT, &self.sync)
+        identity::check_format(format)?;
+        self.format.raise(format, &self.sync)
     }
 
     /// Returns whether writes have marks: see [`begin_marks`](Self::begin_marks).

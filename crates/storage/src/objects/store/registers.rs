@@ -37,7 +37,7 @@ impl ObjectStore {
     /// Reads the record of a register. No write of it may be in progress.
     ///
     /// # Errors
-    /// [`Error::Damaged`], [`Error::KeyspaceDropped`], or the engine's failure.
+    /// [`Error::Damaged`], or the engine's failure.
     pub fn register(&self, key: &ObjectKey) -> Result<Option<Bytes>> {
         if let Poll::Ready(cached) = self.cached_register(key) {
             return cached;
@@ -62,7 +62,6 @@ impl ObjectStore {
     /// As [`register`](Self::register), but pending if the cache does not know the key.
     #[doc(hidden)]
     pub fn cached_register(&self, key: &ObjectKey) -> Poll<Result<Option<Bytes>>> {
-        self.dropped.check(key)?;
         match self.cache.get(&key.with_encoded(short_engine_key)) {
             Some(entry) => Poll::Ready(Ok(entry.map(|cached| cached.record))),
             None => Poll::Pending,

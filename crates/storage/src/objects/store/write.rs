@@ -91,7 +91,7 @@ impl ObjectStore {
     ///
     /// # Errors
     /// - [`Error::ValueLength`], [`Error::ContentTypeLength`], [`Error::TooManySiblings`],
-    ///   [`Error::SiblingsTooLarge`], [`Error::ContextTooLarge`], [`Error::KeyspaceDropped`],
+    ///   [`Error::SiblingsTooLarge`], [`Error::ContextTooLarge`],
     ///   [`Error::MemoryFull`]: nothing was written and no dot was issued.
     /// - [`Error::Closed`], [`Error::Poisoned`], [`Error::EpochsExhausted`], [`Error::NotWritten`]:
     ///   likewise.
@@ -156,7 +156,6 @@ impl ObjectStore {
         let engine_key = key.encode();
         let _lock = self.lock_for_dot(key).map_err(Error::before_the_write)?;
         check()?;
-        self.dropped.check(key)?;
         let stored = self
             .load(key, &engine_key)
             .map_err(Error::before_the_write)?;

@@ -1,6 +1,6 @@
 //! Three nodes and a gateway, with all their ports.
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::api::KeyspaceSettings;
 use dynamokv_client::{Client, ClientConfig, Options};
 use dynamokv_gateway::Gateway;
 use dynamokv_rpc::pb::{ChangeSettingsRequest, SettingChange};

@@ -44,8 +44,7 @@ pub(super) fn preview(
     let write_quorum = quorums.write_of(target.replicas).get();
     let mut warnings = Vec::from_iter(warn::too_few(&target, write_quorum));
     warnings.extend(survival::report(core, &next).warnings);
-    let allows_absence =
-        core.metadata.allows_absent_members() && target.replicas == before.replicas;
+    let allows_absence = target.replicas == before.replicas;
     if !gives_up_join {
         warnings.extend(warn::down(&before, &target, &live, allows_absence));
     }
@@ -132,7 +131,7 @@ fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change,
         let ordered = core
             .cluster
             .gossip()
-            .with(|gossip| gossip.gossiped_settings().replicas());
+            .with(|gossip| gossip.settings().replicas());
         let going = core
             .cluster
             .gossip()

@@ -1,7 +1,6 @@
 //! The warnings of a preview.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU32;
 
 use dynamokv_gossip::RingMembers;
 use dynamokv_ring::{NodeId, Placement, Zone};
@@ -167,15 +166,9 @@ pub(super) fn single_copy(before: &RingMembers, target: &RingMembers) -> Option<
 
 /// Warns of the keyspaces whose R or W exceeds a new number of copies.
 pub(crate) fn larger_quorums(keyspaces: &Table, copies: usize) -> Option<String> {
-    let exceeds = |quorum: NonZeroU32| quorum.get() as usize > copies;
     let mut names: Vec<&str> = keyspaces
         .created()
-        .filter(|(_, settings)| {
-            settings
-                .read_quorum
-                .max(settings.write_quorum)
-                .is_some_and(exceeds)
-        })
+        .filter(|(_, settings)| settings.has_quorum_above(copies))
         .map(|(keyspace, _)| keyspace.as_str())
         .collect();
     names.sort_unstable();

@@ -2,13 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::num::{NonZeroU32, NonZeroUsize};
+use std::num::NonZeroUsize;
 
-use dynamokv_api::added_settings::AddedSettings;
+use dynamokv_api::{KeyspaceQuorum, KeyspaceSettings};
 use dynamokv_coordinator::quorum::QuorumMode;
 use dynamokv_coordinator::quorum::survival::{Quorum, Rule};
-use dynamokv_coordinator::quorum::zones::ZoneQuorum;
-use dynamokv_gossip::KeyspaceSettings;
 
 use crate::base::keyspaces::Table;
 use crate::local::config::Quorums;
@@ -25,21 +23,13 @@ pub(super) struct Group<'a> {
 /// Returns the default quorums, linearizable keys, and then the other rules, the most used first.
 /// The first two need no keyspace, since clients can use them without creating one.
 pub(super) fn groups(table: &Table, defaults: Quorums, replicas: usize) -> Vec<Group<'_>> {
-    let rule_of = |settings: &KeyspaceSettings, added: AddedSettings| {
+    let rule_of = |settings: &KeyspaceSettings| {
         if settings.linearizable {
             return Rule::Linearizable;
         }
         Rule::Quorums {
-            read: quorum(
-                added.read_quorum,
-                settings.read_quorum,
-                defaults.read_of(replicas),
-            ),
-            write: quorum(
-                added.write_quorum,
-                settings.write_quorum,
-                defaults.write_of(replicas),
-            ),
+            read: quorum(settings.read_quorum, defaults.read_of(replicas)),
+            write: quorum(settings.write_quorum, defaults.write_of(replicas)),
             mode: match settings.strict {
                 true => QuorumMode::Strict,
                 false => QuorumMode::Sloppy,
@@ -47,7 +37,7 @@ pub(super) fn groups(table: &Table, defaults: Quorums, replicas: usize) -> Vec<G
         }
     };
 
-    let default = rule_of(&KeyspaceSettings::default(), AddedSettings::default());
+    let default = rule_of(&KeyspaceSettings::default());
     let group = |rule, keyspaces| Group {
         rule,
         is_default: rule == default,
@@ -64,7 +54,7 @@ pub(super) fn groups(table: &Table, defaults: Quorums, replicas: usize) -> Vec<G
         .filter(|(_, settings)| settings.dropped.is_none());
     let by_name = BTreeMap::from_iter(in_use.map(|(name, settings)| (name.as_str(), settings)));
     for (name, settings) in by_name {
-        let rule = rule_of(settings, table.added(name));
+        let rule = rule_of(settings);
         match groups.iter_mut().find(|group| group.rule == rule) {
             Some(group) => group.keyspaces.push(name),
             None => groups.push(group(rule, vec![name])),
@@ -75,9 +65,12 @@ pub(super) fn groups(table: &Table, defaults: Quorums, replicas: usize) -> Vec<G
     groups
 }
 
-fn quorum(name: Option<ZoneQuorum>, number: Option<NonZeroU32>, default: NonZeroUsize) -> Quorum {
-    let copies = number.map_or(default.get(), |number| number.get() as usize);
-    name.map_or(Quorum::Copies(copies), Quorum::Named)
+fn quorum(own: Option<KeyspaceQuorum>, default: NonZeroUsize) -> Quorum {
+    match own {
+        Some(KeyspaceQuorum::Copies(copies)) => Quorum::Copies(copies.get() as usize),
+        Some(KeyspaceQuorum::Zones(zones)) => Quorum::Named(zones),
+        None => Quorum::Copies(default.get()),
+    }
 }
 
 /// Returns a rule as text, such as `R=local W=3 strict`.

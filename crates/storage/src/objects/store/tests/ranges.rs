@@ -121,7 +121,7 @@ proptest! {
 }
 
 #[test]
-fn a_dropped_keyspace_is_refused_and_leaves_nothing_in_the_index() {
+fn a_purged_keyspace_leaves_nothing_in_the_index() {
     let store = open(&disk());
     let [gone, stays] = ["gone", "stays"].map(|name| ObjectKey::new(name, "k").unwrap());
     let expiring = Value {
@@ -129,24 +129,10 @@ fn a_dropped_keyspace_is_refused_and_leaves_nothing_in_the_index() {
         ..value("x")
     };
     let put = |key: &ObjectKey| store.put(key, expiring.clone(), &CausalContext::new(), |_| {});
-    let delta = put(&gone).unwrap().delta;
+    put(&gone).unwrap();
     put(&stays).unwrap();
 
     let keyspace = gone.keyspace().clone();
-    store.set_dropped_keyspaces([(keyspace.clone(), 7)].into());
-    let refusals = [
-        put(&gone).map(drop),
-        store.join(&gone, &delta, |_| {}).map(drop),
-        store.join_all([(&gone, &delta)]).map(drop),
-    ];
-    for refused in refusals {
-        let refused = refused.unwrap_err();
-        assert!(
-            matches!(refused, Error::KeyspaceDropped { number: 7, .. }),
-            "{refused}"
-        );
-    }
-    put(&stays).unwrap();
     store
         .purge_keyspace(TokenRange::ALL, &keyspace, None, 9)
         .unwrap();
@@ -156,9 +142,6 @@ fn a_dropped_keyspace_is_refused_and_leaves_nothing_in_the_index() {
         .range(&Family::TOMBSTONES, crate::engine::EVERYTHING)
         .unwrap();
     assert_eq!(entries.count(), 1);
-
-    store.set_dropped_keyspaces(BTreeMap::new());
-    put(&gone).unwrap();
 }
 
 #[test]

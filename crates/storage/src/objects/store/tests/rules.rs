@@ -435,7 +435,7 @@ fn a_store_of_another_node_or_a_newer_release_is_refused_unchanged() {
             newer,
             Error::NewerFormat {
                 found: 99,
-                supported: 10
+                supported: 11
             }
         ),
         "{newer}"

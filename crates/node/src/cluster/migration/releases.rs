@@ -1,0 +1,76 @@
+//! Tells the releases of the other members by the features that they gossip.
+
+use dynamokv_coordinator::Membership;
+use dynamokv_gossip::{ClusterFacts, Gossip};
+use dynamokv_ring::NodeId;
+
+use super::record;
+use super::switches::FORMAT_10;
+use crate::Error;
+use crate::base::Base;
+use crate::cluster::settings::Metadata;
+use crate::cluster::settings::definitions::FORMAT_11;
+
+/// Returns whether this node has heard from the other members, as far as it can reach them.
+pub(super) fn are_known(base: &Base) -> bool {
+    let is_member = base.cluster.view().has_member(base.me);
+    base.cluster.gossip().with(|gossip| {
+        if is_member {
+            gossip.is_accepted()
+        } else {
+            members(gossip).any(|id| gossip.member(id).is_some())
+        }
+    })
+}
+
+/// Fails if a live member runs a release that cannot serve beside this one.
+pub(super) fn check(base: &Base, metadata: &Metadata) -> Result<(), Error> {
+    let refuse = |lacked: &str, reason| {
+        let lacking: Vec<NodeId> = base.cluster.gossip().with(|gossip| {
+            let live = members(gossip).filter(|id| gossip.is_live(*id));
+            live.filter(|id| !gossip.supports(*id, lacked)).collect()
+        });
+        if lacking.is_empty() {
+            return Ok(());
+        }
+
+        // The view may not have the names of nodes that were just met.
+        base.cluster.refresh();
+        let members = base.cluster.names(lacking);
+        Err(Error::OlderMembers { members, reason })
+    };
+
+    refuse(
+        FORMAT_10,
+        "a release from before 0.1.1; stop all nodes that run such a release, and then start \
+         each with this one",
+    )?;
+
+    // Such members would go on with a drop that this release leaves to the catalog.
+    let gossip = base.cluster.gossip();
+    let lacks_catalog = !metadata.catalog.exists()
+        && base.keyspaces.is_known()
+        && gossip.with(|gossip| record::with_catalog(gossip).is_none());
+    if lacks_catalog {
+        refuse(
+            FORMAT_11,
+            "0.1.1 without the catalog; start this node with 0.1.1 and run `dynamokv settings \
+             catalog=on`, or stop all nodes and then start each with this release",
+        )?;
+    }
+    Ok(())
+}
+
+/// Refuses members from before 0.1.1, unless a switch has shut out later ones too.
+pub(super) fn refuse_older(base: &Base) {
+    base.cluster.gossip().with(|gossip| {
+        if !gossip.settings().is_on(FORMAT_11) {
+            gossip.require_feature(FORMAT_10);
+        }
+    });
+}
+
+fn members(gossip: &Gossip) -> impl Iterator<Item = NodeId> {
+    let members = gossip.facts().map(ClusterFacts::needed);
+    members.unwrap_or_default().into_iter()
+}

@@ -1,0 +1,1 @@
+../../testkit/src/earlier_release.rs
