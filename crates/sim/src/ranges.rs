@@ -20,7 +20,7 @@ use crate::kv::{Kv, Unanswered};
 use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::Fault;
-use crate::run::FURTHER_KEYS;
+use crate::run::{DELETED_ITEMS, FURTHER_KEYS};
 use crate::world::World;
 
 /// The client, and what it knows of its queues.
@@ -273,6 +273,14 @@ impl Ranges {
             }
         }
 
+        let may_exist = self.queues[at]
+            .iter()
+            .filter(|((sort, _), known)| **known != Known::Deleted && range.contains(sort));
+        let items = may_exist.count() as u64;
+        self.world.count_max(DELETED_ITEMS, items);
+        self.world
+            .count("long ranges deleted", u64::from(items >= LONG_RANGE_ITEMS));
+
         let from = self.send_delete(place, operation).await?;
         let rest = (!from.is_empty()).then_some(ItemRange { from, ..range });
 
@@ -370,6 +378,8 @@ fn sort_key(number: u64) -> Bytes {
 
 const NAME: &str = "ranges_have_the_live_items";
 const CLIENT: u32 = 970;
+/// More than a node deletes at once.
+const LONG_RANGE_ITEMS: u64 = 100;
 const THINK_MAX: Duration = Duration::from_millis(100);
 const ENDING_MAX: Duration = Duration::from_secs(60);
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);

@@ -453,7 +453,8 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     };
     let further_keys = counts.get(FURTHER_KEYS).copied().unwrap_or_default();
     let writes = (plan.operations + plan.cut_off_operations()) as u64;
-    let of_ranges = u64::from(plan.has(Fault::Ranges)) * (OPERATIONS_A_CLIENT + RANGE_DELETES);
+    let ranges = u64::from(plan.has(Fault::Ranges));
+    let deleted_items = counts.get(DELETED_ITEMS).copied().unwrap_or_default();
     let crdts = u64::from(plan.has(Fault::Crdts)) * crdts::CLIENTS as u64;
     let carts = u64::from(plan.has(Fault::KeyExpiry)) * carts::CLIENTS as u64;
     let watchers = u64::from(plan.has(Fault::Watches));
@@ -461,10 +462,11 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let applications = u64::from(plan.has(Fault::Applications)) * u64::from(APPLICATIONS);
     vec![
         // Each attempt of a request may leave repairs or late copies running until its deadline.
+        // So may each item in the delete of a range.
         of(
             OPERATIONS,
-            (clients + applications + crdts + carts + watchers) * OPERATIONS_A_CLIENT
-                + of_ranges
+            (clients + applications + crdts + carts + watchers + ranges) * OPERATIONS_A_CLIENT
+                + deleted_items
                 + of_backups,
         ),
         // Markers fold by key: one for each target at most, removed nodes among them.
@@ -508,11 +510,10 @@ const MERGER: u32 = 998;
 pub(crate) const COPIES: &str = "most copies of a key";
 /// Keys that expire or are dropped, which the plan does not count.
 pub(crate) const FURTHER_KEYS: &str = "further keys";
+pub(crate) const DELETED_ITEMS: &str = "most items in the delete of a range";
 const OPERATIONS: &str = "most operations under way on a node";
 const HINTS: &str = "most hints on a node";
 const SIBLINGS: &str = "most siblings of a key";
 const CONTEXT: &str = "most entries of a context";
 const OPERATIONS_A_CLIENT: u64 = 40;
-/// The delete of a range writes so many items at once.
-const RANGE_DELETES: u64 = 64;
 const SIBLINGS_HARD: u64 = 256;

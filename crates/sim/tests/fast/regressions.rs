@@ -81,3 +81,10 @@ fn the_operations_of_a_crashed_node_end() {
         dense_plan(seed, &faults)
     });
 }
+
+/// The check allowed the items that a node deletes at once, but each item leaves late copies.
+#[test]
+fn the_delete_of_a_long_range_stays_within_the_bound_of_operations() {
+    let faults = [Fault::Ranges, Fault::Partition, Fault::Removal];
+    reach("long ranges deleted", 1, |seed| dense_plan(seed, &faults));
+}
