@@ -73,8 +73,8 @@ def fill(store: Store, plan: Plan) -> None:
 
     store.await_replicas()
     for numbers in batches(plan.keys, 500):
-        pairs = ((f"key:{number:012}", "v" * plan.value) for number in numbers)
-        call(store.ports[0], "MSET", *(word for pair in pairs for word in pair))
+        sets = (f"SET key:{number:012} {'v' * plan.value}\r\n" for number in numbers)
+        run("redis-cli", "-p", store.ports[0], "--pipe", given="".join(sets))
     for numbers in batches(plan.members, 20_000):
         call(store.ports[0], "SADD", "set", *(f"{number:012}" for number in numbers))
     store.await_replicas()

@@ -35,10 +35,15 @@ def free_port() -> str:
     return free_address().rpartition(":")[2]
 
 
-def run(*command: str) -> str:
+def run(*command: str, given: str | None = None) -> str:
     """Returns the output of a client. If the client fails, so does the script, with its message."""
     done = subprocess.run(
-        command, capture_output=True, text=True, timeout=PATIENCE_S, check=False
+        command,
+        input=given,
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_S,
+        check=False,
     )
     if done.returncode != 0:
         raise SystemExit(

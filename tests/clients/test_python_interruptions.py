@@ -29,6 +29,7 @@ from typing import Any, ClassVar, TypeVar, cast
 from unittest.mock import patch
 
 import dynamokv as kv
+from dynamokv._cancelled import Cancelled
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
 from harness.processes import PATIENCE_S, await_that, cluster, free_address, waiting
@@ -180,6 +181,8 @@ class Base:
             self.thawed.set()
             self.background: list[futures.Future[Any]] = []
             self.enterContext(patch("dynamokv._lock.GRACE_S", 0.004, create=True))
+            # The next write of a key would wait for the deadline of the interrupted one.
+            self.enterContext(patch.object(Cancelled, "until", lambda *_: 0.0))
             self.around(futures.ThreadPoolExecutor, "submit", self.submit)
             self.around(socket.socket, "send", self.send)
             self.around(socket.socket, "sendall", self.send)
@@ -353,6 +356,31 @@ class Base:
                     if not plot.has_struck:
                         break
                 self.check_other_calls()
+
+
+class LateArrival(unittest.TestCase):
+    def test_an_interrupted_write_does_not_undo_the_next_one(self) -> None:
+        held: list[bytes] = []
+
+        def hold_request(_: socket.socket, data: bytes) -> None:
+            held.append(bytes(data))
+            raise KeyboardInterrupt
+
+        for keyspace in ("default", "exact"):
+            client = self.enterContext(kv.Client(HTTP, keyspace=keyspace, timeout=3))
+            client.put("late", "first")
+            with (
+                patch.multiple(socket.socket, send=hold_request, sendall=hold_request),
+                self.assertRaises(KeyboardInterrupt),
+            ):
+                client.put("late", "saved")
+            client.delete("late")
+
+            host, port = HTTP.split(":")
+            with socket.create_connection((host, int(port))) as connection:
+                connection.sendall(held.pop())
+                self.assertIn(b" 503 ", connection.recv(1024))
+            self.assertFalse(client.get("late"))
 
 
 def raises(kind: type[BaseException], *_: object) -> None:

@@ -158,7 +158,7 @@ CALLS = {
     "delete": Call(delete),
     "delete of a missing key": Call(delete, has_value=False),
     "delete_range": Call(lambda client, key: client.delete_range(key), sort="item"),
-    "touch": Call(lambda client, key: client.touch(key, 3600)),
+    "touch": Call(lambda client, key: client.touch(key, 3600), "latest"),
     "put with keep_ttl": Call(lambda client, key: client.put(key, NEW, keep_ttl=True)),
     "counter add": of_counter(lambda counter: counter.add(1)),
     "counter get": of_counter(lambda counter: counter.get(), int(OLD)),

@@ -27,6 +27,10 @@ export class Call<T> {
   /** Of a watch: until when a node may keep its answer back, and where it was last sent. */
   waitsUntil = 0;
   address?: string;
+  /** Whether it could undo a later write. One that requires the version of a value cannot. */
+  isUnorderedWrite: boolean;
+  /** The deadline of the latest attempt. */
+  sentUntil = 0;
   /** Until then, an attempt with an unknown outcome can still begin. */
   #openUntil = 0;
   readonly #isWrite: boolean;
@@ -39,6 +43,7 @@ export class Call<T> {
     this.fields = { ...operation.fields };
     const { op, idempotency_key } = this.fields;
     this.#isWrite = ROUTES[op][0] !== "GET" && op !== "crdtRead" && !this.isWatch;
+    this.isUnorderedWrite = this.hasDeadline && !this.fields.if_match;
     if (this.#isWrite && this.isRepeatable && op !== "deleteRange" && !idempotency_key) {
       this.#slot = freeSlots.pop() ?? [crypto.getRandomValues(new BigUint64Array(2)).join(""), 1];
       this.fields.idempotency_key = `@slot/${this.#slot.join("/")}`;
@@ -49,9 +54,13 @@ export class Call<T> {
     return this.fields.op === "watch";
   }
 
-  /** Such a write replaces what it reads, so its attempts need a deadline in every keyspace. */
+  /** Such a write replaces what it reads, so only a deadline stops its late attempts. */
   get isRemoval(): boolean {
     return REMOVALS.includes(this.fields.op);
+  }
+
+  get hasDeadline(): boolean {
+    return this.#isWrite && this.fields.op !== "settle";
   }
 
   get waitLeftMs(): number {
@@ -76,10 +85,10 @@ export class Call<T> {
     return Object.assign(other, { began, clusterId, openAttempts });
   }
 
-  answered(reply: Reply, attemptEnds: number): void {
+  answered(reply: Reply): void {
     if (this.#isWrite && reply.problem?.outcome === "not_applied") this.openAttempts--;
     else if (this.#isWrite && reply.problem) {
-      this.#openUntil = Math.max(this.#openUntil, attemptEnds);
+      this.#openUntil = Math.max(this.#openUntil, this.sentUntil);
     }
 
     const isGuess = this.fields.if_none_match && this.fields.context;

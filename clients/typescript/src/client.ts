@@ -161,7 +161,7 @@ export class Client {
     });
   }
 
-  /** Lists the keys that have a value, in no order. Nodes scan all keys, whatever the prefix. */
+  /** Lists all keys, in no order. Nodes scan all keys, whatever the prefix. */
   keys(prefix: Key = ""): AsyncGenerator<string> {
     return this.#listing({ op: "keys", prefix: keyBytes(prefix) }, keysOf);
   }

@@ -11,9 +11,9 @@ export class ClusterClock {
     this.#reading = { clockMs, received: performance.now() };
   }
 
-  /** Returns 0 without a reading. A node that refuses that tells its clock. */
+  /** Returns 1 without a reading. A node refuses that, and tells its clock. */
   deadlineMs(waitMs: number): number {
-    if (!this.#reading) return 0;
+    if (!this.#reading) return 1;
 
     const { clockMs, received } = this.#reading;
     return laterMs(clockMs, performance.now() - received + waitMs);

@@ -7,7 +7,7 @@ import { isTooLate } from "./http.js";
 import type { Answer, Network } from "./network.js";
 import type { Operation } from "./ops.js";
 import type { Resolver } from "./values.js";
-import { TIMER_MS_MAX, pauseMs, pollSockets, sleep } from "./waits.js";
+import { TIMER_MS_MAX, pauseMs, pollSockets, sleep, sleepUntil } from "./waits.js";
 
 /** The options of a client's calls. */
 export interface Options {
@@ -37,6 +37,8 @@ export interface ClientOptions extends Options {
 const SMALL_BYTES = 64 << 10;
 /** Of one attempt, while its deadline is refused. */
 const SENDS_MAX = 3;
+/** Longest time until the deadline of an attempt, for which a later write may have to wait. */
+const VALID_MS_MAX = 60_000;
 
 export class Cluster {
   readonly keyspace: string;
@@ -107,8 +109,24 @@ export class Cluster {
     }, this.options.signal);
   }
 
-  /** Sends calls for different keys until each has its last reply, and may report it. */
+  /** Sends calls for different keys, after the aborted writes that could undo them. */
   async send(calls: Call<unknown>[]): Promise<void> {
+    const { cancelled } = this.network;
+    const writes = calls.filter((call) => call.isUnorderedWrite);
+    for (const { keyspace, fields } of cancelled.isEmpty ? [] : writes) {
+      await cancelled.outlast(keyspace, fields, this.options.signal);
+    }
+
+    try {
+      await this.#sendNow(calls);
+    } catch (error) {
+      for (const write of writes) cancelled.note(write.keyspace, write.fields, write.sentUntil);
+      throw error;
+    }
+  }
+
+  /** Sends calls until each has its last reply, and may report it. */
+  async #sendNow(calls: Call<unknown>[]): Promise<void> {
     const { identity } = this.network;
     const deadline = performance.now() + calls[0]!.waitLeftMs + this.timeoutMs;
     for (const call of calls) {
@@ -135,15 +153,11 @@ export class Cluster {
     const tooLarge = calls.filter((call) => call.reply.status === 413);
     if (tooLarge.length > 1) {
       const half = Math.floor(tooLarge.length / 2);
-      await this.send(tooLarge.slice(0, half));
-      await this.send(tooLarge.slice(half));
+      await this.#sendNow(tooLarge.slice(0, half));
+      await this.#sendNow(tooLarge.slice(half));
     }
 
-    // A timer can fire a little early.
-    const heldUntil = Math.max(...calls.map((call) => call.heldUntil));
-    while (performance.now() < heldUntil) {
-      await sleep(Math.max(heldUntil - performance.now(), 1), this.options.signal);
-    }
+    await sleepUntil(Math.max(...calls.map((call) => call.heldUntil)), this.options.signal);
   }
 
   #survey(deadline: number): Promise<void> {
@@ -169,8 +183,9 @@ export class Cluster {
       } else if (calls[0]!.isRepeatable) {
         answer = await this.#attempt(calls, address, ms);
       } else {
-        const leftMs = Math.max(deadline - performance.now(), ms);
-        answer = await this.#attemptOnce(calls[0]!, address, leftMs);
+        await pollSockets();
+        // A node that fails for certain leaves time for another one.
+        answer = await this.#attempt(calls, address, Math.max(deadline - performance.now(), ms) / 2);
       }
 
       calls = calls.filter((call) => call.maySucceedLater);
@@ -194,42 +209,36 @@ export class Cluster {
 
   /** Asks one address. A write whose deadline it refuses is sent again, by its clock. */
   async #attempt(calls: Call<unknown>[], address: string, ms: number) {
-    let deadlineMs = this.network.identity.clock.deadlineMs(ms);
     const ends = performance.now() + ms;
+    let toDeadlineMs = (validMs: number) => this.network.identity.clock.deadlineMs(validMs);
 
     for (let sends = 1; ; sends++) {
       this.options.signal?.throwIfAborted();
-      const request = this.#request(calls, ms, deadlineMs);
-      const answer = await this.#ask(calls[0]!, address, request, ms);
+      const validMs = Math.min(ms, VALID_MS_MAX);
+      const request = this.#request(calls, ms, toDeadlineMs(validMs));
+      for (const call of calls) call.sentUntil = performance.now() + validMs;
+
+      // No other attempt can follow an addition, so its answer may take as long again.
+      const waitMs = calls[0]!.isRepeatable ? ms : 2 * ms;
+      const answer = await this.#ask(calls[0]!, address, request, waitMs);
       const given = answer.replies;
       const replies = Array.isArray(given) ? given : calls.map(() => given);
-      calls.forEach((call, at) => call.answered(this.#accepted(replies[at]!), ends));
+      calls.forEach((call, at) => call.answered(this.#accepted(replies[at]!)));
 
       calls = calls.filter((_, at) => isTooLate(replies[at]!));
       ms = ends - performance.now();
       if (!calls.length || ms <= 0 || sends === SENDS_MAX) return answer;
-      deadlineMs = laterMs(toldMs(answer), ms);
+      toDeadlineMs = (validMs) => laterMs(toldMs(answer), validMs);
     }
   }
 
-  /** As `#attempt`, for an addition, which waits for its answer as long as the call may take. */
-  async #attemptOnce(call: Call<unknown>, address: string, ms: number) {
-    await pollSockets();
-    // A node that fails for certain leaves time for another one.
-    return this.#carryOut(call, address, ms / 2, ms);
-  }
-
   /** As `#attempt`, for a watch. The address has `ms` beyond the wait of that. */
-  #attemptWatch(call: Call<unknown>, address: string, ms: number) {
-    call.address = address;
-    return this.#carryOut(call, address, ms, call.waitLeftMs + ms);
-  }
-
-  async #carryOut(call: Call<unknown>, address: string, nodeMs: number, ms: number) {
+  async #attemptWatch(call: Call<unknown>, address: string, ms: number) {
     this.options.signal?.throwIfAborted();
+    call.address = address;
 
-    const answer = await this.#ask(call, address, this.#request([call], nodeMs, 0), ms);
-    call.answered(this.#accepted([answer.replies].flat()[0]!), performance.now());
+    const answer = await this.#ask(call, address, this.#request([call], ms, 0), call.waitLeftMs + ms);
+    call.answered(this.#accepted([answer.replies].flat()[0]!));
     return answer;
   }
 
@@ -266,7 +275,7 @@ export class Cluster {
     const fields = calls.map((call) => call.attempt()) as [Fields];
     const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };
     const request = encode(calls[0]!.keyspace, fields, options);
-    if (calls.some((call) => call.isRemoval || ["put", "delete"].includes(call.fields.op))) {
+    if (calls.some((call) => call.hasDeadline)) {
       request.headers["dynamokv-deadline-ms"] = String(deadlineMs);
     }
     return request;

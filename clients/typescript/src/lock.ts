@@ -225,6 +225,8 @@ export class Lease implements Lock {
     if (!call || performance.now() > call.began + this.#ttlMs) {
       const options = { ttlMs: this.#ttlMs, ifVersion: this.#version };
       call = new Call(this.#cluster.keyspace, ops.put(this.#key, this.#holder, options));
+      // The lease settles it after an abort, so the next one need not wait.
+      call.isUnorderedWrite = false;
     }
     const calls = [call];
     const cluster = this.#cluster.with({ signal });

@@ -1,6 +1,7 @@
 // The addresses of a cluster, and one exchange with one of them.
 
 import { NOT_SENT } from "./call.js";
+import { Cancelled } from "./cancelled.js";
 import type { ClientOptions } from "./cluster.js";
 import { Health, isGood } from "./health.js";
 import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
@@ -35,6 +36,7 @@ const MISTRUSTED = /CERT|UNKNOWN_CA|ALERT_DECRYPT_ERROR|UNABLE_TO_VERIFY|WRONG_V
 export class Network {
   readonly identity: Identity;
   readonly health = new Health();
+  readonly cancelled = new Cancelled();
   /** The waiters for locks that have a watch. */
   watchingLeases = 0;
   readonly #addresses: string[];

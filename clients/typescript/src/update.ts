@@ -35,12 +35,14 @@ export async function update(
   merge: Merge,
   { allowUnread, ...options }: UpdateOptions,
 ): Promise<Entry> {
+  const { fields } = ops.get(key, { sort: options.sort });
+  await cluster.network.cancelled.outlast(cluster.keyspace, fields, cluster.options.signal);
   const deadline = performance.now() + cluster.timeoutMs;
 
   for (let attempt = 0; ; attempt++) {
     let read: Reply;
     try {
-      read = await cluster.page(ops.get(key, { sort: options.sort }).fields);
+      read = await cluster.page(fields);
     } catch (failure) {
       const isAllowed = allowUnread && failure instanceof NotAppliedError;
       if (!isAllowed || !(await mayWriteUnread(cluster))) throw failure;

@@ -38,6 +38,11 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
+/** Waits until a time of `performance.now()`. A single timer can fire a little early. */
+export async function sleepUntil(end: number, signal?: AbortSignal): Promise<void> {
+  while (performance.now() < end) await sleep(Math.max(end - performance.now(), 1), signal);
+}
+
 /** Waits for work that goes on by itself, but at most `graceMs` once the signal has aborted. */
 export async function awaitUnlessAborted(
   work: Promise<void>,

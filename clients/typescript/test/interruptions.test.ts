@@ -14,24 +14,27 @@ const FROZEN = "127.0.0.1:1";
 const LONG = { ttlMs: NEVER_MS, waitMs: NEVER_MS };
 const siblings = (client: Client) => client.withOptions({ keyspace: "default" });
 
+/** The next write of a key would wait for the deadline of the aborted one. */
+const fresh = () => crypto.randomUUID();
+
 async function leave(states: AsyncIterable<unknown>): Promise<void> {
   for await (const state of states) return void state;
 }
 
 const CALLS: Record<string, Call> = {
   get: (client) => client.get("value"),
-  put: (client) => client.put("value", "x"),
-  touch: (client) => client.touch("value", { ttlMs: NEVER_MS }),
-  delete: (client) => client.delete("value"),
-  update: (client) => client.update("value", () => "y"),
-  increment: (client) => client.increment("number"),
-  batch: (client) => client.batch([ops.put("value", "a"), ops.put("value", "b")]),
+  put: (client) => client.put(fresh(), "x"),
+  touch: (client) => client.touch(fresh(), { ttlMs: NEVER_MS }),
+  delete: (client) => client.delete(fresh()),
+  update: (client) => client.update(fresh(), () => "y"),
+  increment: (client) => client.increment(fresh()),
+  batch: (client, key = fresh()) => client.batch([ops.put(key, "a"), ops.put(key, "b")]),
   pages: (client) => siblings(client).batch([ops.get("paged"), ops.get("other")]),
   keys: (client) => leave(client.keys()),
   range: (client) => leave(siblings(client).range("items")),
-  add: (client) => siblings(client).counter("sum").add(1),
-  members: (client) => siblings(client).set("set").add("a"),
-  deleteRange: (client) => siblings(client).deleteRange("none"),
+  add: (client) => siblings(client).counter(fresh()).add(1),
+  members: (client) => siblings(client).set(fresh()).add("a"),
+  deleteRange: (client) => siblings(client).deleteRange(fresh()),
   watch: (client) => leave(client.watch("quiet")),
   lock: (client) => client.lock("free", () => client.get("free"), LONG),
   "lock of a rival": (client) =>
@@ -152,7 +155,27 @@ void test("a count is exact if each aborted write is made again", async () => {
   for (let at = 1, plot; plot?.signal.aborted !== false; at++) {
     const add = (each: Client) => each.increment("again", 1, { idempotencyKey: `write-${at}` });
     await (plot = new Plot(REASONS[0]!, at)).run(client, add);
-    assert.equal(await add(client), at);
+    assert.equal(await add(exact), at);
+  }
+});
+
+void test("an aborted write does not undo the next one", async () => {
+  for (const keyspace of ["default", "exact"]) {
+    const stop = new AbortController();
+    let held: [string, RequestInit] | undefined;
+    const holding = (url: string, request: RequestInit): Promise<Response> => {
+      if (request.method !== "PUT" || !url.includes("late")) return fetch(url, request);
+      held = [url, { ...request, signal: undefined }];
+      stop.abort();
+      return Promise.reject(new Error("aborted"));
+    };
+    const client = new Client(http, { keyspace, timeoutMs: 3000, fetch: holding as typeof fetch });
+    await client.put("first", "");
+
+    await assert.rejects(client.withOptions({ signal: stop.signal }).put("late", "x"));
+    await client.delete("late");
+    await fetch(...held!);
+    assert.equal((await client.get("late")).value, undefined);
   }
 });
 

@@ -262,6 +262,9 @@ impl Crdt {
             }
             _ => {}
         }
+        if matches!(self.action, Action::Remove(_) | Action::Delete { .. }) {
+            self.attempt.check_removal()?;
+        }
 
         let is_retried = self.attempt.repeated || self.attempt.key().is_some();
         let has_bytes = |entry: &Entry| !entry.bytes.is_empty();

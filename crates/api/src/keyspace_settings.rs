@@ -58,7 +58,7 @@ pub struct KeyspaceSettings {
     pub last_writer: bool,
     /// Each key is a register that a majority of its owners decides. It stays so until a drop.
     pub linearizable: bool,
-    /// Transactions and renames of Redis clients may have several keys, and are then not atomic.
+    /// Transactions, renames and `MSET` of Redis clients may have several keys, and are then not atomic.
     pub non_atomic: bool,
     /// Redis clients may use `NX` and `XX`, although two of them can both succeed.
     pub non_exclusive_nx: bool,
@@ -94,6 +94,11 @@ impl KeyspaceSettings {
     /// Returns the keyspace of a name that [`name_of`](Self::name_of) has made.
     pub fn keyspace_of(name: &str) -> Option<&str> {
         name.strip_prefix(PREFIX)
+    }
+
+    /// Returns whether concurrent values stay as siblings.
+    pub fn keeps_siblings(&self) -> bool {
+        !self.linearizable && !self.last_writer
     }
 
     /// Returns whether these settings hold from the first key on, so that only a new keyspace can

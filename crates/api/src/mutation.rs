@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::Failure;
+use crate::{Failure, Ticket};
 
 /// A change of one key or item: the action, and what all actions have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,10 +90,9 @@ pub struct Attempt {
     /// In a repeat: the time since the first attempt was sent. Implies `repeated`.
     pub age: Option<Duration>,
     /// When the sender gives this attempt up, by the clock of the cluster, in milliseconds since
-    /// the Unix epoch. A last-writer keyspace refuses to begin it later, and tells its
-    /// [clock](Failure::clock_ms). A sender that does not know the clock yet sends 0. Every
-    /// keyspace does so for a [removal](crate::Operation::deadline_of_removal). An addition or
-    /// an increment is refused in the same way, unless its deadline is 0.
+    /// the Unix epoch. A node refuses to begin it later, and tells its [clock](Failure::clock_ms).
+    /// So a sender that does not know the clock yet sends 1. The deadline 0 holds only in a
+    /// last-writer keyspace, and for a [removal](crate::Operation::deadline_of_removal).
     pub deadline_ms: Option<u64>,
 }
 
@@ -147,6 +146,20 @@ impl Attempt {
     /// Returns the idempotency key; `None` if it is empty.
     pub fn key(&self) -> Option<Bytes> {
         (!self.idempotency_key.is_empty()).then(|| self.idempotency_key.clone())
+    }
+
+    /// Checks the attempt at a removal of members, fields, a range or a whole key.
+    ///
+    /// # Errors
+    /// It has a [named](Ticket::is_named) idempotency key. No record could remember that.
+    pub fn check_removal(&self) -> Result<(), Failure> {
+        if Ticket::is_named(&self.idempotency_key) {
+            return Err(Failure::malformed(
+                "idempotency_key: this removal takes what it reads, so a second delivery would \
+                 remove later data too; leave the key out, and retry with a deadline",
+            ));
+        }
+        Ok(())
     }
 }
 

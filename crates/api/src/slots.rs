@@ -76,6 +76,12 @@ impl Ticket {
         format!("{PREFIX}{:x}/{}", self.name, self.number).into()
     }
 
+    /// Returns whether a caller has chosen an idempotency key itself. It may then send the write
+    /// again at any time, as a first attempt.
+    pub fn is_named(key: &[u8]) -> bool {
+        !key.is_empty() && Self::parse(key).is_none()
+    }
+
     /// Returns name and number; `None` for a plain idempotency key.
     pub fn parse(key: &[u8]) -> Option<(&[u8], u64)> {
         let rest = key.strip_prefix(PREFIX.as_bytes())?;

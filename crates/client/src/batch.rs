@@ -97,11 +97,13 @@ impl<T: Transport> Client<T> {
         &self,
         operations: impl IntoIterator<Item = Operation>,
     ) -> Vec<Result<Done>> {
+        let all = Vec::from_iter(operations.into_iter().map(|it| self.prepare(it)));
+        for prepared in &all {
+            self.shared.outlast_cancelled(prepared).await;
+        }
+
         let now = Instant::now();
-        let mut jobs: Vec<Job> = operations
-            .into_iter()
-            .map(|operation| self.job(operation, now))
-            .collect();
+        let mut jobs = Vec::from_iter(all.into_iter().map(|prepared| self.job(prepared, now)));
         // One random number for all reads, so that they need few nodes.
         let random = self.shared.state.lock().random.u64(..);
         let mut replies = BTreeMap::new();
@@ -140,8 +142,8 @@ impl<T: Transport> Client<T> {
         join_all(finish).await
     }
 
-    pub(crate) fn job(&self, operation: Operation, now: Instant) -> Job {
-        let mut prepared = match operation {
+    pub(crate) fn prepare(&self, operation: Operation) -> Prepared {
+        match operation {
             Operation::Get { key } => self.prepare_get(key, &Context::new()),
             Operation::Put {
                 key,
@@ -149,7 +151,10 @@ impl<T: Transport> Client<T> {
                 context,
             } => self.prepare_put(key, value, &context),
             Operation::Delete { key, context } => self.prepare_delete(key, &context),
-        };
+        }
+    }
+
+    pub(crate) fn job(&self, mut prepared: Prepared, now: Instant) -> Job {
         let mut started = self.shared.begin(&mut prepared, &self.options, now);
         // The first attempt shares its message with others, and a hedge would repeat all of it.
         started.operation.disable_hedge();
@@ -168,11 +173,12 @@ impl<T: Transport> Client<T> {
     }
 
     /// Returns the result of an operation that its first attempt has answered.
-    pub(crate) async fn done(&self, job: Job, received: Received) -> Result<Done> {
+    pub(crate) async fn done(&self, mut job: Job, received: Received) -> Result<Done> {
         let completed = self
             .shared
             .complete(&job.started, &job.prepared, received)
             .await;
+        job.started.end();
         self.shared.give_back(job.started.ticket);
         let key = job.prepared.request.key();
         self.outcome(key, completed).await

@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
+use crate::cancelled::OpenWrite;
 use crate::cluster::{CLUSTER, left_behind};
 use crate::deadline::Deadlines;
 use crate::degraded::too_few_replicas;
@@ -37,6 +38,8 @@ pub(crate) struct Started {
     /// The id of the cluster that all attempts are meant for.
     pub(crate) cluster: u64,
     deadlines: Deadlines,
+    /// `None` if its cancellation needs no note.
+    open: Option<OpenWrite>,
     age: Age,
     kind: Kind,
     /// A write that has succeeded is never sent again, even if the read before it was degraded.
@@ -52,6 +55,13 @@ impl Started {
         self.deadlines.begin_as_repeat();
         self.operation.begin_as_repeat();
     }
+
+    /// Records that the caller gets the outcome.
+    pub(crate) fn end(&mut self) {
+        if let Some(write) = self.open.take() {
+            write.end();
+        }
+    }
 }
 
 impl<T: Transport> Shared<T> {
@@ -62,9 +72,18 @@ impl<T: Transport> Shared<T> {
         mut prepared: Prepared,
         options: &Options,
     ) -> Result<Completed> {
+        self.outlast_cancelled(&prepared).await;
+
         let _counted = self.sharing.begin();
         let started = self.begin(&mut prepared, options, Instant::now());
         self.run(started, prepared).await
+    }
+
+    /// Before a write, waits until no cancelled write of its key can undo it.
+    pub(crate) async fn outlast_cancelled(&self, prepared: &Prepared) {
+        if prepared.is_unordered_write() {
+            self.cancelled.outlast(prepared.token).await;
+        }
     }
 
     /// As [`call`](Self::call), for the caller of a gateway, which may have a deadline.
@@ -76,6 +95,8 @@ impl<T: Transport> Shared<T> {
     ) -> Result<Completed> {
         let _counted = self.sharing.begin();
         let mut started = self.begin(&mut prepared, options, Instant::now());
+        // A caller that leaves must not hold up the others.
+        started.open = None;
 
         // The repeat of a caller without deadlines, such as the Redis port, waits for its earlier
         // attempts here. With a short timeout, that caller would then never get an answer.
@@ -156,6 +177,8 @@ impl<T: Transport> Shared<T> {
             ticket,
             cluster,
             deadlines: Deadlines::default(),
+            open: (prepared.is_unordered_write())
+                .then(|| OpenWrite::new(&self.cancelled, prepared.token)),
             age,
             kind,
             is_strict_read: kind == Kind::Read && options.mode == QuorumMode::Strict,
@@ -179,6 +202,7 @@ impl<T: Transport> Shared<T> {
         if result.is_err() && prepared.request.is_removal() {
             started.deadlines.outlast_unknown().await;
         }
+        started.end();
 
         match (&mut result, prepared.request.identity()) {
             // The slot is not used again, so that the caller can repeat or settle the write.
@@ -287,15 +311,14 @@ impl<T: Transport> Shared<T> {
             request.mark_repeated(started.age);
         }
 
-        let has_deadline =
-            matches!(request, Request::Put(_) | Request::Delete(_)) || request.is_removal();
-        let own_ms = has_deadline.then(|| started.deadlines.next(&self.clock, now, timeout));
+        if let Some(write) = &mut started.open {
+            write.sent(now + timeout);
+        }
 
-        // A node counts at any time if the deadline is 0, as the own one is without a clock.
-        let of_caller = started.deadlines.of_caller().filter(|_| request.counts());
+        let is_write = prepared.kind != Kind::Read || matches!(request, Request::Delete(_));
         Stamped {
             request,
-            deadline_ms: of_caller.or(own_ms),
+            deadline_ms: is_write.then(|| started.deadlines.next(&self.clock, now, timeout)),
         }
     }
 

@@ -15,8 +15,8 @@ use crate::repeat::Age;
 use crate::resolver::resolve_siblings;
 use crate::shared::Shared;
 use crate::{
-    ClientConfig, Context, Error, Grpc, KeepSiblings, NewValue, Options, QuorumMode, Resolver,
-    Result, Seen, Topology, Transport, Versions, Written, refresh,
+    ClientConfig, Context, Error, Grpc, KeepSiblings, NewValue, Options, QuorumMode, Reason,
+    Resolver, Result, Seen, Topology, Transport, Versions, Written, refresh,
 };
 
 /// A client of one cluster. Cheap to clone: clones share connections, the topology and the budgets
@@ -246,6 +246,8 @@ impl<T: Transport> Client<T> {
     /// As for [`get`](Self::get).
     pub async fn seen(&self, key: impl Into<Bytes>) -> Result<Seen> {
         let key = key.into();
+        self.shared.cancelled.outlast(self.token(&key)).await;
+
         let mut seen = Seen::default();
         loop {
             let page = self.read_page(key.clone(), &seen.context).await?;
@@ -274,9 +276,11 @@ impl<T: Transport> Client<T> {
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<NewValue>) -> Result<Written> {
         let key = key.into();
         let seen = self.seen_for_put(key.clone()).await?.unwrap_or_default();
-        let written = self
-            .put_with(key, value, &seen.context.unconditional())
-            .await?;
+        let context = match seen.is_linearizable {
+            true => Context::new(),
+            false => seen.context,
+        };
+        let written = self.put_with(key, value, &context).await?;
         Ok(written.after_read(seen.degraded))
     }
 
@@ -297,8 +301,9 @@ impl<T: Transport> Client<T> {
     }
 
     /// Reads a key, then deletes all values read, or those that are
-    /// [lost](crate::Error::Damaged). Returns `None` if there were none. Items and a counter, set
-    /// or map [remain](Self::remains); [`delete_all`](Self::delete_all) deletes them too.
+    /// [lost](crate::Error::Damaged). Returns `None` if there were none. It fails if the key has
+    /// items or a counter, set or map instead. Beside a value those [remain](Self::remains), and
+    /// [`delete_all`](Self::delete_all) deletes them too.
     ///
     /// Where siblings are kept, it fails if a [degraded](Versions::degraded) read finds no value.
     /// Where the last writer wins, it goes on then, and after a failed read too.
@@ -308,8 +313,9 @@ impl<T: Transport> Client<T> {
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Option<Written>> {
         let key = key.into();
         let written = match self.seen(key.clone()).await {
+            Ok(seen) if seen.values > 0 && seen.is_linearizable => self.delete_any(key).await?,
             Ok(seen) if seen.values > 0 => {
-                let written = self.delete_with(key, &seen.context.unconditional()).await?;
+                let written = self.delete_with(key, &seen.context).await?;
                 written.after_read(seen.degraded)
             }
             Ok(seen) if seen.degraded => self.delete_unseen(key, &seen).await?,
@@ -317,16 +323,22 @@ impl<T: Transport> Client<T> {
             Ok(seen) if seen.last_writer && self.repeats.is_some() => {
                 self.delete_with(key, &seen.context).await?
             }
-            // The key must learn the name, or a second delivery would delete a later value.
-            Ok(seen) if seen.is_linearizable && self.names_a_first_attempt() => {
-                self.delete_with(key, &seen.context.unconditional()).await?;
+            // The node looks for items. It also learns a named idempotency key, without which a
+            // second delivery would delete a later value.
+            Ok(seen)
+                if self.repeats.is_none() && (!seen.is_linearizable || self.names_its_writes()) =>
+            {
+                self.delete_any(key).await?;
                 return Ok(None);
             }
             Ok(_) => return self.delete_nothing(key).await,
-            Err(Error::Damaged(_)) => {
-                let prepared = self.prepare_delete_of(key, &Context::new(), true);
-                self.write(prepared).await?
+            // The first attempt may have deleted a value beside the counter, set or map.
+            Err(Error::Precondition(details))
+                if details.reason == Reason::WrongType && self.repeats.is_some() =>
+            {
+                return Ok(None);
             }
+            Err(Error::Damaged(_)) => self.delete_any(key).await?,
             Err(error @ Error::NotApplied(_))
                 if self.options.mode == QuorumMode::Sloppy && !self.keeps_siblings().await =>
             {
@@ -335,6 +347,12 @@ impl<T: Transport> Client<T> {
             Err(error) => return Err(self.unsent(error)),
         };
         Ok(Some(written))
+    }
+
+    /// Deletes the values that the node finds.
+    async fn delete_any(&self, key: Bytes) -> Result<Written> {
+        let prepared = self.prepare_delete_of(key, &Context::new(), true);
+        self.write(prepared).await
     }
 
     /// Deletes the values that the context covers; others stay. The context must not be empty.

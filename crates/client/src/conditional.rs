@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dynamokv_api::versions::context_of_absent;
 
 use crate::prepare::{Prepared, written};
+use crate::retry::Kind;
 use crate::wire::{Reply, Request};
 use crate::{Client, Context, Error, NewValue, Reason, Result, Transport, Written};
 
@@ -53,12 +54,13 @@ impl<T: Transport> Client<T> {
         self.write(prepared).await
     }
 
-    /// Gives all values of a key the TTL of [`with_ttl`](Self::with_ttl), or else that
-    /// of the keyspace, without sending them. Returns `None` if the key has no value. For a
-    /// counter, set or map, call its [`expire`](crate::Map::expire).
+    /// Gives a value the TTL of [`with_ttl`](Self::with_ttl), or else that of the keyspace, without
+    /// sending it. Returns `None` if the key has no value. For a counter, set or map, call its
+    /// [`expire`](crate::Map::expire).
     ///
     /// # Errors
-    /// [`Error::Invalid`] if neither has a TTL, and those of [`put_with`](Self::put_with).
+    /// [`Error::Invalid`] if neither has a TTL, or if the keyspace keeps siblings. Also those of
+    /// [`put_with`](Self::put_with).
     pub async fn touch(&self, key: impl Into<Bytes>) -> Result<Option<Written>> {
         match self.renew(key.into(), None).await {
             Err(Error::Precondition(details)) if details.reason == Reason::NotFound => Ok(None),
@@ -109,6 +111,16 @@ impl Prepared {
                 left.context = context_of_absent(&delete.keyspace, &delete.key);
             }
             _ => {}
+        }
+    }
+
+    /// Returns whether it is a write whose result depends on when it arrives. One that requires the
+    /// version of a value, and a settlement, cannot undo another.
+    pub(crate) fn is_unordered_write(&self) -> bool {
+        match &self.request {
+            Request::Put(put) => put.if_version.unwrap_or(0) == 0 && put.settle.is_none(),
+            Request::Delete(delete) => delete.if_version.unwrap_or(0) == 0,
+            _ => self.kind != Kind::Read,
         }
     }
 

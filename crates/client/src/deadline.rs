@@ -1,8 +1,8 @@
 //! Deadlines of the attempts of a write, by the clock of the cluster.
 //!
-//! A node refuses a removal, and any write to a last-writer keyspace, after its deadline. The
-//! client reports success only after the deadlines of all attempts with an unknown outcome. So no
-//! late attempt undoes a write that follows.
+//! A node refuses a write after its deadline. Where no idempotency key disarms a late attempt, in a
+//! removal or a last-writer keyspace, the client reports success only after the deadlines of all
+//! attempts with an unknown outcome. So no late attempt undoes a write that follows.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -88,13 +88,10 @@ impl Deadlines {
             Some(clock_ms) => clock_ms.saturating_add(least_ms(timeout)),
             None => clock.at(end),
         };
-        // One millisecond less, since clocks are read in whole ones.
-        let own_ms = end_ms.saturating_sub(1);
+        // One millisecond less, since clocks are read in whole ones. Without a reading it is 1, which
+        // the node refuses with its clock: 0 would mean no deadline.
+        let own_ms = end_ms.saturating_sub(1).max(1);
         own_ms.min(self.caller_ms.unwrap_or(u64::MAX))
-    }
-
-    pub(crate) fn of_caller(&self) -> Option<u64> {
-        self.caller_ms
     }
 
     /// Records that the latest attempt was too late by this clock.

@@ -1,12 +1,12 @@
 //! Reads and deletes ranges of items.
 
 use bytes::Bytes;
-use dynamokv_api::Items;
+use dynamokv_api::{Attempt, Items};
 use dynamokv_proto::pb;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use crate::prepare::{Prepared, mismatched_response};
+use crate::prepare::{Prepared, invalid, mismatched_response};
 use crate::resolver::resolve_siblings;
 use crate::retry::Kind;
 use crate::wire::{Reply, Request};
@@ -177,6 +177,13 @@ impl<T: Transport> Client<T> {
     /// can be retried.
     pub async fn delete_range(&self, range: ItemRange) -> Result<u64> {
         let key = self.partition_key.clone().unwrap_or_default();
+        if let Idempotency::Key(named) = &self.options.idempotency {
+            let mut attempt = Attempt::default();
+            attempt.idempotency_key = named.clone();
+            attempt.check_removal().map_err(invalid)?;
+        }
+        self.shared.cancelled.outlast(self.token(&key)).await;
+
         let mut from = range.from;
         let mut count = 0;
         loop {

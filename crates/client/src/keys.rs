@@ -83,8 +83,8 @@ impl<T: Transport> Client<T> {
         self.shared.list_keys(request, &self.options).await
     }
 
-    /// Streams the keys that have a value, as [`keys_page`](Self::keys_page) does. The stream ends
-    /// after an error. [`keys_with_types`](Self::keys_with_types) also has all other keys.
+    /// Streams all keys, as [`keys_page`](Self::keys_page) does. The stream ends after an error.
+    /// [`keys_with_types`](Self::keys_with_types) also tells what each key holds.
     pub fn keys(&self) -> impl Stream<Item = Result<Bytes>> + Send + use<T> {
         self.keys_with_prefix(Bytes::new())
     }

@@ -6,6 +6,7 @@
 mod batch;
 mod budget;
 mod call;
+mod cancelled;
 mod client;
 mod cluster;
 mod conditional;

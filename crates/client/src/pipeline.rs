@@ -49,13 +49,16 @@ impl<T: Transport> Pipeline<T> {
         &self,
         operation: Operation,
     ) -> impl Future<Output = Result<Done>> + Send + 'static + use<T> {
+        let prepared = self.client.prepare(operation);
+        self.client.shared.outlast_cancelled(&prepared).await;
+
         // The semaphore is never closed.
         let permit = Arc::clone(&self.permits).acquire_owned().await.ok();
         let now = Instant::now();
-        let mut job = self.client.job(operation, now);
+        let mut job = self.client.job(prepared, now);
         let sent = self.send(&mut job, now);
 
-        // The first operations of a stream may have to be sent again: with a deadline, or over `Kv`.
+        // The first operations of a stream may have to be sent again, with a later deadline.
         // A caller that awaits them one by one would wait for a round trip each.
         let pipeline = self.clone();
         if sent.as_ref().is_some_and(|(_, response)| response.is_early) {

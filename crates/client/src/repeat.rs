@@ -108,8 +108,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    pub(crate) fn names_a_first_attempt(&self) -> bool {
-        self.repeats.is_none() && matches!(self.options.idempotency, Idempotency::Key(_))
+    pub(crate) fn names_its_writes(&self) -> bool {
+        matches!(self.options.idempotency, Idempotency::Key(_))
     }
 
     fn repeated_write(&self) -> Option<Unresolved> {

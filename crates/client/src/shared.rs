@@ -12,6 +12,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::budget::Budget;
+use crate::cancelled::Cancelled;
 use crate::cluster::ClusterChange;
 use crate::deadline::ClusterClock;
 use crate::latency::Percentile;
@@ -38,6 +39,7 @@ pub(crate) struct Shared<T> {
     /// The automatic idempotency keys.
     pub(crate) slots: Slots,
     pub(crate) clock: ClusterClock,
+    pub(crate) cancelled: Arc<Cancelled>,
 }
 
 /// State that changes with each request.
@@ -96,6 +98,7 @@ impl<T: Transport> Shared<T> {
             refresher: Mutex::default(),
             slots,
             clock: ClusterClock::new(Instant::now()),
+            cancelled: Arc::default(),
         }
     }
 

@@ -85,7 +85,14 @@ impl<T: Transport> Client<T> {
                 request,
             },
         };
-        response(self.shared.pass_on(prepared, &options, deadline_ms).await?)
+        let mut completed = self.shared.pass_on(prepared, &options, deadline_ms).await?;
+
+        // The node has told its clock for the deadlines of this client.
+        let is_value = matches!(completed.reply, Reply::Put(_) | Reply::Delete(_));
+        if is_value && deadline_ms.is_none() && !completed.marks.last_writer {
+            completed.marks.clock_ms = None;
+        }
+        response(completed)
     }
 }
 

@@ -124,6 +124,8 @@ impl<T: Transport> Client<T> {
         let mut pauses = Pauses::new(&self.shared.config, seed);
         let rounds_max = self.shared.config.update_rounds_max;
 
+        self.shared.cancelled.outlast(self.token(&key)).await;
+
         let mut known = Known {
             inherits_ttl,
             ..Known::default()

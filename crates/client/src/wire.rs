@@ -101,20 +101,11 @@ impl Request {
         item.as_ref().map_or(key, |item| &item.sort).clone()
     }
 
-    /// Returns whether it removes what it reads, and so needs a deadline in every keyspace.
+    /// Returns whether it removes what it reads, so that only a deadline stops a late attempt.
     pub(crate) fn is_removal(&self) -> bool {
         match self {
             Self::Crdt(request) => crdt::needs_deadline(request),
             other => matches!(other, Self::DeleteRange(_) | Self::DeleteKey(_)),
-        }
-    }
-
-    /// Returns whether it is an addition or an increment.
-    pub(crate) fn counts(&self) -> bool {
-        match self {
-            Self::Crdt(request) => matches!(request.action, Some(pb::crdt_request::Action::Add(_))),
-            Self::Put(put) => put.increment.is_some(),
-            _ => false,
         }
     }
 

@@ -183,6 +183,8 @@ pub(crate) async fn delete_range(
             "{name}: a range has none; delete a single item by `keys/KEY?sort=SORT`"
         )));
     }
+    repeat::attempt(repeat::idempotency_key(&headers)?, false, None)?.check_removal()?;
+
     let mut range = DeleteRange::default();
     let bounds = (bound(&uri, "from")?, bound(&uri, "to")?);
     (range.from, range.to) = cursor::rest_of_range(bounds, false, &options.cursor)?;

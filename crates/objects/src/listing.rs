@@ -18,9 +18,9 @@ pub struct Listing {
     pub keyspace: Keyspace,
     /// Only keys that start with these bytes.
     pub prefix: Bytes,
-    /// Whether the keys that have items are listed. Each is then represented by an item.
+    /// Whether only the keys that have items are listed.
     pub partition_keys: bool,
-    /// Whether both kinds of keys are listed, for a response with their types.
+    /// Whether the response has the types of the keys.
     pub with_types: bool,
     /// Where the last page ended.
     pub after: Option<ObjectKey>,

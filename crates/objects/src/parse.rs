@@ -68,6 +68,7 @@ pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responde
         }
         Operation::DeleteKey(delete) => {
             check_idempotency_key(&delete.attempt)?;
+            delete.attempt.check_removal()?;
             let key = ObjectKey::within(keyspace, key)?;
             Call::DeleteKey(Box::new(DeleteKeyCall {
                 key,

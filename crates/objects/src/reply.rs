@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dynamokv_api::crdt::Elements;
+use dynamokv_api::versions::context_of_absent;
 use dynamokv_api::{DataType, Deleted, Item, Items, Keys, Response, Values};
 use dynamokv_coordinator::{GetReply, PutReply};
 use dynamokv_storage::{ItemRange, ObjectKey, Part, State};
@@ -63,6 +64,11 @@ pub struct Responder {
 }
 
 impl Responder {
+    /// The key of the request, if it has one.
+    pub fn key(&self) -> Option<&ObjectKey> {
+        self.key.as_ref()
+    }
+
     /// Returns the response.
     pub fn respond(self, reply: Reply) -> Response {
         match reply {
@@ -72,12 +78,14 @@ impl Responder {
                 // A condition names a deleted key by 0, not by the version of its delete.
                 let exists = !reply.content.value.is_tombstone();
                 let version = if exists { reply.content.version } else { 0 };
-                self.read(reply.into_get(), Some(version))
+                self.unless_absent(exists, self.read(reply.into_get(), Some(version)))
             }
             Reply::RegisterPut { reply, shows_value } => {
                 // An applied write never reports 0, which would mean that the key does not exist.
                 let version = reply.content.version.max(1);
-                self.written(reply.into_put(shows_value), Some(version))
+                let exists = !reply.content.value.is_tombstone();
+                let written = self.written(reply.into_put(shows_value), Some(version));
+                self.unless_absent(exists, written)
             }
             Reply::Range(page) => {
                 let next = |rest: ItemRange| if rest.reverse { rest.to } else { rest.from };
@@ -126,6 +134,14 @@ impl Responder {
         let mut values = Values::new(context, reply.answers, reply.coordinator);
         values.version = version;
         with_state(values, reply.state.as_ref()).into()
+    }
+
+    /// Gives a linearizable key without a value the context that requires it to stay so.
+    fn unless_absent(&self, exists: bool, mut response: Response) -> Response {
+        if let (false, Response::Values(values), Some(key)) = (exists, &mut response, &self.key) {
+            values.context = context_of_absent(key.keyspace().as_str(), key.key());
+        }
+        response
     }
 
     fn context(&self, seen: &CausalContext) -> Bytes {

@@ -1,19 +1,45 @@
 //! Converts the operations of `Kv` to calls of `Store`, and their replies to results. These lack some
-//! fields of a reply.
+//! fields of a reply. In `Kv`, the context of a linearizable key is a condition.
 
 use dynamokv_api::Failure;
+use dynamokv_api::versions::version_in;
 
 use crate::pb::operation::Operation as KvOperation;
 use crate::pb::operation_result::Result as KvResult;
 use crate::pb::{self, call::Operation, reply::Outcome};
+
+impl pb::PutRequest {
+    /// Makes the context a condition, if it is that of a linearizable key.
+    #[must_use]
+    pub fn on_its_context(mut self) -> Self {
+        let seen = || condition(&self.context, &self.keyspace, &self.key);
+        self.if_version = self.if_version.or_else(seen);
+        self
+    }
+}
+
+impl pb::DeleteRequest {
+    /// Makes the context a condition, if it is that of a linearizable key.
+    #[must_use]
+    pub fn on_its_context(mut self) -> Self {
+        let seen = || condition(&self.context, &self.keyspace, &self.key);
+        self.if_version = self.if_version.or_else(seen);
+        self
+    }
+}
+
+fn condition(context: &[u8], keyspace: &str, key: &[u8]) -> Option<u64> {
+    // An item has no `key`, and is never linearizable.
+    (!context.is_empty() && !key.is_empty()).then(|| version_in(context, keyspace, key))?
+}
 
 impl From<pb::Operation> for pb::Call {
     #[inline]
     fn from(message: pb::Operation) -> Self {
         let operation = message.operation.map(|operation| match operation {
             KvOperation::Get(get) => Operation::Get(get),
-            KvOperation::Put(put) => Operation::Put(put),
-            KvOperation::Delete(delete) => Operation::Delete(delete),
+            KvOperation::Put(put) => Operation::Put(put.on_its_context()),
+            KvOperation::Delete(delete) => Operation::Delete(delete.on_its_context()),
         });
         Self {
             id: 0,

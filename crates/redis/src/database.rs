@@ -1,18 +1,23 @@
 //! The keyspace that a connection has selected, by its name or by the number of a database.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use dynamokv_api::{ErrorKind, Reason};
 use dynamokv_redis_core::integer;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::config::is_name;
 use crate::fault::Fault;
-use crate::inquiry::{Inquiry, Size};
+use crate::inquiry::{Facts, Inquiry, Size};
 use crate::keyspace::Keyspace;
 use crate::{Config, DEFAULT_KEYSPACE, FrontEnd, database_keyspace, database_number};
 
 /// Uncreated keyspaces of which a port warns.
 const WARNINGS_MAX: usize = 64;
+/// How long a connection relies on the settings of its keyspace. They take as long to spread.
+const FACTS_HOLD: Duration = Duration::from_secs(1);
 
 pub(crate) struct Database {
     pub(crate) keyspace: String,
@@ -22,6 +27,8 @@ pub(crate) struct Database {
     is_confirmed: AtomicBool,
     /// What that node has said. Until then it is `true`.
     keeps_siblings: AtomicBool,
+    /// The facts that were last asked for, and when.
+    recent: Mutex<Option<(Instant, Facts)>>,
 }
 
 impl Database {
@@ -29,6 +36,7 @@ impl Database {
         Self {
             keeps_siblings: true.into(),
             is_confirmed: false.into(),
+            recent: Mutex::default(),
             keyspace,
             number,
         }
@@ -137,6 +145,21 @@ impl Keyspace<'_> {
         self.front.presumes_programs.store(runs_programs, Relaxed);
         self.database.confirm(facts.keeps_siblings);
         Ok(())
+    }
+
+    /// Returns the facts of the keyspace, without a request if they were just asked for.
+    pub(crate) async fn recent_facts(&self) -> Result<Facts, Fault> {
+        if let Some((asked, facts)) = &*self.database.recent.lock()
+            && asked.elapsed() < FACTS_HOLD
+        {
+            return Ok(facts.clone());
+        }
+
+        let asked = Instant::now();
+        let facts = self.admit(0).await?;
+        // The first write may create the keyspace at any moment.
+        *self.database.recent.lock() = facts.is_created.then(|| (asked, facts.clone()));
+        Ok(facts)
     }
 
     /// Returns whether the keys are [counters, sets and maps](crate::crdt).

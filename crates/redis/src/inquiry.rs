@@ -84,6 +84,9 @@ pub struct Facts {
     /// Whether it keeps siblings, and has a setting which shows that it is meant for Redis strings.
     #[prost(bool, tag = "17")]
     pub is_for_strings: bool,
+    /// Whether its keys are linearizable.
+    #[prost(bool, tag = "18")]
+    pub is_linearizable: bool,
 }
 
 /// A keyspace that exists.
@@ -115,7 +118,7 @@ pub struct Size {
 }
 
 /// The commands that may have several keys in a keyspace with the setting `non-atomic`.
-pub const NEED_NON_ATOMIC: [&str; 4] = ["multi", "rename", "renamenx", "copy"];
+pub const NEED_NON_ATOMIC: [&str; 5] = ["multi", "mset", "rename", "renamenx", "copy"];
 
 /// Stands for any command that could not create the keyspace of its database.
 pub const FIRST_WRITE: &str = "write";

@@ -53,6 +53,14 @@ impl Keyspace<'_> {
                 let mut answer = Box::pin(self.run_without_value(None, program)).await?;
                 return Ok(answer.replies.swap_remove(0));
             }
+            (_, "mget") if self.needs_snapshots().await? => {
+                let values = self.snapshot(&[&command]).await?;
+                return values.and_then(|mut it| it.pop()).ok_or_else(|| {
+                    Fault::not_applied(
+                        "the keys kept changing while they were read; send MGET again, or GET each",
+                    )
+                });
+            }
             (_, "mget") => {
                 let values = self.each(name, words[1..].chunks(1)).await?;
                 return self.encode_values(concatenate(values)).await;
@@ -60,6 +68,7 @@ impl Keyspace<'_> {
             (_, "mset") if words.len().is_multiple_of(2) => Reply::wrong_arity(name),
             (_, "mset") => {
                 self.check_values(words.iter().skip(2).step_by(2))?;
+                self.require_non_atomic(name).await?;
                 let calls = self.last_of_each(words[1..].chunks(2)).await?;
                 self.each(name, calls).await?;
                 Reply::OK
@@ -73,6 +82,21 @@ impl Keyspace<'_> {
             _ => return Err(self.refuse_several(name).await),
         };
         Ok(reply.encoded(self.protocol))
+    }
+
+    /// Refuses a command that Redis runs atomically, unless the keyspace lets it go key by key.
+    async fn require_non_atomic(&self, name: &str) -> Result<(), Fault> {
+        // The setting may just have been turned on, so a refusal asks anew.
+        if self.recent_facts().await?.is_non_atomic || self.admit(0).await?.is_non_atomic {
+            return Ok(());
+        }
+        Err(self.refuse_several(name).await)
+    }
+
+    /// Returns whether a read of several keys must show them as they were at one moment.
+    async fn needs_snapshots(&self) -> Result<bool, Fault> {
+        let facts = self.recent_facts().await?;
+        Ok(facts.is_linearizable && !facts.is_non_atomic)
     }
 
     /// Checks all values of a command, so that none is written if one is too long.
@@ -190,13 +214,7 @@ impl Keyspace<'_> {
                 _ => return Err(Fault::syntax()),
             }
         }
-        if !self
-            .look(if from.is_empty() { to } else { from })
-            .await?
-            .is_non_atomic
-        {
-            return Err(self.refuse_several(name).await);
-        }
+        self.require_non_atomic(name).await?;
 
         let read = ["dump", "pexpiretime"].map(|it| Command::parse(vec![it.into(), from.clone()]));
         let read = Program::new(read.into_iter().collect::<Result<_, _>>()?, self.protocol);
@@ -239,10 +257,7 @@ impl Keyspace<'_> {
 pub(crate) fn can_run(command: &Command) -> bool {
     let name = command.spec().name;
     !matches!(Named::of(command.keys()), Named::Several)
-        || matches!(
-            name,
-            "mget" | "mset" | "exists" | "touch" | "del" | "unlink"
-        )
+        || matches!(name, "mget" | "exists" | "touch" | "del" | "unlink")
         || NEED_NON_ATOMIC.contains(&name)
 }
 

@@ -102,6 +102,8 @@ pub enum Verdict {
     /// The deadline has passed by the clock of this proposer.
     #[doc(hidden)]
     TooLate = 12,
+    /// The register has no room for the receipt of a further plain idempotency key. It may later.
+    Crowded = 13,
 }
 
 impl Verdict {

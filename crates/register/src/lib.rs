@@ -28,6 +28,7 @@ pub use digest::StoredVote;
 pub use lease::{Now, Watch};
 pub use message::{Action, Forget, Listed, Proposal, Request, Response, Survey};
 pub use owners::{Owners, Vote};
+pub use receipts::NAMED_RECEIPTS_MAX;
 pub use round::Round;
 pub use slot::{RecentWrite, Register, Slot};
 pub use standing::Standing;

@@ -7,6 +7,8 @@
 //!
 //! Invariant: an attempt that is known to be a repeat, or that a repeat has overtaken, is never
 //! applied a second time. If its receipt may have been forgotten, its outcome is unknown.
+//! A write with a plain key may come again without saying so, and its receipt is never evicted
+//! within the window.
 
 use bytes::Bytes;
 use dynamokv_storage::planted::{self, Bug};
@@ -15,6 +17,8 @@ use prost::Message;
 use crate::{Command, Now, Outcome, Verdict};
 
 const SLOTS_MAX: usize = 1_024;
+/// Greatest number of writes with plain idempotency keys that a register takes within one window.
+pub const NAMED_RECEIPTS_MAX: usize = 1_024;
 /// Answers up to this size are always kept whole.
 const SHORT_BYTES_MAX: usize = 64;
 /// Limit of all longer answers together, since each round writes all answers again.
@@ -52,6 +56,16 @@ pub(crate) struct Receipt {
     is_repeated: bool,
     #[prost(message, required, tag = "6")]
     outcome: Outcome,
+}
+
+impl Receipt {
+    /// Returns whether only this receipt keeps its write from being applied again.
+    fn must_stay(&self, now: &Now) -> bool {
+        let has_ended = |ms| self.time_ms.saturating_add(now.window_ms) < ms;
+        self.number == 0
+            && matches!(self.outcome.verdict(), Verdict::Applied | Verdict::Settled)
+            && !now.confirmed_ms.is_some_and(has_ended)
+    }
 }
 
 impl Receipts {
@@ -154,6 +168,17 @@ impl Receipts {
         receipt.is_some_and(|receipt| !std::mem::replace(&mut receipt.is_repeated, true))
     }
 
+    /// Returns whether the receipt of a command could be kept for as long as it must.
+    pub(crate) fn has_room_for(&self, command: &Command, now: &Now) -> bool {
+        command.number > 0
+            || self.kept.len() < NAMED_RECEIPTS_MAX
+            || self.count_staying(now) < NAMED_RECEIPTS_MAX
+    }
+
+    fn count_staying(&self, now: &Now) -> usize {
+        self.kept.iter().filter(|it| it.must_stay(now)).count()
+    }
+
     /// Stores the answer to a command, in place of the last one of its slot.
     pub(crate) fn keep(&mut self, slot: u64, command: &Command, outcome: Outcome, now: &Now) {
         if outcome.verdict() == Verdict::Settled && planted::is(Bug::SettlementNotKept) {
@@ -166,13 +191,9 @@ impl Receipts {
         let last = last.map(|at| self.kept.remove(at));
         let follows_repeat = last.is_some_and(|last| last.is_repeated && last.number > 0);
 
-        if self.kept.len() >= SLOTS_MAX {
-            // Evict the oldest receipt. Those of repeats are spared, in up to half of the slots,
-            // since a first attempt that arrives after its repeat must still find the answer.
-            let mut older_half = self.kept.iter().take(SLOTS_MAX / 2);
-            let oldest = older_half.position(|receipt| !receipt.is_repeated);
-            let gone = self.kept.remove(oldest.unwrap_or(0));
-            self.forget(gone.time_ms, gone.is_repeated);
+        while self.kept.len() >= SLOTS_MAX && self.kept.len() >= SLOTS_MAX + self.count_staying(now)
+        {
+            self.evict(now);
         }
 
         let is_long = outcome.answer.len() > SHORT_BYTES_MAX;
@@ -186,6 +207,20 @@ impl Receipts {
         });
         if is_long {
             self.shorten();
+        }
+    }
+
+    /// Forgets the oldest receipt that need not stay. Those of repeats are spared, in up to half of
+    /// the slots, since a first attempt that arrives after its repeat must still find the answer.
+    fn evict(&mut self, now: &Now) {
+        let evictable = self.kept.iter().enumerate();
+        let evictable = evictable.filter(|(_, receipt)| !receipt.must_stay(now));
+
+        let mut older_half = evictable.take(SLOTS_MAX / 2);
+        let oldest = older_half.clone().find(|(_, receipt)| !receipt.is_repeated);
+        if let Some((at, _)) = oldest.or_else(|| older_half.next()) {
+            let gone = self.kept.remove(at);
+            self.forget(gone.time_ms, gone.is_repeated);
         }
     }
 

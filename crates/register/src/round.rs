@@ -148,6 +148,9 @@ impl Round {
         if (1..=self.now.ms).contains(&command.deadline_ms) {
             return Outcome::new(Verdict::TooLate, 0);
         }
+        if !receipts.has_room_for(command, &self.now) {
+            return Outcome::new(Verdict::Crowded, 0);
+        }
 
         // Run the function. A refusal needs a receipt only if another attempt may arrive, which
         // could otherwise be applied after the caller was told "not applied". A refusal that is due

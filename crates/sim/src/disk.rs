@@ -140,6 +140,7 @@ impl Disk {
             segment_bytes_max: [2 << 10, 8 << 10, 32 << 10][self.dice.index(3)],
             room_bytes_min: self.reserve_bytes,
             upkeep: Upkeep::Manual,
+            buffers_writes: true,
         };
         let open = |files: &SimDisk| {
             LogEngine::open_on(Arc::new(files.clone()), Family::CLUSTER, &options)

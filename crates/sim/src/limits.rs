@@ -124,9 +124,9 @@ limits! {
     HiddenValues: "guides/retries.md",
         "it hides them from reads but leaves them on disk";
 
-    /// A write to a key that some call may have found expired, and some call may have extended.
+    /// A read of a key that has expired, unless a call that it may not have seen has extended it.
     UnseenExtension: "reference/data-model.md",
-        "Only such a write overrides an extension that it has not seen.";
+        "an expired key comes back if the other side of a network partition has extended it";
 
     // Clocks
 

@@ -37,12 +37,12 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ExpiryNotAwaited, [1, 2, 3]),
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
-    (Bug::LogRemovedEarly, [2, 10, 22]),
-    (Bug::VoteNotSynced, [13, 3, 18]),
+    (Bug::LogRemovedEarly, [10, 2, 22]),
+    (Bug::VoteNotSynced, [7, 11, 21]),
     (Bug::LearnerCounted, [186, 63, 194]),
     (Bug::CatchUpSkipped, [15, 13, 19]),
     (Bug::NextRingIgnored, [1, 2, 3]),
-    (Bug::UndecidedValueRead, [10, 30, 39]),
+    (Bug::UndecidedValueRead, [15, 21, 31]),
     (Bug::DigestIgnored, [4, 7, 10]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
     (Bug::StartTrusted, [26, 117, 120]),
@@ -65,7 +65,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [1, 2, 3]),
     (Bug::HintsNotScanned, [50, 60, 153]),
-    (Bug::ProgramRepeated, [13, 11, 20]),
+    (Bug::ProgramRepeated, [11, 13, 20]),
     (Bug::WatchIgnored, [1, 2, 3]),
     (Bug::DeadlineIgnored, [3, 4, 6]),
     (Bug::ForwardedOnce, [1, 2, 5]),
@@ -73,18 +73,19 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::RemovedTotalsDropped, [2, 4, 15]),
     (Bug::TotalsByNode, [4, 15, 20]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
-    (Bug::PresentMemberSkipped, [1, 2, 4]),
+    (Bug::PresentMemberSkipped, [2, 1, 4]),
     (Bug::WakeUpLost, [1, 2, 3]),
     (Bug::LaterWriteExpired, [1, 2, 3]),
-    (Bug::EndedStringExtended, [1, 2, 3]),
     (Bug::QuickestTakenForLocal, [7, 8, 10]),
     (Bug::LoneLocalCopy, [1, 2, 3]),
     (Bug::ForeignStandInCounted, [1, 2, 3]),
     (Bug::SurvivalOverstated, [1, 2, 3]),
 ];
 
-/// Tests of the node catch these, which need an accident too rare for a seed.
-const CAUGHT_ELSEWHERE: [Bug; 12] = [
+/// Tests of the node or the store catch these, which need an older format, or an accident too rare
+/// for a seed.
+const CAUGHT_ELSEWHERE: [Bug; 13] = [
+    Bug::EndedStringExtended,
     Bug::RemovalsCheckedApart,
     Bug::FloorNotRaised,
     Bug::MinorityCopied,
@@ -100,7 +101,7 @@ const CAUGHT_ELSEWHERE: [Bug; 12] = [
 ];
 
 /// `left_behind.rs`, `aborts.rs`, `carts.rs` and `sites.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 31] = [
+const CAUGHT_BY_SCRIPTS: [Bug; 36] = [
     Bug::ProgressIgnored,
     Bug::FullReceiverAwaited,
     Bug::ReserveNotLent,
@@ -124,7 +125,12 @@ const CAUGHT_BY_SCRIPTS: [Bug; 31] = [
     Bug::LateReadRemoved,
     Bug::EarliestExpiryWins,
     Bug::ExtensionNotAwaited,
-    Bug::ExpiredKeyKept,
+    Bug::ExpiredTotalsRemoved,
+    Bug::ExpiredTotalsCounted,
+    Bug::EndedKeyExtended,
+    Bug::UnseenRemovalSucceeds,
+    Bug::ForwardedPutUnchecked,
+    Bug::LatePutAccepted,
     Bug::LocalQuorumOverlooked,
     Bug::OtherSourcesSkipped,
     Bug::StringKeepsTotal,
@@ -227,7 +233,6 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],
         Bug::LaterWriteExpired => &[Fault::KeyExpiry],
-        Bug::EndedStringExtended => &[Fault::KeyExpiry, Fault::RolledBackDisk],
         Bug::QuickestTakenForLocal
         | Bug::LoneLocalCopy
         | Bug::ForeignStandInCounted
@@ -289,10 +294,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     }
     if matches!(
         bug,
-        Bug::ExpiredTombstoneKept
-            | Bug::ExpiryNotAwaited
-            | Bug::LeaseEndedByClock
-            | Bug::EndedStringExtended
+        Bug::ExpiredTombstoneKept | Bug::ExpiryNotAwaited | Bug::LeaseEndedByClock
     ) {
         plan.grace = None;
     }

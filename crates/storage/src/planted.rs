@@ -252,8 +252,18 @@ bugs! {
     LaterWriteExpired = "later-write-expired",
     /// An expired key is removed without a question to the stand-ins.
     ExtensionNotAwaited = "extension-not-awaited",
-    /// A write to an expired key removes nothing.
-    ExpiredKeyKept = "expired-key-kept",
+    /// An addition to a key that seems expired removes the earlier totals.
+    ExpiredTotalsRemoved = "expired-totals-removed",
+    /// An addition counts on from the totals of an earlier lifetime.
+    ExpiredTotalsCounted = "expired-totals-counted",
+    /// A write that has read no lifetime extends a key that had expired before.
+    EndedKeyExtended = "ended-key-extended",
+    /// A write to a keyspace with siblings begins after its deadline.
+    LatePutAccepted = "late-put-accepted",
+    /// A removal succeeds although its degraded read has found nothing.
+    UnseenRemovalSucceeds = "unseen-removal-succeeds",
+    /// A node stores a forwarded put without a look at the counter, set or map of its key.
+    ForwardedPutUnchecked = "forwarded-put-unchecked",
     /// A local quorum counts the quickest replicas, whatever their zone.
     QuickestTakenForLocal = "quickest-taken-for-local",
     /// A local quorum is a single copy where the zone has a single replica.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use dynamokv_storage::crdt::Lifetime;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{
     Applied, Engine, Family, FaultEngine, ObjectKey, ObjectStore, StoreOptions, SyncMode, Value,
@@ -80,4 +81,29 @@ fn no_dot_is_issued_twice_unless_epochs_are_reused() {
         let [first, sent, next] = planted::with(bug, || dots_around(loss));
         assert!(next == first || next == sent, "{what}");
     }
+}
+
+/// Merges the lifetime of a string from 5 ms to 7 ms with one that a writer set at 8 ms without
+/// having seen it. In format 10, that writer does not record when the new life began.
+fn start_after_the_string_has_ended() -> u64 {
+    let store = open(&FaultEngine::new(Family::CLUSTER), 1);
+    for (written_ms, text) in [
+        (5, "crdt/lifetime;0;7;false;5"),
+        (8, "crdt/lifetime;0;20;false"),
+    ] {
+        let value = Value {
+            content_type: Some(text.into()),
+            ..Value::new(HybridTime::new(written_ms, 0), "")
+        };
+        let blind = CausalContext::new();
+        store.put(&key(), value, &blind, |_| {}).unwrap();
+    }
+    Lifetime::of(&store.get(&key()).unwrap().unwrap()).start_ms
+}
+
+#[test]
+fn an_ended_string_stays_hidden_unless_the_next_life_extends_it() {
+    assert!(planted::with(None, start_after_the_string_has_ended) > 5);
+    let bug = Some(Bug::EndedStringExtended);
+    assert!(planted::with(bug, start_after_the_string_has_ended) <= 5);
 }

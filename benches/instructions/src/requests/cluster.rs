@@ -89,6 +89,7 @@ async fn start(id: u64, host: &str, pipes: &Pipes) -> Result<Member> {
     let folder = TempDir::new()?;
     let options = LogOptions {
         upkeep: Upkeep::Manual,
+        buffers_writes: true,
         ..LogOptions::default()
     };
     let engine = Arc::new(LogEngine::open(&folder, Family::CLUSTER, &options)?);

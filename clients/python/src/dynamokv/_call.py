@@ -7,13 +7,14 @@ from collections import defaultdict
 from copy import copy
 from time import monotonic
 
+from ._cancelled import Name
 from ._connection import Address
 from ._errors import ConditionError, Error, NotAppliedError, RefusedError, UnknownOutcomeError
 from ._http import MISDIRECTED, ROUTES, WRONG_CLUSTER, Fields, Reply
 
 # Refusals that hold for earlier attempts too.
 FINAL = {"version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"}
-# These replace what they read, so their attempts need a deadline in every keyspace.
+# These replace what they read, so only a deadline stops their late attempts.
 REMOVALS = {"crdt_write", "delete_range", "delete_all"}
 NOT_SENT = Reply.failed(0, "not sent, after an earlier failure", False)
 
@@ -34,6 +35,8 @@ class Call:
         # A node cannot recognise the repeat of an addition, and would count it again.
         self.is_repeatable = fields["op"] != "crdt_add"
         self.is_removal = fields["op"] in REMOVALS
+        # A write that requires the version of a value cannot undo another.
+        self.is_unordered_write = self.is_write and not fields.get("if_match")
         self.began = monotonic()
         self.reply = NOT_SENT
         # The id under which it was first sent, which is empty if none was known.
@@ -45,6 +48,8 @@ class Call:
         self.open_attempts = 0
         # Until then, an attempt with an unknown outcome can still begin.
         self._open_until = 0.0
+        # The deadline of the latest attempt.
+        self.sent_until = 0.0
         self._slot: tuple[str, int] | None = None
         needs_name = self.is_write and self.is_repeatable and fields["op"] != "delete_range"
         if needs_name and "idempotency_key" not in fields:
@@ -57,6 +62,10 @@ class Call:
     @property
     def wait_left(self) -> float:
         return max(self.waits_until - monotonic(), 0.0)
+
+    @property
+    def name(self) -> Name:
+        return (self.keyspace, self.fields["key"])
 
     def attempt(self) -> Fields:
         """Returns the fields of the next attempt."""
@@ -77,13 +86,14 @@ class Call:
         other.fields["op"] = "settle"
         # Only the write frees its slot. Freed twice, a slot would give two writes the same name.
         other._slot = None
+        other.is_unordered_write = False
         return other
 
-    def answered(self, reply: Reply, attempt_ends: float) -> None:
+    def answered(self, reply: Reply) -> None:
         if self.is_write and reply.problem.get("outcome") == "not_applied":
             self.open_attempts -= 1
         elif self.is_write and reply.problem:
-            self._open_until = max(self._open_until, attempt_ends)
+            self._open_until = max(self._open_until, self.sent_until)
 
         is_guess = self.fields.get("if_none_match") and self.fields.get("context")
         if is_guess and reply.problem.get("reason") == "keyspace_kind":

@@ -17,9 +17,9 @@ class ClusterClock:
         self._reading = (clock_ms, monotonic())
 
     def deadline_ms(self, wait: float) -> int:
-        """Returns 0 without a reading. A node that refuses that tells its clock."""
+        """Returns 1 without a reading. A node refuses that, and tells its clock."""
         if not self._reading:
-            return 0
+            return 1
 
         clock_ms, received = self._reading
         return later_ms(clock_ms, monotonic() - received + wait)

@@ -7,15 +7,17 @@ plan to start, so that the blocking client and that for asyncio share all their 
 import math
 import random
 import ssl
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from copy import copy
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import cycle
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._addresses import PROBE_TIMEOUT_S, Addresses
 from ._call import NOT_SENT, Call
+from ._cancelled import Cancelled
 from ._clock import later_ms
 from ._connection import Address, Exchange
 from ._http import CLUSTER_HEADER, Reply, Request, encode
@@ -35,7 +37,9 @@ SMALL_BYTES = 64 << 10
 SURVEY_POLL_S = 0.002
 # Of one attempt, while its deadline is refused.
 SENDS_MAX = 3
-NOT_PICKLED = ("_addresses", "_own_tls", "_identity", "_pools", "_watching_leases")
+# Longest time until the deadline of an attempt, for which a later write may have to wait.
+VALID_S_MAX = 60
+NOT_PICKLED = ("_addresses", "_own_tls", "_identity", "_cancelled", "_pools", "_watching_leases")
 
 
 @dataclass
@@ -47,6 +51,11 @@ class Background:
 
 def pause(attempt: int) -> float:
     return min(0.01 * (1 << min(attempt, 6)), 0.5) * random.SystemRandom().uniform(0.5, 1)
+
+
+def sleep_until(end: float) -> Plan[None]:
+    while (rest := end - monotonic()) > 0:
+        yield rest
 
 
 class Cluster:
@@ -90,6 +99,7 @@ class Cluster:
         self._addresses = Addresses(self._address_texts, self._scheme)
         self._own_tls = own_context(self._ca, self._cert)
         self._identity = Identity(self._addresses)
+        self._cancelled = Cancelled()
         self._pools: dict[Any, Any] = {}
         self._watching_leases: set[object] = set()
 
@@ -169,7 +179,20 @@ class Cluster:
         return Reply(rest.status, rest.body | {"values": values, "degraded": degraded})
 
     def _send(self, calls: list[Call]) -> Plan[None]:
-        """Sends calls for different keys until each has its last reply, and may report it."""
+        """Sends calls for different keys, after the cancelled writes that could undo them."""
+        writes = [call for call in calls if call.is_unordered_write]
+        for write in writes:
+            yield from sleep_until(self._cancelled.until(write.name))
+
+        try:
+            yield from self._send_now(calls)
+        except BaseException:
+            for write in writes:
+                self._cancelled.note(write.name, write.sent_until)
+            raise
+
+    def _send_now(self, calls: list[Call]) -> Plan[None]:
+        """Sends calls until each has its last reply, and may report it."""
         deadline = monotonic() + calls[0].wait_left + self._timeout
         cluster_id = self._id_for_calls
         for call in calls:
@@ -198,12 +221,10 @@ class Cluster:
         too_large = [call for call in calls if call.reply.status == 413]
         if len(too_large) > 1:
             half = len(too_large) // 2
-            yield from self._send(too_large[:half])
-            yield from self._send(too_large[half:])
+            yield from self._send_now(too_large[:half])
+            yield from self._send_now(too_large[half:])
 
-        held_until = max(call.held_until for call in calls)
-        while (rest := held_until - monotonic()) > 0:
-            yield rest
+        yield from sleep_until(max(call.held_until for call in calls))
 
     def _survey(self, deadline: float) -> Plan[None]:
         """Asks all addresses for their cluster, unless that is done. Calls share one survey."""
@@ -252,7 +273,9 @@ class Cluster:
             elif calls[0].is_repeatable:
                 exchange = yield from self._attempt(calls, address, wait)
             else:
-                exchange = yield from self._attempt_once(calls[0], address, wait, deadline)
+                # A node that fails for certain leaves time for another one.
+                half = max(deadline - monotonic(), wait) / 2
+                exchange = yield from self._attempt(calls, address, half, patience=wait)
 
             calls = [call for call in calls if call.may_succeed_later]
             if exchange.is_misdirected:
@@ -275,49 +298,51 @@ class Cluster:
             yield rest
             yield from self._survey(deadline)
 
-    def _attempt(self, calls: list[Call], address: Address, wait: float) -> Plan[Exchange]:
-        """Asks one address. A write whose deadline it refuses is sent again, by its clock."""
-        deadline_ms = self._identity.clock.deadline_ms(wait)
+    def _attempt(
+        self, calls: list[Call], address: Address, wait: float, patience: float | None = None
+    ) -> Plan[Exchange]:
+        """Asks one address. A write whose deadline it refuses is sent again, by its clock.
+
+        Only an addition has `patience`: it gives the connection up after that time.
+        """
         ends = monotonic() + wait
+        to_deadline_ms: Callable[[float], int] = self._identity.clock.deadline_ms
 
         for _ in range(SENDS_MAX):
-            request = self._request(calls, wait, deadline_ms)
-            exchange = Exchange(address, request, wait)
+            valid_for = min(wait, VALID_S_MAX)
+            request = self._request(calls, wait, to_deadline_ms(valid_for))
+            for call in calls:
+                call.sent_until = monotonic() + valid_for
+
+            if patience is None:
+                exchange = Exchange(address, request, wait)
+            else:
+                # No other attempt can follow, so its answer may take as long again.
+                exchange = Exchange(address, request, 2 * wait)
+                exchange.is_repeatable = False
+                exchange.connect_timeout = patience
             clock_ms = yield from self._ask(exchange)
 
             answers = list(zip(calls, cycle(map(self._accepted, exchange.replies))))
             for call, reply in answers:
-                call.answered(reply, ends)
+                call.answered(reply)
 
             calls = [call for call, reply in answers if reply.is_too_late]
             wait = ends - monotonic()
             if not calls or wait <= 0:
                 break
-            deadline_ms = later_ms(clock_ms, wait)
+            to_deadline_ms = partial(later_ms, clock_ms)
 
         return exchange
-
-    def _attempt_once(
-        self, call: Call, address: Address, wait: float, deadline: float
-    ) -> Plan[Exchange]:
-        """Asks one address for an addition. Only the connection is given up after `wait`."""
-        left = max(deadline - monotonic(), wait)
-        # A node that fails for certain leaves time for another one.
-        request = self._request([call], left / 2, deadline_ms=0)
-        exchange = Exchange(address, request, left)
-        exchange.is_repeatable = False
-        return self._carry_out(call, exchange, wait)
 
     def _attempt_watch(self, call: Call, address: Address, wait: float) -> Plan[Exchange]:
         """Asks one address for a change. It has `wait` beyond the wait of the watch."""
         call.address = address
         request = self._request([call], wait, deadline_ms=0)
-        return self._carry_out(call, Exchange(address, request, call.wait_left + wait), wait)
-
-    def _carry_out(self, call: Call, exchange: Exchange, connect_timeout: float) -> Plan[Exchange]:
-        exchange.connect_timeout = connect_timeout
+        exchange = Exchange(address, request, call.wait_left + wait)
+        exchange.connect_timeout = wait
         yield from self._ask(exchange, call.waits_until)
-        call.answered(self._accepted(exchange.replies[0]), monotonic())
+        call.answered(self._accepted(exchange.replies[0]))
         return exchange
 
     def _ask(self, exchange: Exchange, waits_until: float = 0.0) -> Plan[int]:
@@ -353,7 +378,7 @@ class Cluster:
         options = self._quorums | {"timeout_ms": timeout_ms}
         request = encode(calls[0].keyspace, fields, options)
         request.headers |= self._headers_for(self._identity.of_call(calls[0].cluster_id))
-        if any(call.is_removal or call.fields["op"] in ("put", "delete") for call in calls):
+        if any(call.is_write and call.fields["op"] != "settle" for call in calls):
             request.headers["dynamokv-deadline-ms"] = str(deadline_ms)
         return request
 

@@ -161,6 +161,8 @@ class Lease:
         if not call or monotonic() > call.began + self._ttl:
             put = ops.put(self._key, self._holder, ttl=self._ttl, if_version=self.version)
             call = self._unresolved = Call(self._cluster._keyspace, put.fields)
+            # The lease settles it after a cancellation, so the next one need not wait.
+            call.is_unordered_write = False
         try:
             self.version = (yield from self._cluster._one(call)).version
         except ConditionError:

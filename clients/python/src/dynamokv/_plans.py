@@ -126,7 +126,7 @@ def _call_of(error: UnknownOutcomeError) -> Call:
 
 
 def keys(cluster: Cluster, prefix: Key = "") -> Pages[str]:
-    """Lists the keys that have a value, in no order. Nodes scan all keys, whatever the prefix."""
+    """Lists all keys, in no order. Nodes scan all keys, whatever the prefix."""
     return _listing(cluster, {"op": "keys", "prefix": key_bytes(prefix)}, _keys)
 
 

@@ -8,9 +8,9 @@ from typing import Final
 
 from . import ops
 from ._call import Call
-from ._cluster import Cluster, Plan, pause
+from ._cluster import Cluster, Plan, pause, sleep_until
 from ._errors import ConditionError, Error, NotAppliedError, RefusedError
-from ._http import Reply
+from ._http import Reply, key_bytes
 from ._values import Data, Entry, Seconds, Value, as_value, last_writer
 from .ops import Key
 
@@ -50,6 +50,8 @@ def update(
     raises `NotAppliedError` in both cases.
     """
     cluster = cluster._pinned()
+    yield from sleep_until(cluster._cancelled.until((cluster._keyspace, key_bytes(key))))
+
     deadline = monotonic() + cluster._timeout
     attempts = count()
 

@@ -76,7 +76,10 @@ def touch(
     if_version: int | None = None,
     idempotency_key: str | None = None,
 ) -> Operation[Written | None]:
-    """Gives a key a new TTL, by default the keyspace's. Returns None if it has no value."""
+    """Gives a key a new TTL, by default the keyspace's. Returns None if it has no value.
+
+    A keyspace that keeps siblings refuses it.
+    """
     fields = _fields("touch", key, sort, ttl, if_version)
     return Operation(fields | _name(idempotency_key), Reply.touched)
 
@@ -92,8 +95,8 @@ def increment(
 ) -> Operation[int]:
     """Adds to the number in a linearizable key, and returns it. Only a new key gets the TTL.
 
-    Calls with one `idempotency_key` count once, but only while the key remembers the first: for
-    two minutes by default, and for at most 1,024 named writes. A later call counts again.
+    Calls with one `idempotency_key` count once within the idempotency window, two minutes by
+    default. A key takes 1,024 such named writes in that time, and refuses further ones.
     """
     fields = _fields("increment", key, None, ttl, by=by, min=min, max=max)
     return Operation(fields | _name(idempotency_key), Reply.number)

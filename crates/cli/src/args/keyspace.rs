@@ -126,7 +126,7 @@ pub(crate) struct KeyspaceArgs {
     /// The same as --kind last-writer
     #[arg(long)]
     last_writer: bool,
-    /// Let Redis clients use MULTI and RENAME on several keys, which is not atomic
+    /// Let Redis clients use MULTI, MSET and RENAME on several keys, which is not atomic
     #[arg(long)]
     non_atomic: bool,
     /// Let Redis clients use SETNX, and SET with NX or XX, in a keyspace with siblings. Two clients

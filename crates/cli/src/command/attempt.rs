@@ -22,7 +22,7 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) fn new(repeat: &Repeat) -> Self {
         let random = |part| RandomState::new().hash_one(part);
-        let drawn = || format!("{:016x}{:016x}", random(0), random(1));
+        let drawn = || format!("@slot/{:016x}{:016x}/1", random(0), random(1));
         let earlier = repeat.sent_ms.map(Duration::from_millis);
         let earlier = earlier.or(repeat.age.map(|age| now().saturating_sub(age)));
         Self {

@@ -62,7 +62,7 @@ pub(super) async fn advice(client: &Client, key: &KeyBytes) -> Option<(&'static 
     })
 }
 
-pub(super) async fn has_string(client: &Client, key: &KeyBytes) -> bool {
+async fn has_string(client: &Client, key: &KeyBytes) -> bool {
     matches!(string(client, key, None).await, Ok(Some(_)))
 }
 
@@ -70,6 +70,7 @@ pub(super) async fn has_string(client: &Client, key: &KeyBytes) -> bool {
 pub(super) struct RedisString {
     pub(super) bytes: Bytes,
     pub(super) expires_ms: Option<u64>,
+    pub(super) is_degraded: bool,
 }
 
 /// Reads the string of a key, by the given quorum or else by that of the keyspace.
@@ -95,6 +96,7 @@ pub(super) async fn string(
     let bytes = found.elements.pop().and_then(|counter| counter.bytes);
     Ok(bytes.map(|bytes| RedisString {
         bytes,
+        is_degraded: found.degraded,
         expires_ms: found.expires_ms,
     }))
 }

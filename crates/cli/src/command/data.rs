@@ -1,9 +1,12 @@
 //! Commands that read and write keys.
 
-use dynamokv_client::{Client, Context, DataType, ItemRange, NewValue, Seen, Versions, Written};
+use dynamokv_client::{
+    Client, Context, DataType, ItemRange, NewValue, Reason, Seen, Versions, Written,
+};
 
 use super::attempt::Attempt;
 use super::client::{client, names, object, options, with_ttl};
+use super::crdt::RedisString;
 use super::failure::failed;
 use super::{crdt, delete_items, printed, whole_key};
 use crate::args::{
@@ -22,21 +25,27 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     };
     let (client, key) = object(&args.connect, &args.quorum, &args.key).await?;
     let versions = client.get_after(key.to_owned(), &after).await;
-    let versions = versions.map_err(|error| failed(&client, &args.quorum, key, &error))?;
 
     // The string of a Redis client is no plain value. Without one, the refusals below say why.
-    let may_be_string = versions.is_empty()
-        && versions.version.is_none()
+    let lacks_value = versions.as_ref().map_or_else(is_wrong_type, |found| {
+        found.is_empty() && found.version.is_none()
+    });
+    if lacks_value
         && args.key.sort.is_none()
-        && args.after.is_none();
-    let string = match may_be_string {
-        true => crdt::string(&client, key, Some(&args.quorum))
-            .await
-            .ok()
-            .flatten(),
-        false => None,
+        && args.after.is_none()
+        && let Ok(Some(string)) = crdt::string(&client, key, Some(&args.quorum)).await
+    {
+        return show_string(args, screen, &string);
+    }
+
+    let versions = match versions {
+        Err(error) if is_wrong_type(&error) => {
+            let refusal = failed(&client, &args.quorum, key, &error);
+            return Err(with_commands(&client, key, refusal).await);
+        }
+        read => read.map_err(|error| failed(&client, &args.quorum, key, &error))?,
     };
-    let is_missing = versions.is_empty() && string.is_none();
+    let is_missing = versions.is_empty();
 
     if is_missing && versions.degraded {
         if screen.format == Format::Table && args.key.sort.is_none() {
@@ -59,27 +68,42 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
         note(DEGRADED_READ);
     }
     if is_raw {
-        let string = string.filter(|_| args.sibling.is_none_or(|number| number == 1));
-        let bytes = string.map_or_else(|| selected(args, &versions), |string| Ok(string.bytes));
-        return write_raw(screen, &bytes?);
+        return write_raw(screen, &selected(args, &versions)?);
     }
 
-    let mut read = Read::new(
-        &args.quorum.keyspace.name,
-        &args.key,
-        versions,
-        names(&client),
-    );
-    if let Some(string) = string {
-        read.add_string(&string.bytes, string.expires_ms);
+    let keyspace = &args.quorum.keyspace.name;
+    show_read(
+        screen,
+        &Read::new(keyspace, &args.key, versions, names(&client)),
+    )
+}
+
+fn show_string(args: &GetArgs, screen: &Screen, string: &RedisString) -> Result<()> {
+    if string.is_degraded && (args.raw || screen.format == Format::Table) {
+        note(DEGRADED_READ);
     }
 
+    match args.sibling {
+        Some(2..) => Err(Error::NotFound(
+            "--sibling: a string has only one value".to_owned(),
+        )),
+        None if !args.raw => {
+            let keyspace = &args.quorum.keyspace.name;
+            let mut read = Read::of_string(keyspace, &args.key, &string.bytes, string.expires_ms);
+            read.degraded = string.is_degraded;
+            show_read(screen, &read)
+        }
+        _ => write_raw(screen, &string.bytes),
+    }
+}
+
+fn show_read(screen: &Screen, read: &Read) -> Result<()> {
     let destination = Destination::of_output();
     if screen.format == Format::Table && destination != Destination::Terminal {
         // Scripts get the value with its control characters.
         printed(screen.write(read.human(screen.ink).as_bytes()))?;
     } else {
-        printed(screen.show(&read))?;
+        printed(screen.show(read))?;
     }
     // Standard output has only the value, for scripts.
     if let Format::Table = screen.format {
@@ -116,7 +140,7 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         None if args.blind || condition.is_some() => (Context::new(), None),
         None => {
             let seen = client.seen_for_put(key.to_owned()).await;
-            let seen = seen.map_err(|error| write.failed(&client, &error))?;
+            let seen = write.outcome(&client, seen).await?;
             let replaced = seen.as_ref().map(|seen| seen.values);
             let seen = seen.unwrap_or_default();
             is_degraded = seen.degraded;
@@ -136,7 +160,7 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         Some(version) => writer.replace(key.to_owned(), version, value).await,
         None => writer.put_with(key.to_owned(), value, &context).await,
     };
-    let mut written = written.map_err(|error| write.failed(&client, &error))?;
+    let mut written = write.outcome(&client, written).await?;
     written.degraded |= is_degraded;
 
     // The keyspace may have given the new value a TTL.
@@ -147,11 +171,6 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         }
     }
 
-    // Only the first value can give the key a second type.
-    let is_first = replaced == Some(0) && !written.degraded;
-    if is_first && written.version.is_none() && args.key.sort.is_none() {
-        crdt::mention(&client, key).await;
-    }
     show_write(screen, &client, ("written", &args.key), replaced, &written)
 }
 
@@ -165,14 +184,9 @@ pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
         Some(version) => writer.touch_if(key.to_owned(), version).await.map(Some),
         None => writer.touch(key.to_owned()).await,
     };
-    let written = written.map_err(|error| write.failed(&client, &error))?;
-    let Some(written) = written else {
+    let Some(written) = write.outcome(&client, written).await? else {
         return Err(not_found(&client, &args.key).await);
     };
-
-    if written.version.is_none() && args.key.sort.is_none() {
-        crdt::mention(&client, key).await;
-    }
     show_write(screen, &client, ("renewed", &args.key), None, &written)
 }
 
@@ -191,22 +205,23 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         Some(text) => (context_from("--context", text)?, None),
         None if args.if_version.is_some() => (Context::new(), None),
         None => {
-            let seen = seen_for_delete(&client, &args.quorum, key)
+            let seen = seen_for_delete(&client, &args.quorum, key, write.attempt.is_repeat)
                 .await
                 .map_err(|error| write.advise(error))?;
             let Some(seen) = seen else {
                 let writer = write.through(&client);
                 let written = writer.delete(key.to_owned()).await;
+                if let Err(error) = &written
+                    && is_wrong_type(error)
+                {
+                    return Err(with_remains(&client, key, write.failed(&client, error)).await);
+                }
                 let written = written.map_err(|error| write.failed(&client, &error))?;
                 let Some(written) = written else {
-                    return Err(nothing_to_delete(&client, &args.key).await);
+                    return Err(not_found(&client, &args.key).await);
                 };
                 return show_write(screen, &client, ("deleted", &args.key), None, &written);
             };
-            // The first attempt may have deleted the value.
-            if seen.values == 0 && !write.attempt.is_repeat {
-                return Err(nothing_to_delete(&client, &args.key).await);
-            }
             is_degraded = seen.degraded;
             (seen.context.unconditional(), Some(seen.values))
         }
@@ -265,6 +280,20 @@ impl<'a> Write<'a> {
         self.advise(failed(client, self.quorum, key, error))
     }
 
+    /// Returns the result of a call. If the key is of another type, the error names its commands.
+    async fn outcome<T>(&self, client: &Client, result: dynamokv_client::Result<T>) -> Result<T> {
+        let error = match result {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+
+        let refusal = self.failed(client, &error);
+        if is_wrong_type(&error) || has_reason(&error, Reason::KeyspaceKind) {
+            return Err(with_commands(client, &self.key.key, refusal).await);
+        }
+        Err(refusal)
+    }
+
     fn advise(&self, error: Error) -> Error {
         let target = (self.connect, &*self.quorum.keyspace.name, &self.key.key);
         self.attempt.advise(error, target, self.has_condition)
@@ -297,17 +326,27 @@ fn show_write(
     printed(screen.show(&wrote))
 }
 
-async fn nothing_to_delete(client: &Client, key: &Key) -> Error {
-    if key.sort.is_none() && crdt::has_string(client, &key.key).await {
-        let message = format!("key {:?} is a string, and has no plain value", key.key);
-        return Error::NotFound(message).with_hint("`dynamokv counter delete KEY` deletes it");
-    }
+fn has_reason(error: &dynamokv_client::Error, reason: Reason) -> bool {
+    error.details().is_some_and(|it| it.reason == reason)
+}
 
-    match whole_key::advice(&whole_key::remains(client, &key.key).await) {
-        Some(advice) => {
-            Error::NotFound(format!("key {:?} has no plain value", key.key)).with_hint(advice)
-        }
-        None => not_found(client, key).await,
+fn is_wrong_type(error: &dynamokv_client::Error) -> bool {
+    has_reason(error, Reason::WrongType)
+}
+
+/// Adds to the refusal of a plain call the commands for the counter, set or map of a key.
+async fn with_commands(client: &Client, key: &KeyBytes, refusal: Error) -> Error {
+    match crdt::advice(client, key).await {
+        Some((_, commands)) => refusal.with_hint(commands),
+        None => refusal,
+    }
+}
+
+/// Adds to a refusal how the data of a key is deleted.
+async fn with_remains(client: &Client, key: &KeyBytes, refusal: Error) -> Error {
+    match whole_key::advice(&whole_key::remains(client, key).await) {
+        Some(advice) => refusal.with_hint(advice),
+        None => refusal,
     }
 }
 
@@ -363,11 +402,18 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
     }
 }
 
-/// Returns `None` if the read does not tell whether the key has a value. [`Client::delete`] has the
-/// rules for that.
-async fn seen_for_delete(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Result<Option<Seen>> {
+/// Returns `None` if the read finds no value to delete. [`Client::delete`] has the rules for that.
+async fn seen_for_delete(
+    client: &Client,
+    quorum: &Quorum,
+    key: &KeyBytes,
+    is_repeat: bool,
+) -> Result<Option<Seen>> {
+    // The first attempt may have deleted the value.
+    let suffices = |seen: &Seen| seen.values > 0 || is_repeat && !seen.degraded;
     match client.seen(key.to_owned()).await {
-        Ok(seen) => Ok(Some(seen).filter(|seen| seen.values > 0 || !seen.degraded)),
+        Ok(seen) => Ok(Some(seen).filter(suffices)),
+        Err(error) if is_wrong_type(&error) => Ok(None),
         Err(dynamokv_client::Error::Damaged(_)) => Ok(None),
         Err(dynamokv_client::Error::NotApplied(_)) if !quorum.strict => Ok(None),
         Err(error) => Err(failed(client, quorum, key, &error)),
@@ -375,16 +421,10 @@ async fn seen_for_delete(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Re
 }
 
 async fn not_found(client: &Client, Key { key, sort }: &Key) -> Error {
-    if sort.is_none() {
-        if let Some((kind, commands)) = crdt::advice(client, key).await {
-            let message = format!("key {key:?} is a {kind}, and has no plain value");
-            return Error::NotFound(message).with_hint(commands);
-        }
-        if whole_key::remains(client, key).await == [DataType::Items] {
-            let message = format!("key {key:?} has items, and no plain value");
-            return Error::NotFound(message)
-                .with_hint("`dynamokv range KEY` shows them, and --sort names one");
-        }
+    if sort.is_none() && whole_key::remains(client, key).await == [DataType::Items] {
+        let message = format!("key {key:?} has items, and no plain value");
+        return Error::NotFound(message)
+            .with_hint("`dynamokv range KEY` shows them, and --sort names one");
     }
 
     let keyspace = client.keyspace();
@@ -438,7 +478,7 @@ pub(super) const DEGRADED_READ: &str = "warning: the read is degraded: too few r
     so values may be missing or out of date";
 const DEGRADED_WRITE: &str = "warning: the read before the write was degraded: too few replicas \
     have answered, so other values may remain as siblings";
-const TTL_LOST: &str = "warning: the key had a TTL, and now never expires; `dynamokv touch KEY \
-    --ttl TIME` sets one again, and `put --keep-ttl` keeps it";
+const TTL_LOST: &str = "warning: the key had a TTL, and now never expires; `put --ttl TIME` sets \
+    one again, and `put --keep-ttl` keeps it";
 const NO_INPUT: &str = "warning: standard input is empty, so an empty value is written; \
     `dynamokv touch KEY --ttl TIME` changes only the TTL, and `put --keep-ttl` only the value";

@@ -9,11 +9,8 @@ use super::failure::failure;
 use super::printed;
 use crate::args::KeysArgs;
 use crate::error::Result;
-use crate::output::{Format, Screen, note};
+use crate::output::{Format, Screen};
 use crate::view::{Keys, ListedKey};
-
-const OTHER_KEYS: &str = "the keyspace also has items, counters, sets or maps: `dynamokv keys \
-    --types` lists all keys, `dynamokv keys --items` only those";
 
 pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
     let name = &args.keyspace.name;
@@ -31,9 +28,6 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
         }
     }
 
-    if !args.items && !args.types && has_other_keys(&client, args).await {
-        note(OTHER_KEYS);
-    }
     match screen.format {
         Format::Table => Ok(()),
         Format::Json => printed(screen.show(&Keys::new(name, keys))),
@@ -56,17 +50,4 @@ fn listing(
     } else {
         client.keys_with_prefix(prefix).map_ok(untyped).boxed()
     }
-}
-
-/// The search may take as long as a whole listing, so a limited one looks at a single page.
-async fn has_other_keys(client: &Client, args: &KeysArgs) -> bool {
-    if args.limit.is_some() {
-        let page = client.partition_keys_page(None, 1).await;
-        return page.is_ok_and(|page| !page.keys.is_empty());
-    }
-
-    let mut others = client
-        .partition_keys(args.prefix.clone().unwrap_or_default())
-        .boxed();
-    matches!(others.next().await, Some(Ok(_)))
 }

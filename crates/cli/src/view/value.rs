@@ -27,7 +27,7 @@ pub(crate) struct Read {
     /// Whether there are more values; read them with `--after` and this context.
     more: bool,
     /// Whether too few replicas have answered.
-    degraded: bool,
+    pub(crate) degraded: bool,
     coordinator: String,
     /// `None` unless the keyspace is linearizable.
     version: Option<u64>,
@@ -84,15 +84,34 @@ impl Read {
         }
     }
 
-    /// Shows the string of a Redis client as the value. Its time and its clock are not known.
-    pub(crate) fn add_string(&mut self, bytes: &[u8], expires_ms: Option<u64>) {
-        self.values.push(Shown {
+    /// Shows the string of a Redis client as the value. Its time, clock and coordinator are unknown.
+    pub(crate) fn of_string(
+        keyspace: &str,
+        key: &Key,
+        bytes: &[u8],
+        expires_ms: Option<u64>,
+    ) -> Self {
+        let string = Shown {
             value: Content::of(bytes),
             content_type: None,
             time_ms: 0,
             clock: String::new(),
             expires_ms,
-        });
+        };
+
+        Self {
+            keyspace: keyspace.to_owned(),
+            key: Content::of(key.key.as_bytes()),
+            sort: None,
+            values: vec![string],
+            siblings: 0,
+            context: String::new(),
+            more: false,
+            degraded: false,
+            coordinator: String::new(),
+            version: None,
+            names: NodeNames::default(),
+        }
     }
 
     /// Says which version the value has and when it expires, as far as it does, and how its text

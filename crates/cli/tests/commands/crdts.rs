@@ -74,15 +74,13 @@ async fn all_types_are_used_through_a_gateway() {
         ("map get cart tea", 3, "has no field"),
         ("map add cart note", 6, "dynamokv map set"),
         ("set add likes a", 6, "is a counter"),
-        ("get likes", 3, "dynamokv counter get"),
-        ("delete tags", 3, "dynamokv set delete"),
-        ("delete tags", 3, "delete KEY --all"),
+        ("get likes", 6, "dynamokv counter get"),
+        ("delete tags", 6, "dynamokv set delete"),
+        ("delete tags", 6, "delete KEY --all"),
         ("delete tags --all --to b", 2, "--to"),
-        ("touch cart --ttl 1h", 3, "dynamokv map expire"),
+        ("touch cart --ttl 1h", 2, "dynamokv map expire"),
         ("counter ttl visits", 3, "no counter"),
-        ("put likes plain", 0, ""),
-        ("keys", 0, "keys --types"),
-        ("delete likes", 0, "the counter is left"),
+        ("put likes plain", 6, "dynamokv counter get"),
         ("range cart", 0, "dynamokv map fields"),
         ("delete cart --items", 0, "dynamokv map delete"),
     ] {
@@ -231,8 +229,7 @@ async fn a_string_of_redis_is_shown_and_named_as_a_string() {
         ("counter get greeting", 6),
         ("counter add greeting", 6),
         ("set add greeting a", 6),
-        ("touch greeting --ttl 1h", 3),
-        ("delete greeting", 3),
+        ("delete greeting", 6),
     ] {
         let (exit, said) = fails(&shell, line).await;
         assert!(exit == code && said.contains("string"), "{line}: {said}");

@@ -1,6 +1,6 @@
 //! Renewing a ttl, keeping it, and losing it.
 
-use dynamokv_testkit::{cluster, eventually};
+use dynamokv_testkit::cluster;
 
 use crate::program::{Dynamokv, exit, without_waits};
 
@@ -22,38 +22,37 @@ async fn touch_and_keep_ttl_change_one_thing_each_and_a_put_names_them() {
     let warns = async |command: &str| {
         let (code, said) = run(command).await;
         assert!(
-            code == 0 && said.contains("touch") && said.contains("--keep-ttl"),
+            code == 0 && said.contains(" --ttl TIME") && said.contains("--keep-ttl"),
             "{said}"
         );
     };
-    let shown = async || {
-        let value = &shell.json(&["get", "k"]).await["values"][0];
+    let shown = async |keyspace| {
+        let value = &shell.json(&["get", "-k", keyspace, "k"]).await["values"][0];
         (value["value"]["text"].clone(), value["expires_ms"].as_u64())
     };
-    eventually("the features are on", async || {
-        run("touch k --ttl 1h").await.0 == 3
-    })
-    .await;
     assert_eq!(run("put k a --keep-ttl").await.0, 3);
 
     quiet("put k a --ttl 10m").await;
-    let (_, first) = shown().await;
-    quiet("touch k --ttl 1h").await;
-    let (value, renewed) = shown().await;
-    assert!(value == "a" && renewed > first);
+    let (_, first) = shown("default").await;
     quiet("put k b --keep-ttl").await;
-    assert_eq!(shown().await, ("b".into(), renewed));
-    assert_eq!(run("touch k").await.0, 2);
+    assert_eq!(shown("default").await, ("b".into(), first));
+    let (code, said) = run("touch k --ttl 1h").await;
+    assert!(code == 2 && said.contains("--kind last-writer"), "{said}");
 
     warns("put k c").await;
     quiet("put k d").await;
     warns("put k --ttl 1h").await;
     quiet("put k e --ttl never").await;
 
-    quiet("keyspace create sessions --ttl 30m").await;
+    quiet("keyspace create sessions --kind last-writer --ttl 30m").await;
+    assert_eq!(run("touch -k sessions k").await.0, 3);
     quiet("put -k sessions k a").await;
     quiet("put -k sessions k b").await;
     quiet("touch -k sessions k").await;
+    let (_, first) = shown("sessions").await;
+    quiet("touch -k sessions k --ttl 1h").await;
+    let (value, renewed) = shown("sessions").await;
+    assert!(value == "b" && renewed > first);
 
     run("keyspace create locks --kind linearizable").await;
     let version = async |args: &[&str]| shell.json(args).await["version"].to_string();

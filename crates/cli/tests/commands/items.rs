@@ -17,11 +17,12 @@ async fn a_customer_is_found_and_erased_with_all_orders() {
         shell.text(&["put", "ada", "--sort", order, "tea"]).await;
     }
     let delete = ["delete", "ada"].as_slice();
-    for (args, code) in [(delete, 0), (delete, 3), (&["keys"], 0)] {
+    for (args, code) in [(delete, 0), (delete, 6)] {
         let output = shell.run(args).await;
         let names_items = String::from_utf8_lossy(&output.stderr).contains("--items");
         assert_eq!((exit(&output), names_items), (code, true), "{output:?}");
     }
+    assert_eq!(shell.text(&["keys"]).await, "ada\n");
     assert_eq!(shell.text(&["keys", "--items"]).await, "ada\n");
 
     let wrong: [&[&str]; 4] = [

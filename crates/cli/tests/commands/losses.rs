@@ -193,7 +193,7 @@ async fn lost_values_are_named_until_any_interface_replaces_them() {
     single.start().await.unwrap();
     single.expect("get kept", 0, &["fine"]).await;
     single.is_lost("get a").await;
-    single.is_lost("touch a --ttl 1h").await;
+    single.is_lost("put a new --keep-ttl").await;
     let read = single.http("GET", "b", None).await;
     assert!(read.status == 500 && read.body.contains("replace"));
     assert_eq!(single.shell.text(&["keys"]).await.lines().count(), 8);

@@ -12,11 +12,11 @@ async fn an_option_without_effect_is_named() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     stderr(&shell, "map add cart milk", 0).await;
+    stderr(&shell, "put drink tea", 0).await;
 
     for (command, warning) in [
         ("map get cart milk --raw -o json", "--output json"),
-        ("put cart tea", "the key has a map"),
-        ("get cart --raw -o json", "--output json"),
+        ("get drink --raw -o json", "--output json"),
         ("token create a --role read", "limits nothing"),
         (
             "token create b --role read --role operate --keyspace k",
@@ -34,9 +34,9 @@ async fn an_option_without_effect_is_named() {
         assert!(said.contains(&format!("{option} has no effect")), "{said}");
     }
 
-    let read = shell.json(&["get", "cart"]).await;
+    let read = shell.json(&["get", "drink"]).await;
     let context = read["context"].as_str().unwrap();
-    let said = stderr(&shell, &format!("get cart --after {context}"), 3).await;
+    let said = stderr(&shell, &format!("get drink --after {context}"), 3).await;
     assert!(said.contains("--after skips"), "{said}");
 }
 

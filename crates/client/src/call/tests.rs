@@ -22,6 +22,30 @@ async fn put(client: &Client<Arc<Fake>>) -> Result<Written, Error> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_next_write_of_a_key_waits_for_the_deadline_of_a_cancelled_one() {
+    let fake = Fake::new(3);
+    let config = ClientConfig::default();
+    let attempt_timeout = config.attempt_timeout;
+    let client = fake.client(config).await;
+    fake.behave(1..=3, Behavior::Good(5 * MILLI));
+
+    let began = Instant::now();
+    assert!(tokio::time::timeout(MILLI, put(&client)).await.is_err());
+    assert_eq!(fake.asked.lock()[0].1[0].deadline_ms, Some(1));
+
+    client.get("k").await.unwrap();
+    client.put("other", "v").await.unwrap();
+    assert!(began.elapsed() < 100 * MILLI);
+
+    // A put must also read after the wait, or the cancelled value could stay as a sibling.
+    fake.asked.lock().clear();
+    let early = tokio::time::timeout_at(began + attempt_timeout - MILLI, client.put("k", "v"));
+    assert!(early.await.is_err() && fake.asked().is_empty());
+    put(&client).await.unwrap();
+    assert!(began.elapsed() >= attempt_timeout);
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_go_directly_to_a_replica() {
     let fake = Fake::new(8);
     let client = fake.client(ClientConfig::default()).await;

@@ -222,13 +222,19 @@ async fn avoids(kind: Kind, nodes: &[TestNode], frozen: &TestNode) -> bool {
     losses.freeze(frozen.address());
 
     let mut failures = 0;
-    for _ in 0..20 {
+    for _ in 0..40 {
         let call = timeout(LIMIT, kind.call(client.clone()));
         failures += usize::from(call.await.is_err());
         sleep(LIMIT).await;
     }
-    // A probe takes half a second to fail, in which three more calls begin.
-    failures <= 4
+
+    // A probe takes half a second to fail, in which three more calls begin. A write also waits for
+    // the deadline of the cancelled one. An addition has only one attempt, with the whole timeout.
+    let deadline = match kind {
+        Kind::Add => ClientConfig::default().timeout,
+        _ => ClientConfig::default().attempt_timeout,
+    };
+    failures <= 4 + deadline.div_duration_f32(2 * LIMIT) as usize
 }
 
 #[tokio::test(start_paused = true)]

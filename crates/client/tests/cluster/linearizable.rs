@@ -20,6 +20,11 @@ async fn add(client: &Client<impl Transport>, by: i64) -> Result<i64, Error> {
     Ok(client.increment("n", Increment::by(by)).await?.value)
 }
 
+/// The first attempt of a client's first write only fetches the clock of the cluster.
+async fn learn_clock(client: &Client<impl Transport>) {
+    client.put("first", "v").await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
     let (_nodes, client, _) = linearizable().await;
@@ -61,6 +66,7 @@ async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
 #[tokio::test(start_paused = true)]
 async fn a_repeat_is_applied_once_whatever_was_lost() {
     let (_nodes, client, losses) = linearizable().await;
+    learn_clock(&client).await;
     for (loss, repeated, sum) in [(Loss::Response, 1, 201), (Loss::Request, 402, 402)] {
         losses.next_write(loss);
         let error = add(&client, 1).await.unwrap_err();
@@ -80,6 +86,7 @@ async fn a_repeat_is_applied_once_whatever_was_lost() {
 #[tokio::test(start_paused = true)]
 async fn a_settled_write_was_applied_or_never_will_be() {
     let (_nodes, client, losses) = linearizable().await;
+    learn_clock(&client).await;
     for loss in [Loss::Response, Loss::Request] {
         losses.next_write(loss);
         let error = add(&client, 1).await.unwrap_err();

@@ -18,9 +18,13 @@ async fn a_key_is_listed_with_its_types_and_deleted_whole() {
             .await
             .unwrap()
     };
+
+    // Only a put that is concurrent with the map gives the key both types.
+    let old = client.put("ada", "old").await.unwrap().context;
+    client.delete("ada").await.unwrap();
     client.map("ada").add("milk", 3).await.unwrap();
+    client.put_with("ada", "profile", &old).await.unwrap();
     client.items_of("ada").put("order", "tea").await.unwrap();
-    client.put("ada", "profile").await.unwrap();
 
     let all = [
         DataType::Value,

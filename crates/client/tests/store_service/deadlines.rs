@@ -42,7 +42,7 @@ async fn the_first_write_learns_the_clock_without_a_retry() {
     let start = Instant::now();
     assert_eq!(write(&client).await.unwrap().attempts, 1);
     assert_eq!(start.elapsed(), 4 * DELAY);
-    assert!(matches!(keyspace.deadlines()[..], [Some(0), Some(1..)]));
+    assert!(matches!(keyspace.deadlines()[..], [Some(1), Some(2..)]));
     assert_eq!(client.stats().retries, 0);
 }
 
@@ -158,7 +158,7 @@ async fn a_gateway_sends_the_lesser_deadline() {
     let soon = Some(keyspace.clock_ms() + 300);
     let values = pass_on(&gateway, soon).await.unwrap();
     assert!(values.last_writer && values.clock_ms.is_some());
-    assert_eq!(keyspace.deadlines(), [Some(0), soon]);
+    assert_eq!(keyspace.deadlines(), [Some(1), soon]);
 
     pass_on(&gateway, Some(u64::MAX)).await.unwrap();
     assert!(keyspace.deadlines()[0] < Some(keyspace.clock_ms() + 1_000));
@@ -209,7 +209,7 @@ async fn a_removal_waits_for_its_unknown_attempt_where_siblings_are_kept() {
         };
         assert!(is_done, "{call}");
 
-        let [Some(0), Some(unknown_ms), Some(_)] = keyspace.deadlines()[..] else {
+        let [Some(1), Some(unknown_ms), Some(_)] = keyspace.deadlines()[..] else {
             panic!("{call} has other attempts");
         };
         assert!(unknown_ms < keyspace.clock_ms(), "{call}");

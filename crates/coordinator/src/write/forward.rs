@@ -349,8 +349,12 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         let is_hedge = self.has_marks && !self.open.is_empty();
         if is_hedge || terms.last_writer || terms.deadline_ms.is_some() {
             let now_ms = (coordinator.shared.wall_clock)();
-            let left_ms = terms.deadline_ms.unwrap_or(u64::MAX).saturating_sub(now_ms);
-            let window_ms = milliseconds(patience).min(left_ms);
+            let mut window_ms = terms.deadline_ms.unwrap_or(u64::MAX).saturating_sub(now_ms);
+
+            // Marks disarm the late first attempt at a plain value, so it may take all its time.
+            if is_hedge || terms.last_writer || crdt::is_element(&request.key) {
+                window_ms = window_ms.min(milliseconds(patience));
+            }
             terms.deadline_ms = Some(owners_clock_ms.unwrap_or(now_ms).saturating_add(window_ms));
         }
 

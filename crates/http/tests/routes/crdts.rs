@@ -127,7 +127,7 @@ async fn a_retry_can_tell_its_age_as_that_of_a_value_does() {
         "PUT maps/a?field=f&age_ms=2100",
         "DELETE maps/a?all&age_ms=2100",
     ] {
-        store.ask(line, &[("idempotency-key", "7f")]).await;
+        store.ask(line, &[("idempotency-key", "@slot/7f/1")]).await;
 
         let Operation::Crdt(Crdt { attempt, .. }) = store.take().expect(line).operation else {
             panic!("another operation");

@@ -28,7 +28,12 @@ pub(crate) fn open(config: &NodeConfig) -> Result<Arc<dyn Engine>, Error> {
         None => return Ok(Arc::new(MemoryEngine::new(families))),
         Some(FolderKind::Rocksdb) => open_rocksdb(config, families),
         Some(FolderKind::Log) => {
-            LogEngine::open(&config.data_dir, families, &LogOptions::default()).map(|engine| {
+            // The stores flush or sync before they acknowledge a write.
+            let options = LogOptions {
+                buffers_writes: true,
+                ..LogOptions::default()
+            };
+            LogEngine::open(&config.data_dir, families, &options).map(|engine| {
                 // The engine reads through half of the descriptors for tables. The other half is
                 // for its writes, and for connections to other nodes.
                 let files = OpenFiles::now(config).tables;

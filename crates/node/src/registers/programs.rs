@@ -216,7 +216,8 @@ pub(crate) async fn write(
     let mut call = Call::default();
     call.name = Bytes::from_static(NAME.as_bytes());
     call.argument = program.clone();
-    let command = command(call, attempt.repeated, attempt.age, &registers.now());
+    let mut command = command(call, attempt.repeated, attempt.age, &registers.now());
+    command.deadline_ms = attempt.deadline_ms.unwrap_or(0);
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
     let slot = attempt.key().filter(|_| !planted::is(Bug::ProgramRepeated));
     let decided = decide(registers, key, command, slot, id, deadline).await;

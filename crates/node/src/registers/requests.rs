@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Action, ErrorKind, Ticket};
+use dynamokv_api::{Action, ErrorKind, Failure, Reason, Ticket};
 use dynamokv_coordinator::{Answer, Error, GetRequest, Membership, Options};
 use dynamokv_objects::{RegisterReply, Reply, Versioned, WriteCall, WriteKind};
 use dynamokv_register::functions::{
     Call, Function, IfVersion, Increment, Put, Read, Settle, Touch,
 };
-use dynamokv_register::{Command, Now, Outcome, Register, Verdict};
+use dynamokv_register::{Command, NAMED_RECEIPTS_MAX, Now, Outcome, Register, Verdict};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{ObjectKey, Value};
 use dynamokv_vclock::HybridTime;
@@ -26,6 +26,7 @@ use super::proposer::{Proposer, Reach};
 use super::queue::Decided;
 use super::{Registers, forward};
 use crate::base::lost;
+use crate::base::relayed::reported;
 
 pub(crate) async fn get(
     registers: &Arc<Registers>,
@@ -137,7 +138,7 @@ pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<
     registers.store.check_value(&value)?;
 
     let mut command = command(call(&write)?, write.repeated, write.age, &now);
-    if increment_of(&write).is_some() {
+    if write.kind != WriteKind::Settle {
         command.deadline_ms = write.deadline_ms.unwrap_or(0);
     }
     let id = |key: &Bytes| write_id(key, &write);
@@ -148,10 +149,6 @@ pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<
         true => decided?,
         false => decided.map_err(lost::refusal)?,
     };
-    if decided.outcome.verdict() == Verdict::TooLate {
-        let clock_ms = registers.now().ms;
-        return Err(Error::DeadlinePassed { clock_ms });
-    }
     let outcome = applied(decided.outcome, increment_of(&write))?;
 
     // The answer of a function, such as the new number, is returned as the value.
@@ -217,7 +214,26 @@ pub(super) async fn decide(
     if let Some(ticket) = ticket.filter(|_| !is_unknown) {
         registers.slots.give_back(ticket);
     }
-    decided
+
+    let decided = decided?;
+    match decided.outcome.verdict() {
+        Verdict::TooLate => Err(Error::DeadlinePassed {
+            clock_ms: registers.now().ms,
+        }),
+        Verdict::Crowded => Err(reported(decided.proposer, crowded())),
+        _ => Ok(decided),
+    }
+}
+
+fn crowded() -> Failure {
+    let message = format!(
+        "not applied: the key has had {NAMED_RECEIPTS_MAX} writes with named idempotency keys within \
+         the idempotency window, and must remember them; retry later, or use keys of the form \
+         `@slot/NAME/NUMBER`"
+    );
+    let mut failure = Failure::new(ErrorKind::Overloaded, Reason::Overloaded, message);
+    failure.limit = Some(NAMED_RECEIPTS_MAX as u64);
+    failure
 }
 
 /// Returns the function that a request stands for.

@@ -3,27 +3,20 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, KeyspaceSettings, Reason};
+use dynamokv_api::{ErrorKind, Failure, KeyspaceSettings, Reason, Ticket};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
     Terms,
 };
 use dynamokv_objects::WriteKind;
-use dynamokv_storage::{State, Value, visible_values};
+use dynamokv_storage::{State, lives_until, visible_values};
 use dynamokv_vclock::{CausalContext, HybridTime};
-use futures_util::stream::{self, StreamExt};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-use super::ordinary;
 use super::time_left::TimeLeft;
+use super::{ordinary, other_data};
 use crate::base::lost;
-use crate::base::relayed::reported;
 use crate::repair::tombstone_gc;
 use crate::requests::data_path::DataPath;
-
-/// Siblings that a touch writes at the same time.
-const AT_ONCE_MAX: usize = 16;
 
 /// A write that was applied.
 pub(super) struct Amended {
@@ -62,7 +55,7 @@ pub(super) async fn object(
         return replace(core, keyspace, read, request, terms, &time).await;
     }
 
-    if kind == WriteKind::Touch && terms.last_writer && keyspace.ttl_max_s.is_some() {
+    if kind == WriteKind::Touch && keyspace.ttl_max_s.is_some() {
         require_owners_in_minority(core, &mut read);
     }
 
@@ -75,6 +68,9 @@ pub(super) async fn object(
 
     let reply = match kind {
         WriteKind::KeepTtl { creates, .. } => {
+            if lives_until(&found.state) == 0 {
+                other_data::check_write(core, keyspace, &request, terms).await?;
+            }
             keep_ttl(&found, creates, &mut request, &mut terms)?;
             request.options = time.limit(request.options)?;
             core.write(request, terms).await
@@ -139,11 +135,19 @@ async fn replace(
         }
         Ok(found) => {
             request.context.merge(found.state.context());
+            if !found.is_degraded() && !other_data::has_value(core, &found.state) {
+                other_data::check_write(core, keyspace, &request, terms).await?;
+            }
+
             if request.value.is_none() && request.context.is_empty() {
-                if !terms.repeated {
+                let is_named = request
+                    .idempotency_key
+                    .as_deref()
+                    .is_some_and(Ticket::is_named);
+                if !terms.repeated && !is_named {
                     return Ok(in_full(unwritten(&found)));
                 }
-                // Without the mark of this request, a late first attempt would delete the next value.
+                // Without the mark of this request, its other attempt would delete the next value.
                 request.context = lost::context(core.me);
             }
             found.is_degraded()
@@ -198,91 +202,28 @@ fn keep_ttl(
     Ok(())
 }
 
-/// Writes each value again, with the ttl of the request and in its old place in the order of
-/// writes: a touch must not beat a later write.
+/// Writes the value again, with the ttl of the request and in its old place in the order of writes:
+/// where the last writer wins, a touch then never beats a later write or delete.
 async fn touch(
     core: &DataPath,
     found: GetReply,
-    request: PutRequest,
-    terms: Terms,
+    mut request: PutRequest,
+    mut terms: Terms,
     time: &TimeLeft<'_>,
 ) -> Result<PutReply, Error> {
-    let mut values = visible_values(&found.state);
-    values.sort_by_key(|value| value.time);
-    let (&last, others) = values.split_last().ok_or_else(|| nothing_to_touch(core))?;
-    let renew = async |value: &Value, part: &[u8]| {
-        let mut terms = terms;
-        terms.time = Some(value.time);
-        let id = request.idempotency_key.as_deref();
-        let request = PutRequest {
-            value: value.body.clone(),
-            content_type: value.content_type.clone(),
-            context: match others {
-                [] => request.context.clone(),
-                _ => dots_of(&found.state, value),
-            },
-            idempotency_key: id.map(|id| idempotency_key(id, part)),
-            options: time.limit(request.options)?,
-            ..request.clone()
-        };
-        core.write(request, terms).await
-    };
-    let mut renewals = Vec::new();
-    for &value in others {
-        let part = value.body.as_deref().unwrap_or_default();
-        let part = [value.time.0, xxh3_64(part)].map(u64::to_le_bytes);
-        renewals.push(async move { renew(value, part.as_flattened()).await });
-    }
-    let renewed: Vec<_> = stream::iter(renewals)
-        .buffer_unordered(AT_ONCE_MAX)
-        .collect()
-        .await;
-    // Once a value is renewed, no error may say that nothing was done.
-    let is_begun = renewed.iter().any(|reply| {
-        let kind = reply.as_ref().err().map(Error::kind);
-        matches!(kind, None | Some(ErrorKind::Unknown))
-    });
-    let failed = |error| if is_begun { Error::Interrupted } else { error };
-    let mut context = CausalContext::new();
-    for reply in renewed {
-        context.merge(&reply.map_err(failed)?.context);
-    }
-    // The last write has the same id whatever its value. So a repeat does not renew a value that
-    // was written after the first attempt.
-    let mut reply = match renew(last, &[]).await {
+    let value = visible_values(&found.state).pop().ok_or(Error::NotFound)?;
+    terms.time = Some(value.time);
+    request.value = value.body.clone();
+    request.content_type = value.content_type.clone();
+    request.options = time.limit(request.options)?;
+
+    // A repeat does not renew a value that was written after the first attempt.
+    match core.write(request, terms).await {
         Err(error) if Failure::from(&error).reason == Reason::IdempotencyKeyReused => {
-            unwritten(&found)
+            Ok(unwritten(&found))
         }
-        reply => reply.map_err(failed)?,
-    };
-    reply.context.merge(&context);
-    Ok(reply)
-}
-
-fn nothing_to_touch(core: &DataPath) -> Error {
-    let mut failure = Failure::from(Error::NotFound);
-    failure.message += ". A touch sees only plain values: a counter, set or map has `expire`";
-    reported(core.me, failure)
-}
-
-/// Returns the dots of a value and of the siblings that readers cannot tell from it.
-fn dots_of(state: &State, value: &Value) -> CausalContext {
-    let is_equal =
-        |other: &Value| other.body == value.body && other.content_type == value.content_type;
-    let mut dots = CausalContext::new();
-    dots.extend(
-        state
-            .values()
-            .filter(|(_, other)| is_equal(other))
-            .map(|(dot, _)| *dot),
-    );
-    dots
-}
-
-/// Returns the idempotency key of one of the writes of a touch.
-fn idempotency_key(of_touch: &[u8], part: &[u8]) -> Bytes {
-    let hash = xxh3_128_with_seed(of_touch, xxh3_64(part));
-    Bytes::copy_from_slice(&hash.to_le_bytes())
+        reply => reply,
+    }
 }
 
 /// The reply to a write for which the read has found nothing to do.

@@ -9,6 +9,7 @@ use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_objects::{Call, Reply, Responder, parse};
 use dynamokv_redis::inquiry::Inquiry;
+use dynamokv_storage::ObjectKey;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use tokio::time::Instant;
 
@@ -116,6 +117,7 @@ impl<'a> Dispatcher<'a> {
             arrival,
             responder,
             last_writer: false,
+            has_deadline: call.deadline_ms().is_some(),
         };
         if self.is_starting {
             let served = pending.after_start(gate, call);
@@ -170,6 +172,7 @@ pub(super) struct PendingReply {
     arrival: Arrival,
     responder: Responder,
     last_writer: bool,
+    has_deadline: bool,
 }
 
 impl PendingReply {
@@ -196,12 +199,17 @@ impl PendingReply {
         self.close(gate, reply)
     }
 
+    /// The key of the request, as its client has named it.
+    pub(super) fn key(&self) -> Option<&ObjectKey> {
+        self.responder.key()
+    }
+
     pub(super) fn close(self, gate: &Gate, reply: Result<Reply, Error>) -> (usize, Outcome) {
         let mut outcome = reply.map(|reply| self.responder.respond(reply));
-        if self.last_writer
+        if (self.last_writer || self.has_deadline)
             && let Ok(response) = &mut outcome
         {
-            gate.mark_last_writer(response);
+            gate.tell_clock(response, self.last_writer);
         }
 
         (
@@ -210,7 +218,7 @@ impl PendingReply {
         )
     }
 
-    fn alone<'a>(
+    pub(super) fn alone<'a>(
         self,
         gate: &'a Gate,
         reply: impl Future<Output = Result<Reply, Error>> + Send + 'a,

@@ -19,7 +19,7 @@ use futures_util::future::join;
 use super::data_path::DataPath;
 use super::items::{self, OnLoss, Scope};
 use super::time_left::{TimeLeft, check_after_read};
-use super::{crdt, data_types, delete_range, ordinary, write};
+use super::{crdt, data_types, delete_range, ordinary, other_data, write};
 use crate::base::{keyspaces, lost};
 use crate::registers;
 use crate::repair::expiry;
@@ -69,6 +69,11 @@ pub(super) async fn value_only(
     core.prefetch_for(&mut call.request).await?;
     let key = call.request.key.clone();
     let is_blind = write::is_blind(keyspace, &call.kind);
+    if keyspace.last_writer && call.request.context.is_empty() {
+        let terms = ordinary::terms(keyspace, call.repeated, call.deadline_ms);
+        other_data::check_write(core, keyspace, &call.request, terms).await?;
+    }
+
     let options = Options {
         timeout: Some(core.timeout(&call.request.options) / REMAINS_SHARES),
         ..Options::default()
@@ -128,6 +133,25 @@ impl Deletion<'_> {
             let deleted = Box::pin(deleted).await?;
             self.note(deleted);
         }
+        self.check_found().await
+    }
+
+    /// Fails a delete that has found nothing, where the key may still have data. A repeat may
+    /// follow an attempt that has deleted all.
+    async fn check_found(&self) -> Result<(), Error> {
+        let DeleteKeyCall { key, delete, .. } = &self.call;
+        let is_whole = delete.from.is_empty() && self.done.next.is_none();
+        if self.done.count > 0 || !is_whole || delete.attempt.repeated {
+            return Ok(());
+        }
+
+        if self.done.degraded && self.keyspace.keeps_siblings() {
+            return Err(crdt::incomplete_read(self.core, "found nothing to delete"));
+        }
+        if delete.spares_items {
+            let options = &self.call.options;
+            other_data::check_sparing_delete(self.core, self.keyspace, key, options).await?;
+        }
         Ok(())
     }
 
@@ -140,7 +164,7 @@ impl Deletion<'_> {
 
         // The other kinds of keyspace delete unseen values too.
         let attempt = &self.call.delete.attempt;
-        let keeps_siblings = !self.keyspace.linearizable && !self.keyspace.last_writer;
+        let keeps_siblings = self.keyspace.keeps_siblings();
         if keeps_siblings && context.is_empty() {
             return Ok(());
         }

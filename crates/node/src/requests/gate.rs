@@ -15,7 +15,9 @@ use dynamokv_vclock::CausalContext;
 use super::items::{Filling, OnLoss, Scope};
 use super::ordinary::{self, complete, read_visible, terms};
 use super::write::{is_blind, write};
-use super::{Gate, crdt, delete_key, delete_range, items, keys, programs, room, typed_keys};
+use super::{
+    Gate, crdt, delete_key, delete_range, items, keys, other_data, programs, room, typed_keys,
+};
 use crate::base::keyspaces;
 use crate::base::relayed::reported;
 use crate::cluster::quotas::Charge;
@@ -64,8 +66,7 @@ impl Gate {
         }
         self.keyspace(&keyspace, &mut call).map_err(doubted)?;
         if matches!(&call, Call::Program(run) if run.write.is_some())
-            && !keyspace.linearizable
-            && !keyspace.last_writer
+            && keyspace.keeps_siblings()
             && !first_use::blocked_by(core).is_empty()
         {
             self.refusals.note(call.keyspace(), FIRST_WRITE);
@@ -173,6 +174,17 @@ impl Gate {
             return Err(Error::NeedsLinearizable {
                 field: "if_version",
             });
+        }
+
+        if write.kind == WriteKind::Touch && keyspace.keeps_siblings() {
+            let name = write.request.key.keyspace().as_str();
+            let message = format!(
+                "touch: the keyspace {name} keeps siblings, where a renewal could undo a delete or \
+                 a write; use one of `--kind last-writer` or `--kind linearizable`, or write the \
+                 value again with a ttl"
+            );
+            let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
+            return Err(reported(self.core.me, failure));
         }
 
         let bytes = write.request.value.as_ref().map_or(0, Bytes::len);
@@ -316,7 +328,12 @@ impl Admitted<'_> {
                 Reply::RegisterGet(Box::pin(read).await?)
             }
             Call::Get(request) => {
-                Reply::Get(read_visible(core, keyspace, request, Degrade::IfInformed).await?)
+                let read = read_visible(core, keyspace, request.clone(), Degrade::IfInformed);
+                let found = read.await?;
+                if other_data::may_hide(keyspace, &request.key, &found) {
+                    Box::pin(other_data::check_get(core, keyspace, &request.key)).await?;
+                }
+                Reply::Get(found)
             }
             Call::Write(call) if may_leave_data(keyspace, &call) => {
                 Box::pin(delete_key::value_only(
@@ -364,8 +381,9 @@ impl Admitted<'_> {
                     return Box::pin(typed_keys::list(core, keyspace, listing)).await;
                 }
 
-                let scan = |scan| keys::list(core, scan, keyspace, &listing);
-                Reply::List(Box::pin(listing.page(scan)).await?)
+                let mut page = Box::pin(keys::entries(core, keyspace, &listing)).await?;
+                page.keys.dedup_by(|one, other| one.key() == other.key());
+                Reply::List(page)
             }
         })
     }

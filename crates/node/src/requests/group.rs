@@ -5,16 +5,20 @@
 
 use std::time::Duration;
 
-use dynamokv_api::{KeyspaceSettings, Outcome, Outcomes};
-use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership, PutRequest, Terms};
+use dynamokv_api::{KeyspaceSettings, Outcomes};
+use dynamokv_coordinator::replication::batch::{Progress, complete};
+use dynamokv_coordinator::{
+    Degrade, Error, GetReply, GetRequest, Membership, PutReply, PutRequest, Terms,
+};
 use dynamokv_objects::Reply;
 use dynamokv_storage::{ObjectKey, RecordKind};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 
-use super::Gate;
 use super::batch::PendingReply;
 use super::ordinary::{visible_after_read, visible_after_write};
 use super::time_left::TimeLeft;
+use super::write::write_plain;
+use super::{Gate, other_data};
 use crate::base::lost;
 use crate::local::prefetch::BATCH_WAIT_MAX;
 use crate::requests::data_path::DataPath;
@@ -35,7 +39,8 @@ pub(super) struct RequestGroup<R> {
 }
 
 /// An entry for each request, until its reply.
-type Unanswered = Vec<Option<(PendingReply, KeyspaceSettings)>>;
+type Unanswered = Vec<Option<Pending>>;
+type Pending = (PendingReply, KeyspaceSettings);
 
 impl<R: Batched> RequestGroup<R> {
     pub(super) fn new() -> Self {
@@ -46,12 +51,7 @@ impl<R: Batched> RequestGroup<R> {
     }
 
     /// Adds a request, which so many `further` ones may follow.
-    pub(super) fn push(
-        &mut self,
-        request: R,
-        pending: (PendingReply, KeyspaceSettings),
-        further: usize,
-    ) {
+    pub(super) fn push(&mut self, request: R, pending: Pending, further: usize) {
         self.requests.reserve(1 + further);
         self.requests.push(request);
         self.pending.reserve(1 + further);
@@ -114,7 +114,7 @@ impl<R: Batched> RequestGroup<R> {
         stream::iter(late).chain(R::run(gate, in_time)).boxed()
     }
 
-    fn into_requests(self) -> impl Iterator<Item = (R, (PendingReply, KeyspaceSettings))> {
+    fn into_requests(self) -> impl Iterator<Item = (R, Pending)> {
         std::iter::zip(self.requests, self.pending.into_iter().flatten())
     }
 }
@@ -123,6 +123,43 @@ impl RequestGroup<(PutRequest, Terms)> {
     fn longest_timeout(&self, core: &DataPath) -> Option<Duration> {
         let puts = self.requests.iter();
         puts.map(|(put, _)| core.timeout(&put.options)).max()
+    }
+
+    fn write(self, gate: &Gate) -> Outcomes<'_> {
+        let core = gate.core.as_ref();
+        let results = core.coordinator.write_all(self.requests.into_iter());
+        let finish = move |(pending, keyspace): Pending, reply: Result<PutReply, Error>| {
+            let reply = reply.map(|reply| visible_after_write(core, &keyspace, reply));
+            pending.close(gate, reply.map(Reply::Put))
+        };
+        outcomes(results, self.pending, finish).boxed()
+    }
+
+    /// Writes the batch, without the puts whose key may be a counter, set or map. Each of those is
+    /// checked and written by itself.
+    async fn check_and_write(self, gate: &Gate) -> Outcomes<'_> {
+        let core = gate.core.as_ref();
+        let time = TimeLeft::of(core, &Default::default());
+        let is_suspect = |(put, terms): &(PutRequest, Terms)| {
+            other_data::is_blind_put(put, *terms) && other_data::has_own_element(core, &put.key)
+        };
+        let search = async { Vec::from_iter(self.requests.iter().map(is_suspect)) };
+        let suspects = core.blocking.run(search).await;
+
+        let mut batch = Self::new();
+        let mut others = Vec::new();
+        for ((mut write, (pending, keyspace)), is_suspect) in self.into_requests().zip(suspects) {
+            match write.charge(core, &time) {
+                Err(error) => others.push(Progress::Done(pending.close(gate, Err(error)))),
+                Ok(()) if is_suspect => {
+                    let (put, terms) = write;
+                    let checked = async move { write_plain(core, &keyspace, put, terms).await };
+                    others.push(pending.alone(gate, checked));
+                }
+                Ok(()) => batch.push(write, (pending, keyspace), 0),
+            }
+        }
+        complete(others, batch.write(gate).map(Progress::Done)).boxed()
     }
 }
 
@@ -140,11 +177,23 @@ impl Batched for GetRequest {
         let core = gate.core.as_ref();
         let gets = group.requests.into_iter();
         let results = core.coordinator.read_all(gets, Degrade::IfInformed);
-        let outcomes = outcomes(gate, results, group.pending, |keyspace, reply| {
-            let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error))?;
-            visible_after_read(core, keyspace, reply).map(Reply::Get)
-        });
-        outcomes.boxed()
+        let finish = move |(pending, keyspace): Pending, reply: Result<GetReply, Error>| {
+            let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error));
+            let reply = reply.and_then(|reply| visible_after_read(core, &keyspace, reply));
+
+            match (reply, pending.key()) {
+                (Ok(found), Some(key)) if other_data::may_hide(&keyspace, key, &found) => {
+                    let key = key.clone().moved_to(core.keyspaces.present(key.keyspace()));
+                    let checked = async move {
+                        other_data::check_get(core, &keyspace, &key).await?;
+                        Ok(Reply::Get(found))
+                    };
+                    pending.alone(gate, checked)
+                }
+                (reply, _) => Progress::Done(pending.close(gate, reply.map(Reply::Get))),
+            }
+        };
+        complete(Vec::new(), outcomes(results, group.pending, finish)).boxed()
     }
 }
 
@@ -170,23 +219,22 @@ impl Batched for (PutRequest, Terms) {
             return started.flatten_stream().boxed();
         }
 
-        let results = core.coordinator.write_all(group.requests.into_iter());
-        let outcomes = outcomes(gate, results, group.pending, |keyspace, reply| {
-            Ok(Reply::Put(visible_after_write(core, keyspace, reply?)))
-        });
-        outcomes.boxed()
+        let is_blind = |(put, terms): &Self| other_data::is_blind_put(put, *terms);
+        match group.requests.iter().any(is_blind) {
+            true => group.check_and_write(gate).flatten_stream().boxed(),
+            false => group.write(gate),
+        }
     }
 }
 
-/// Returns the outcomes of a batch of the coordinator. `finish` makes the reply of each result.
-fn outcomes<R>(
-    gate: &Gate,
+/// Returns what `finish` makes of each result of a batch of the coordinator.
+fn outcomes<R, O>(
     results: impl Stream<Item = (usize, R)>,
     mut pending: Unanswered,
-    finish: impl Fn(&KeyspaceSettings, R) -> Result<Reply, Error>,
-) -> impl Stream<Item = (usize, Outcome)> {
+    finish: impl Fn(Pending, R) -> O,
+) -> impl Stream<Item = O> {
     results.map(move |(at, result)| match pending[at].take() {
-        Some((pending, keyspace)) => pending.close(gate, finish(&keyspace, result)),
+        Some(pending) => finish(pending, result),
         None => unreachable!("a batch has one result for each request"),
     })
 }

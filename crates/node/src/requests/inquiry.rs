@@ -59,7 +59,7 @@ impl Gate {
         let doubted = |refusal| self.unless_outdated(refusal);
         let (settings, _) = core.keyspaces.admit(&keyspace).map_err(doubted)?;
         let is_intended = first_use::may_keep_siblings(name, &settings);
-        let keeps_siblings = !settings.linearizable && !settings.last_writer && is_intended;
+        let keeps_siblings = settings.keeps_siblings() && is_intended;
         if !(keeps_siblings && inquiry.accepts_siblings) {
             programs::admit(core, &settings, &keyspace).map_err(doubted)?;
         }
@@ -93,6 +93,7 @@ impl Gate {
             keyspaces,
             keeps_siblings,
             is_for_strings: keeps_siblings && first_use::shows_intent(&settings),
+            is_linearizable: settings.linearizable,
             is_non_atomic: settings.non_atomic,
             is_created: core.keyspaces.is_created(name),
         })

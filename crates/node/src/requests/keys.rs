@@ -1,7 +1,8 @@
 //! Lists the keys of a keyspace. Each partition is listed by as many owners as a read asks.
 //!
 //! Beside its keys, an owner lists one [representative] item for each partition key, with the hash
-//! of its first live item. A listing takes these, the ordinary keys, or both.
+//! of its first live item. A listing takes these, and unless it is of partition keys the ordinary
+//! keys too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
@@ -31,13 +32,32 @@ use crate::registers;
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
 
+/// Returns the entries of a client's page. A key with both a value and items has two in a row. A
+/// page may end between them, so the next one leaves that key out.
+///
+/// # Errors
+/// As for a read, if too few owners of a partition answer.
+pub(super) async fn entries(
+    core: &DataPath,
+    settings: &KeyspaceSettings,
+    listing: &dynamokv_objects::Listing,
+) -> Result<KeyPage, Error> {
+    let given = listing.after.as_ref().map(ObjectKey::key);
+    let scan = |scan| async move {
+        let mut page = list(core, scan, settings, listing).await?;
+        page.keys.retain(|key| Some(key.key()) != given);
+        Ok(page)
+    };
+    listing.page(scan).await
+}
+
 /// Returns a page of the existing keys, in the order of their tokens. A key whose state is the same
 /// on R owners is taken from them; any other key is read. The timeout holds for each of these
 /// reads.
 ///
 /// # Errors
 /// As for a read, if too few owners of a partition answer.
-pub(super) async fn list(
+async fn list(
     core: &DataPath,
     request: KeysRequest,
     settings: &KeyspaceSettings,
@@ -63,7 +83,6 @@ pub(super) async fn list(
         settings,
         options,
         partition_keys: asked.partition_keys,
-        with_types: asked.with_types,
     };
     let mut page = KeyPage::default();
     // Doubled from step to step while the partitions hold few keys.
@@ -100,23 +119,18 @@ pub(super) async fn list(
 /// finds none in 30 s. O(data).
 pub(crate) async fn finds_any(core: &DataPath, keyspace: Keyspace) -> bool {
     let settings = core.keyspaces.get(&keyspace);
-    for partition_keys in [false, true] {
-        let listing = dynamokv_objects::Listing {
-            keyspace: keyspace.clone(),
-            prefix: Bytes::new(),
-            partition_keys,
-            with_types: false,
-            after: None,
-            is_from_token: false,
-            limit: None,
-            options: Options::default(),
-        };
-        let page = listing.page(|scan| list(core, scan, &settings, &listing));
-        if page.await.is_ok_and(|page| !page.keys.is_empty()) {
-            return true;
-        }
-    }
-    false
+    let listing = dynamokv_objects::Listing {
+        keyspace,
+        prefix: Bytes::new(),
+        partition_keys: false,
+        with_types: false,
+        after: None,
+        is_from_token: false,
+        limit: None,
+        options: Options::default(),
+    };
+    let page = entries(core, &settings, &listing).await;
+    page.is_ok_and(|page| !page.keys.is_empty())
 }
 
 /// Returns how many of the keys fit into a page; at least one.
@@ -309,7 +323,7 @@ fn key_state(
     Ok(first.map(|first| KeyState {
         key,
         hash: StateHash(first.hash.0 ^ lifetime_hash),
-        // Otherwise the coordinator reads the range, and only a listing of partition keys fails.
+        // Otherwise the coordinator reads the range.
         live: is_found && can_tell && is_live(core, settings, first.state).unwrap_or(false),
     }))
 }
@@ -344,7 +358,6 @@ struct Listing<'a> {
     settings: &'a KeyspaceSettings,
     options: Options,
     partition_keys: bool,
-    with_types: bool,
 }
 
 /// Keys of consecutive partitions.
@@ -414,9 +427,7 @@ impl Listing<'_> {
             .await?;
         let end = PartitionId(partitions.start + scanned.partitions as u32);
         let told = scanned.answers.into_iter().map(|(ask, mut states)| {
-            let is_wanted = |state: &KeyState| {
-                self.with_types || state.key.sort().is_some() == self.partition_keys
-            };
+            let is_wanted = |state: &KeyState| !self.partition_keys || state.key.sort().is_some();
             states.keys.retain(is_wanted);
             let partitions = ask.partitions;
             Told { partitions, states }

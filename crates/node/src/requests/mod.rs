@@ -10,7 +10,7 @@
 //! | start | all, while the node is in quarantine, no member, or without a catalog | [`gate`] |
 //! | keyspace | what its state, its kind or the cluster's features do not allow | [`gate`] |
 //! | quorum | R or W above N | [`gate`] |
-//! | deadline | a timeout of zero or above the limit; a late removal or last-writer write | [`gate`] |
+//! | deadline | a timeout of zero or above the limit; a write after its deadline | [`gate`] |
 //! | ttl | a value that would outlive the limit of its keyspace | [`gate`] |
 //! | quota | requests, keys or bytes above those of the keyspace | [`gate`], [`room`] |
 //! | admission | a request beyond `in-flight-max` | the coordinator's permit |
@@ -37,6 +37,7 @@ mod inquiry;
 pub(crate) mod items;
 pub(crate) mod keys;
 mod ordinary;
+pub(crate) mod other_data;
 mod probe;
 mod programs;
 pub(crate) mod records;
@@ -109,10 +110,10 @@ impl Gate {
         outcome
     }
 
-    /// Completes a response of a keyspace in which the last writer wins.
-    fn mark_last_writer(&self, response: &mut Response) {
+    /// Tells the clock, for the deadlines of later writes, and whether the last writer wins.
+    fn tell_clock(&self, response: &mut Response, last_writer: bool) {
         if let Response::Values(values) = response {
-            values.last_writer = true;
+            values.last_writer = last_writer;
             values.clock_ms = Some(self.core.clock.now_ms());
         }
     }

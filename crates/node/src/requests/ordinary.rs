@@ -6,6 +6,7 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms,
 };
+use dynamokv_storage::planted::{self, Bug};
 
 use super::data_path::DataPath;
 use crate::base::{keyspaces, lost};
@@ -20,8 +21,11 @@ pub(super) fn terms(
     let mut terms = Terms::default();
     terms.last_writer = keyspace.last_writer;
     terms.repeated = repeated;
-    // Where siblings are kept, marks disarm late attempts, so clients need not learn the clock.
-    terms.deadline_ms = deadline_ms.filter(|_| keyspace.last_writer);
+    // A sender that does not know the clock sends 0. It must learn the clock where the last writer
+    // wins, since no mark disarms its late attempts there.
+    let is_heeded =
+        |ms: &u64| keyspace.last_writer || *ms > 0 && !planted::is(Bug::LatePutAccepted);
+    terms.deadline_ms = deadline_ms.filter(is_heeded);
     terms
 }
 

@@ -40,35 +40,28 @@ impl Sizes {
         }
 
         let keyspace = core.keyspaces.present(&Keyspace::new(name)?);
-        let settings = core.keyspaces.get(&keyspace);
-        let mut size = Box::pin(count(core, keyspace.clone(), false)).await?;
-        if !settings.linearizable && !settings.last_writer {
-            // Counters, sets and maps consist of items.
-            size.keys += Box::pin(count(core, keyspace, true)).await?.keys;
-        }
+        let size = Box::pin(count(core, keyspace)).await?;
 
         *cached = Some((size, began + began.elapsed() * KEPT_FACTOR));
         Ok(size)
     }
 }
 
-async fn count(core: &DataPath, keyspace: Keyspace, partition_keys: bool) -> Result<Size, Error> {
+async fn count(core: &DataPath, keyspace: Keyspace) -> Result<Size, Error> {
     let settings = core.keyspaces.get(&keyspace);
     let mut options = Options::default();
     options.timeout = Some(core.timeout(&options) / 4);
     let listing = Listing {
         keyspace,
         prefix: Bytes::new(),
-        partition_keys,
+        partition_keys: false,
         with_types: false,
         after: None,
         is_from_token: false,
         limit: Some(LISTED_KEYS_MAX),
         options,
     };
-    let page = listing
-        .page(|scan| keys::list(core, scan, &settings, &listing))
-        .await?;
+    let page = keys::entries(core, &settings, &listing).await?;
     let last_token = page
         .next
         .as_ref()
@@ -79,6 +72,7 @@ async fn count(core: &DataPath, keyspace: Keyspace, partition_keys: bool) -> Res
     let ends = page
         .keys
         .iter()
+        .filter(|key| key.sort().is_none())
         .filter_map(|key| own_end_ms(core, &settings, key));
     let ends: Vec<u64> = core
         .blocking

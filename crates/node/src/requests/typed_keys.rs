@@ -1,7 +1,6 @@
 //! Lists every key of a keyspace once, with the types of its data.
 //!
-//! A [listing](keys) has two entries in a row for a key with both a value and items. A page may end
-//! between them, so its last key is read in full, and the next page leaves that key out.
+//! A page may end between the two [entries](keys::entries) of a key, so its last key is read in full.
 
 use dynamokv_api::{DataType, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, QuorumMode};
@@ -24,17 +23,10 @@ pub(super) async fn list(
     mut listing: Listing,
 ) -> Result<Reply, Error> {
     listing.limit = Some(listing.limit.unwrap_or(PAGE_KEYS).min(PAGE_KEYS));
-    let listing = &listing;
-    let given = listing.after.as_ref().map(ObjectKey::key);
-    let scan = |scan| async move {
-        let mut page = keys::list(core, scan, keyspace, listing).await?;
-        page.keys.retain(|key| Some(key.key()) != given);
-        Ok(page)
-    };
     let KeyPage {
         keys: entries,
         next,
-    } = listing.page(scan).await?;
+    } = keys::entries(core, keyspace, &listing).await?;
 
     let options = Options {
         mode: QuorumMode::Strict,

@@ -1,13 +1,13 @@
 //! Writes one key outside a batch.
 
 use dynamokv_api::KeyspaceSettings;
-use dynamokv_coordinator::{Degrade, Error};
+use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms};
 use dynamokv_objects::{Reply, WriteCall, WriteKind};
 
 use super::data_path::DataPath;
 use super::ordinary::{self, terms, visible_after_write};
 use super::time_left::TimeLeft;
-use super::{amend, room};
+use super::{amend, other_data, room};
 use crate::registers;
 
 /// Returns whether a write needs no read before it.
@@ -39,12 +39,29 @@ pub(super) async fn write(
     }
 
     let terms = terms(keyspace, call.repeated, call.deadline_ms);
-    let visible = |reply| Reply::Put(visible_after_write(core, keyspace, reply));
     if call.kind == WriteKind::Plain {
-        return Ok(visible(core.write(call.request, terms).await?));
+        return write_plain(core, keyspace, call.request, terms).await;
     }
 
     let amended = amend::object(core, keyspace, call.request, call.kind, terms, r);
     let amended = Box::pin(amended).await?;
-    Ok(visible(amended.reply).degraded_if(amended.is_degraded))
+    let reply = visible_after_write(core, keyspace, amended.reply);
+    Ok(Reply::Put(reply).degraded_if(amended.is_degraded))
+}
+
+/// Writes an ordinary key with the context of its client.
+pub(super) async fn write_plain(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    mut request: PutRequest,
+    terms: Terms,
+) -> Result<Reply, Error> {
+    if other_data::is_blind_put(&request, terms) {
+        let time = TimeLeft::of(core, &request.options);
+        Box::pin(other_data::check_write(core, keyspace, &request, terms)).await?;
+        request.options = time.limit(request.options)?;
+    }
+
+    let reply = core.write(request, terms).await?;
+    Ok(Reply::Put(visible_after_write(core, keyspace, reply)))
 }

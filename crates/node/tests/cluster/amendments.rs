@@ -13,15 +13,7 @@ use dynamokv_testkit::{TestNode, by_tier, cluster, eventually, network, set_keys
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Returns a client once all nodes accept a touch.
 async fn connect(nodes: &[TestNode]) -> Client {
-    for node in nodes {
-        eventually("the features are on", async || {
-            let refused = node.client().put_request(touch("none")).await;
-            refused.is_err_and(|refused| refused.code() == Code::NotFound)
-        })
-        .await;
-    }
     let addresses = nodes.iter().map(TestNode::address);
     network::connect(addresses).await.unwrap()
 }
@@ -35,6 +27,12 @@ async fn each_kind(nodes: &[TestNode]) -> [Client; 5] {
     let items = client.items_of("room");
     let locks = client.in_keyspace("locks");
     [client, items, last.items_of("room"), last, locks]
+}
+
+/// Returns those of them that take a touch.
+async fn kinds_with_one_value(nodes: &[TestNode]) -> [Client; 3] {
+    let [_, _, kinds @ ..] = each_kind(nodes).await;
+    kinds
 }
 
 fn touch(key: &'static str) -> PutRequest {
@@ -76,7 +74,7 @@ fn reason(error: &Error) -> Reason {
 #[tokio::test(start_paused = true)]
 async fn touch_changes_the_ttl_alone_and_keep_ttl_the_value() {
     let nodes = cluster(3).await;
-    for client in each_kind(&nodes).await {
+    for client in kinds_with_one_value(&nodes).await {
         let value = NewValue::new("a").with_content_type("text/plain");
         client
             .with_ttl(MINUTE)
@@ -132,7 +130,9 @@ async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
         let is_gone = async |key: &'static str| client.get(key).await.unwrap().is_empty();
         eventually("the value expires", async || is_gone("expired").await).await;
         for key in ["missing", "deleted", "expired"] {
-            assert_eq!(client.with_ttl(HOUR).unwrap().touch(key).await, Ok(None));
+            if client.keyspace() != "default" {
+                assert_eq!(client.with_ttl(HOUR).unwrap().touch(key).await, Ok(None));
+            }
             let refused = client.keeping_ttl().put(key, "b").await.unwrap_err();
             assert_eq!(reason(&refused), Reason::NotFound);
             assert!(is_gone(key).await);
@@ -145,30 +145,19 @@ async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn touch_renews_each_sibling_also_through_a_node_that_forwards() {
-    let nodes = cluster(5).await;
-    let client = connect(&nodes).await;
-    let expiring = client.with_ttl(MINUTE).unwrap();
-    let blind = Context::new();
-    for value in ["a", "b", "b"] {
-        expiring.put_with("k", value, &blind).await.unwrap();
-    }
-    client.put_with("k", "c", &blind).await.unwrap();
-    let before = values(&client).await;
-    for (number, node) in (0_u8..).zip(&nodes) {
-        let request = PutRequest {
-            idempotency_key: vec![number].into(),
-            ..touch("k")
-        };
-        node.client().put_request(request).await.unwrap();
-        assert_eq!(client.get("k").await.unwrap().siblings, 3);
-        for (now, then) in values(&client).await.iter().zip(&before) {
-            assert_eq!(
-                (&now.bytes, now.time.millis()),
-                (&then.bytes, then.time.millis())
-            );
-            assert!(now.expires_ms > Some(then.time.millis() + 3_000_000));
-        }
+async fn a_touch_is_refused_where_siblings_are_kept() {
+    let nodes = cluster(3).await;
+    let [values, items, ..] = each_kind(&nodes).await;
+    for client in [values, items] {
+        client.put("k", "a").await.unwrap();
+
+        let refused = client.with_ttl(HOUR).unwrap().touch("k").await.unwrap_err();
+        assert_eq!(reason(&refused), Reason::KeyspaceKind);
+        assert!(
+            refused.to_string().contains("--kind last-writer"),
+            "{refused}"
+        );
+        assert_eq!(one(&client).await.expires_ms, None);
     }
 }
 
@@ -195,7 +184,7 @@ async fn keep_ttl_with_a_context_replaces_only_what_that_covers() {
 #[tokio::test(start_paused = true)]
 async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
     let nodes = cluster(3).await;
-    set_keyspace(&nodes, "sessions", "keys-max=1 ttl-max-s=7200").await;
+    set_keyspace(&nodes, "sessions", "keys-max=1 last-writer ttl-max-s=7200").await;
     let plain = connect(&nodes).await;
     let client = plain.in_keyspace("sessions");
     client
@@ -221,7 +210,8 @@ async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
         assert_eq!(one(&client).await.expires_ms, renewed.expires_ms);
     }
 
-    let refused = plain.touch("k").await.unwrap_err();
+    set_keyspace(&nodes, "last", "last-writer").await;
+    let refused = plain.in_keyspace("last").touch("k").await.unwrap_err();
     assert!(refused.to_string().contains("no default"), "{refused}");
 }
 
@@ -313,7 +303,7 @@ async fn only_the_holder_of_a_lock_renews_it() {
 #[tokio::test(start_paused = true)]
 async fn a_repeated_touch_leaves_a_later_value_as_it_is() {
     let nodes = cluster(3).await;
-    for client in each_kind(&nodes).await {
+    for client in kinds_with_one_value(&nodes).await {
         let once = client.with_ttl(HOUR).unwrap().with(Options {
             idempotency: Idempotency::Key("once".into()),
             ..Options::default()

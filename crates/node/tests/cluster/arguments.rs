@@ -81,7 +81,7 @@ async fn each_argument_in_the_table_of_the_manual_is_accepted_and_has_no_effect(
     let section = MANUAL.split("## Arguments without effect").nth(1).unwrap();
     let rows = section.lines().skip_while(|line| !line.starts_with("|---"));
     let rows = Vec::from_iter(rows.skip(1).take_while(|line| line.starts_with('|')));
-    assert_eq!(rows.len(), 7);
+    assert_eq!(rows.len(), 5);
 
     // With an effect, each of these values would be refused.
     for row in rows {
@@ -92,29 +92,15 @@ async fn each_argument_in_the_table_of_the_manual_is_accepted_and_has_no_effect(
                 accepts("POST default/crdts", &[LATE], GET).await;
                 accepts("GET default/keys", &[LATE], "").await;
             }
-            ["A deadline", "A put, touch or delete of one value or item"] => {
-                for line in [
-                    "PUT default/keys/k",
-                    "DELETE default/keys/k?replace=true",
-                    "PUT exact/keys/k",
-                    "DELETE exact/keys/k",
-                ] {
-                    accepts(line, &[LATE], if line.starts_with('P') { "v" } else { "" }).await;
-                }
-            }
-            ["A deadline of 0", "An addition or increment"] => {
+            ["A deadline of 0", _] => {
                 accepts("POST default/crdts", &[NO_CLOCK], ADD).await;
                 accepts("POST exact/keys/n?increment=1", &[NO_CLOCK], "").await;
+                accepts("PUT default/keys/k", &[NO_CLOCK], "v").await;
+                accepts("DELETE default/keys/k?replace=true", &[NO_CLOCK], "").await;
+                accepts("PUT exact/keys/k", &[NO_CLOCK], "v").await;
+                accepts("DELETE exact/keys/k", &[NO_CLOCK], "").await;
             }
             ["An idempotency key", "A read"] => accepts("POST default/crdts", &[key], GET).await,
-            ["An idempotency key", "The delete of a range"] => {
-                for value in ["first", "second"] {
-                    accepts("PUT default/keys/i?sort=a", &[], value).await;
-                    accepts("DELETE default/items/i?from=a", &[key], "").await;
-                    let read = send(address, "GET default/keys/i?sort=a", &[], "").await;
-                    assert_eq!(read.status, 404, "{value}");
-                }
-            }
             _ => panic!("no test for {row}"),
         }
     }

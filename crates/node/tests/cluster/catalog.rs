@@ -183,7 +183,7 @@ async fn a_cleared_keyspace_is_empty_and_usable_at_once_with_a_member_down() {
         }
     }
     keys.sort();
-    assert_eq!(keys, ["a", "b"]);
+    assert_eq!(keys, ["a", "b", "room"]);
 
     nodes[2].restart().await.unwrap();
     await_ready(&nodes[2]).await;

@@ -102,7 +102,8 @@ fn redis_inquiries() {
            70 01       = keeps_siblings: true
            78 01       = is_non_atomic: true
            8001 01     = is_created: true
-           8801 01     = is_for_strings: true"#,
+           8801 01     = is_for_strings: true
+           9001 01     = is_linearizable: true"#,
     );
 
     check_fields::<Description>(

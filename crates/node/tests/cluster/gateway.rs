@@ -94,10 +94,6 @@ async fn a_session(address: &str) {
             let expires_ms: u64 = read.header("dynamokv-expires-ms").parse().unwrap();
             (read.body, expires_ms)
         };
-        eventually("the features are on", async || {
-            send("PATCH", "ttl_ms=60000", "").await.status == 404
-        })
-        .await;
         assert_eq!(send("PUT", "keep_ttl=true", "a").await.status, 404);
         send("PUT", "", "a").await;
         assert_eq!(
@@ -105,12 +101,10 @@ async fn a_session(address: &str) {
             204
         );
         let (_, first) = shown().await;
-        assert_eq!(send("PATCH", "ttl_ms=3600000", "c").await.status, 400);
-        assert_eq!(send("PATCH", "ttl_ms=3600000", "").await.status, 204);
-        let (value, renewed) = shown().await;
-        assert!(value == "b" && renewed > first);
+        let touch = send("PATCH", "ttl_ms=3600000", "").await;
+        assert!(touch.status == 400 && touch.body.contains("last-writer"));
         assert_eq!(send("PUT", "keep_ttl=true", "c").await.status, 204);
-        assert_eq!(shown().await, ("c".to_owned(), renewed));
+        assert_eq!(shown().await, ("c".to_owned(), first));
         for _ in 0..2 {
             assert_eq!(send("DELETE", "replace=true", "").await.status, 204);
             assert_eq!(send("GET", "", "").await.status, 404);

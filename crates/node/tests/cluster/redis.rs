@@ -157,7 +157,7 @@ async fn a_pipeline_never_reads_a_new_flag_with_old_data() {
         let select = &format!("SELECT {name}");
         let mut writer = at(&nodes[0]).await;
         writer.check(select, "+OK").await;
-        writer.check("MSET data 10 flag 10", "+OK").await;
+        writer.check("SET data 10; SET flag 10", "+OK; +OK").await;
         let write = async {
             // Replies with two digits have the order of their numbers.
             for number in 11..=30 {
@@ -235,10 +235,10 @@ async fn a_watch_notices_each_change_of_its_key() {
 async fn several_keys_go_one_by_one_and_some_need_the_setting() {
     let nodes = cluster().await;
     let mut redis = other(&nodes, "linearizable").await;
-    let expected = "+OK; *3 $1 1 $-1 $1 2; :3; :1; :1";
+    let expected = "+OK; +OK; *3 $1 1 $-1 $1 2; :3; :1; :1";
     redis
         .check(
-            "MSET a 1 b 2; MGET a x b; EXISTS a a b; DEL b x b; HSET h f v",
+            "MSET a 1; SET b 2; MGET a x b; EXISTS a a b; DEL b x b; HSET h f v",
             expected,
         )
         .await;
@@ -249,8 +249,8 @@ async fn several_keys_go_one_by_one_and_some_need_the_setting() {
         .await;
     redis
         .check(
-            "RENAME a b; MSETNX a 1 b 2",
-            &format!("{refusal}; -CROSSSLOT…several keys"),
+            "RENAME a b; MSET a 7 b 7; MSETNX a 1 b 2",
+            &format!("{refusal}; {refusal}; -CROSSSLOT…several keys"),
         )
         .await;
     let expected = "+OK; +QUEUED; +QUEUED; +QUEUED; *3 $1 1 +PONG $1 v";
@@ -280,6 +280,7 @@ async fn several_keys_go_one_by_one_and_some_need_the_setting() {
 async fn a_scan_goes_on_at_any_node_and_has_each_key_once() {
     let nodes = cluster().await;
     let gateway = gateway(&nodes).await;
+    set_keyspace(&nodes, "redis", "linearizable non-atomic").await;
     let mut clients = join_all(nodes.iter().map(at)).await;
     clients.push(Redis::connect(gateway.redis_address()).await);
     let mut keys: Vec<String> = (0..450).map(|number| format!("k{number}")).collect();
@@ -380,7 +381,10 @@ async fn where_the_last_writer_wins_nothing_is_approximated() {
             "-ERR…agreement; -ERR…agreement; -ERR…agreement",
         ),
         ("WATCH a; UNWATCH; GET a", "-ERR…agreement; +OK; $1 2"),
-        ("MSET b 1 c 2; DEL b x; MGET b c", "+OK; :1; *2 $-1 $1 2"),
+        (
+            "SET c 2; MSET b 1; DEL b x; MGET b c",
+            "+OK; +OK; :1; *2 $-1 $1 2",
+        ),
     ] {
         redis.check(sent, expected).await;
     }
@@ -490,8 +494,8 @@ async fn each_database_has_a_keyspace_of_its_own_that_tools_can_see() {
     let nodes = cluster().await;
     let gateway = gateway(&nodes).await;
     let mut redis = Redis::connect(gateway.redis_address()).await;
-    let sent = "SELECT 15; MSET a 1 b 2; SETEX c 900 3; WAIT 1 0; SELECT 0; GET a";
-    redis.check(sent, "+OK; +OK; +OK; :1; +OK; $-1").await;
+    let sent = "SELECT 15; SET a 1; SET b 2; SETEX c 900 3; WAIT 1 0; SELECT 0; GET a";
+    redis.check(sent, "+OK; +OK; +OK; +OK; :1; +OK; $-1").await;
 
     // `INFO` leaves the number of keys out if its listings are slow.
     eventually("INFO counts the keys", async || {
@@ -534,7 +538,7 @@ async fn each_command_counts_against_the_request_quota() {
 #[tokio::test(start_paused = true)]
 async fn a_scan_without_matches_returns_before_it_has_seen_all_keys() {
     let nodes = cluster().await;
-    let mut redis = other(&nodes, "last-writer").await;
+    let mut redis = other(&nodes, "last-writer non-atomic").await;
     let pairs: String = (0..5_000).map(|number| format!(" k{number} 1")).collect();
     redis.check(&format!("MSET{pairs}"), "+OK").await;
 

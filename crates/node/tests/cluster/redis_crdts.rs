@@ -109,9 +109,28 @@ async fn scan(clients: &mut [Redis], command: &str) -> (Vec<String>, usize) {
     panic!("the scan does not end");
 }
 
-async fn put(node: &TestNode, key: &str, sort: Option<&'static str>, value: &'static str) {
+async fn put(
+    node: &TestNode,
+    key: &str,
+    sort: Option<&'static str>,
+    value: &'static str,
+) -> Values {
     let mut request = Request::new("carts", key.to_owned(), Action::Put(Put::new(value)));
     request.sort = sort.map(Into::into);
+    let store = node.running().parts().service();
+    store.send(&Trusted, request).await.unwrap()
+}
+
+/// Gives a key a plain value that is concurrent with its set.
+async fn put_beside_set(node: &TestNode, redis: &mut Redis, key: &str) {
+    let context = put(node, key, None, "old").await.context;
+    redis
+        .check(&format!("DEL {key}; SADD {key} m"), ":1; :1")
+        .await;
+
+    let mut late = Put::new("plain");
+    late.context = context;
+    let request = Request::new("carts", key.to_owned(), Action::Put(late));
     let store = node.running().parts().service();
     store.send::<Values>(&Trusted, request).await.unwrap();
 }
@@ -197,11 +216,14 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
     let nodes = cluster().await;
     let mut clients = [at(&nodes[0]).await, at(&nodes[1]).await];
     let keys = Vec::from_iter((0..240).map(|number| format!("k{number:03}")));
-    for key in &keys[80..] {
-        clients[0].check(&format!("SADD {key} m"), ":1").await;
-    }
-    for key in &keys[..160] {
+    for key in &keys[..80] {
         put(&nodes[0], key, None, "plain").await;
+    }
+    for key in &keys[80..160] {
+        put_beside_set(&nodes[0], &mut clients[0], key).await;
+    }
+    for key in &keys[160..] {
+        clients[0].check(&format!("SADD {key} m"), ":1").await;
     }
     put(&nodes[0], "k001", None, "sibling").await;
     put(&nodes[0], "items", Some("sort"), "item").await;
@@ -219,7 +241,8 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
             "-WRONGTYPE…plain value; -WRONGTYPE…; :5",
         ),
         ("TYPE k100; EXISTS k000 k001 k100 items", "+set; :3"),
-        ("DEL k001 k100 items; EXISTS k001 k100", ":2; :0"),
+        ("DEL k001 k100; EXISTS k001 k100", ":2; :0"),
+        ("DEL items", "-WRONGTYPE…items"),
         ("SELECT 1; FLUSHALL; SELECT 0; DBSIZE", "+OK; +OK; +OK; :0"),
     ] {
         clients[0].check(sent, expected).await;
@@ -299,7 +322,11 @@ async fn each_type_expires_with_the_replies_of_redis() {
         .check("INCR counter; SADD set m; HSET hash f v", ":1; :1; :1")
         .await;
 
-    for key in ["plain", "counter", "set", "hash"] {
+    redis
+        .check("EXPIRE plain 9; DEL plain", "-SIBLINGS…last-writer; :1")
+        .await;
+
+    for key in ["counter", "set", "hash"] {
         for (sent, expected) in [
             (
                 "TTL k; PERSIST k; EXPIRE k 9 XX; EXPIRE k 9 GT",
@@ -313,7 +340,7 @@ async fn each_type_expires_with_the_replies_of_redis() {
         }
     }
     eventually("all keys have expired", async || {
-        redis.say("EXISTS plain counter set hash").await == [":0"]
+        redis.say("EXISTS counter set hash").await == [":0"]
     })
     .await;
 

@@ -61,6 +61,7 @@ impl World {
                 segment_bytes_max: 16 << 10,
                 room_bytes_min: reserve_bytes,
                 upkeep: Upkeep::Manual,
+                buffers_writes: true,
             };
             let disk = Arc::new(disks[number - 1].clone());
             let engine = Arc::new(LogEngine::open_on(disk, Family::CLUSTER, &options).unwrap());

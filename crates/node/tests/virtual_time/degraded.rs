@@ -103,12 +103,9 @@ async fn one_owner_serves_gets_and_puts_but_nothing_that_could_destroy_a_value()
 
     let mut keeping = Write::put("milk");
     keeping.keep_ttl = true;
-    let mut touch = Write::touch();
-    touch.ttl = Some(FOR_EVER);
 
     for refused in [
         request(keeping),
-        request(touch),
         strict(request(Get::default())),
         strict(request(Range::default())),
         strict(replace(Some("milk"))),

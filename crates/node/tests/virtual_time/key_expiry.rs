@@ -193,7 +193,7 @@ async fn a_cart_that_only_stand_ins_have_extended_stays_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_finds_the_key_expired_overrides_an_extension_for_what_it_sees() {
+async fn a_write_that_finds_the_key_expired_destroys_nothing_that_an_unseen_extension_keeps() {
     let shop = Shop::with_sliding_ttl().await;
     shop.map(OWNER, add("milk", 3)).await;
 
@@ -206,7 +206,7 @@ async fn a_write_that_finds_the_key_expired_overrides_an_extension_for_what_it_s
     shop.map(OWNER, add("tea", 1)).await;
 
     shop.cut(&[]).await;
-    shop.agrees_on(Kind::Map, "eggs#4 jam#1 tea#1").await;
+    shop.agrees_on(Kind::Map, "eggs#4 jam#1 milk#3 tea#1").await;
 }
 
 #[tokio::test(start_paused = true)]

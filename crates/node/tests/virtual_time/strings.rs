@@ -286,7 +286,10 @@ async fn a_string_obeys_the_limits_of_its_keyspace() {
 #[tokio::test(start_paused = true)]
 async fn other_clients_read_a_number_and_are_told_of_any_other_string() {
     let mut sites = Sites::open("").await;
-    sites.west.check("MSET number 7 text a", "+OK").await;
+    sites
+        .west
+        .check("SET number 7; SET text a", "+OK; +OK")
+        .await;
 
     let get = |key| send(&sites.nodes[0], key, Action::Get(vec!["".into()]), None);
     assert_eq!(get("number").await.unwrap().elements[0].number, Some(7));

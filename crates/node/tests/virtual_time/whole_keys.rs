@@ -8,8 +8,10 @@ use dynamokv::api::{
     self, DataType, Delete, DeleteKey, DeleteRange, Deleted, Operation, Put, Reason, Request,
     Response, Values,
 };
+use dynamokv::vclock::{ActorId, Dot, Epoch};
+use dynamokv_objects::seal;
 
-use super::shop::{OWNER, STAND_IN, Shop, add, delete, expire, put, remove};
+use super::shop::{OWNER, STAND_IN, Shop, add, delete, expire, key, put, remove};
 
 impl Shop {
     async fn write(&self, key: &str, sort: Option<Bytes>) {
@@ -25,7 +27,12 @@ impl Shop {
             .collect();
         self.map(OWNER, Action::Put { entries, ttl: None }).await;
 
-        self.write("cart", None).await;
+        // A writer that has read a value is not checked.
+        let mut put = Put::new("x");
+        put.context = seal(&Dot::new(ActorId::new(9, Epoch(1)), 1).into(), &key());
+        let request = Request::new("shop", "cart", api::Action::Put(put));
+        self.ask::<Values>(OWNER, request).await.unwrap();
+
         for nth in 0..count {
             let first = [b'a', 0xff][nth % 2];
             self.write("cart", Some(vec![first, 0xff, nth as u8].into()))
@@ -86,10 +93,13 @@ async fn narrower_deletes_name_or_spare_the_rest() {
     let shop = Shop::open().await;
     shop.fill(40).await;
 
-    for at in [OWNER, STAND_IN] {
+    for (at, is_repeat) in [(OWNER, false), (STAND_IN, true)] {
         let mut delete = Delete::default();
         delete.replace = true;
-        let request = Request::new("shop", "cart", api::Action::Delete(delete));
+        let mut mutation = api::Mutation::new(api::Action::Delete(delete));
+        mutation.attempt.idempotency_key = "@slot/a/1".into();
+        mutation.attempt.repeated = is_repeat;
+        let request = Request::new("shop", "cart", mutation);
         let deleted: Values = shop.ask(at, request).await.unwrap();
         assert_eq!(
             deleted.remains,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::api::crdt::{Crdt, Kind};
 use dynamokv::api::{
-    Action, DeleteKey, DeleteRange, ErrorKind, Failure, Get, ListKeys, Operation, Probe,
-    QuorumMode, Range, Request, Response, Store, Trusted, Values, Watch, Write,
+    DeleteKey, DeleteRange, ErrorKind, Failure, Get, ListKeys, Operation, Probe, QuorumMode, Range,
+    Request, Response, Store, Trusted, Values, Watch, Write,
 };
 use dynamokv::coordinator::{Forwarded, PutRequest};
 use dynamokv::ring::{NodeId, WriteRings};
@@ -113,13 +113,11 @@ fn each_kind(key: &str) -> Vec<Request> {
     retry.repeated = true;
     let mut typed = ListKeys::default();
     typed.with_types = true;
-    let ttl = Some(600 * SECOND);
 
     vec![
         of(first.into()),
         of(retry.into()),
         of(replace().into()),
-        of(Action::Touch { ttl }.into()),
         of(Get::default().into()),
         of(Watch::new(Get::default(), Bytes::new()).into()),
         item.clone(),

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::Failure;
 use dynamokv_api::crdt::{self, Action};
-use dynamokv_api::{Failure, Reason};
 use dynamokv_redis_core::{Change, Command, Context, Entry, Expiry, Key, Reply};
 
-use super::CrdtCommand;
+use super::{CrdtCommand, refusal};
 use crate::fault::Fault;
+use crate::inquiry::NEEDS_AGREEMENT;
 
 impl CrdtCommand<'_> {
     /// `string` is what the placeholder shows to a command that also reads it.
@@ -36,7 +37,7 @@ impl CrdtCommand<'_> {
                 self.kind = kind;
                 self.expire_crdt(expiry).await?
             }
-            (Change::Expire(expiry), None) => self.expire_plain(expiry, now_ms).await?,
+            (Change::Expire(_), None) => return Err(self.refuse_renewal(command).await),
             _ if command.spec().is_write => {
                 return self
                     .keyspace
@@ -70,20 +71,14 @@ impl CrdtCommand<'_> {
         Ok(self.send(Action::Expire(requested(expiry))).await?.count > 0)
     }
 
-    /// Returns whether the key still exists.
-    async fn expire_plain(&mut self, expiry: Expiry, now_ms: u64) -> Result<bool, Fault> {
-        let ttl = Some(match expiry {
-            Expiry::After(ms) => Duration::from_millis(ms),
-            Expiry::At(ms) => Duration::from_millis(ms.saturating_sub(now_ms).max(1)),
-            _ => Duration::ZERO,
-        });
-
-        match self.change_plain(dynamokv_api::Action::Touch { ttl }).await {
-            Err(fault) if fault.reason() == Some(Reason::NotFound) && !fault.is_unknown() => {
-                Ok(false)
-            }
-            touched => touched.map(|()| true),
-        }
+    async fn refuse_renewal(&self, command: &Command) -> Fault {
+        self.keyspace.report(NEEDS_AGREEMENT).await;
+        refusal(format!(
+            "'{}' could undo a delete or a write of this plain value, since the keyspace {} keeps \
+             siblings; use a keyspace of `--kind last-writer` or `--kind linearizable`",
+            command.spec().name,
+            self.keyspace.name,
+        ))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
-use dynamokv_api::{DeleteKey, Deleted, Get, Mutation, Reason, Values};
+use dynamokv_api::{DeleteKey, Deleted, Get, NodeId, Reason, Values};
 use dynamokv_redis_core::Reply;
 
 use super::CrdtCommand;
@@ -65,22 +65,18 @@ impl CrdtCommand<'_> {
         Ok(())
     }
 
-    pub(super) async fn change_plain(&mut self, action: dynamokv_api::Action) -> Result<(), Fault> {
-        let mut mutation = Mutation::new(action);
-        mutation.attempt.idempotency_key = self.idempotency_key();
-
-        let key = self.key.clone();
-        self.keyspace.send::<Values>(key, mutation.into()).await?;
-        self.has_written = true;
-        Ok(())
-    }
-
     pub(super) async fn has_plain(&self) -> Result<bool, Fault> {
         Ok(!self.plain().await?.values.is_empty())
     }
 
+    /// Returns the plain values of the key; none if it is a counter, set or map.
     pub(super) async fn plain(&self) -> Result<Values, Fault> {
         let get = Get::default().into();
-        self.keyspace.send(self.key.clone(), get).await
+        match self.keyspace.send(self.key.clone(), get).await {
+            Err(fault) if fault.reason() == Some(Reason::WrongType) => {
+                Ok(Values::new(Bytes::new(), Vec::new(), NodeId(0)))
+            }
+            found => found,
+        }
     }
 }

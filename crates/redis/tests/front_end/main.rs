@@ -14,7 +14,7 @@ use dynamokv_api::{
     Caller, ErrorKind, Failure, HybridTime, Mutation, NodeId, Operation, Outcome, Outcomes, Reason,
     Request, Store, Value, Values, concurrently,
 };
-use dynamokv_redis::inquiry::Facts;
+use dynamokv_redis::inquiry::{Facts, Inquiry};
 use dynamokv_redis::{Config, Error, FrontEnd, command_table};
 use dynamokv_redis_core::{Change, Context, Entry, Key, Program, Stamp};
 use dynamokv_serve::{Listener, PauseDetector, Server};
@@ -83,6 +83,14 @@ impl Memory {
             Operation::Get(_) if request.keyspace == "siblings" => {
                 let facts = Facts {
                     keeps_siblings: true,
+                    ..Facts::default()
+                };
+                return respond(facts.encode_to_vec().into());
+            }
+            Operation::Get(get) if Inquiry::from_program(&get.program).is_some() => {
+                let facts = Facts {
+                    is_linearizable: !*self.lacks_stamps.lock(),
+                    is_non_atomic: !*self.is_atomic.lock(),
                     ..Facts::default()
                 };
                 return respond(facts.encode_to_vec().into());
@@ -467,12 +475,27 @@ async fn after_a_long_stall_a_write_is_refused_that_tcp_may_have_sent_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn mget_sees_one_moment_wherever_writes_come_between() {
+    for moments in 0..64 {
+        let (mut redis, store) = connect();
+        *store.is_atomic.lock() = true;
+        redis.check("SET a 1; SET b 1", "+OK; +OK").await;
+        let writes = |moment: u32| ["a", "b"].repeat((moments >> moment) & 1);
+        *store.rival.lock() = (0..6).map(writes).collect();
+
+        let reply = redis.say("MGET a b").await.remove(0);
+        let words = Vec::from_iter(reply.split(' '));
+        assert_eq!((words[0], words[2]), ("*2", words[4]), "{reply}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_transaction_that_reads_sees_one_moment_wherever_writes_come_between() {
     let queued = "+OK; +QUEUED; +QUEUED";
     for moments in 0..256 {
         let (mut redis, store) = connect();
         *store.is_atomic.lock() = true;
-        redis.check("MSET a 1 b 1", "+OK").await;
+        redis.check("SET a 1; SET b 1", "+OK; +OK").await;
         redis.check("MULTI; GET a; MGET b a", queued).await;
         let writes = |moment: u32| ["a", "b"].repeat((moments >> moment) & 1);
         *store.rival.lock() = (0..8).map(writes).collect();

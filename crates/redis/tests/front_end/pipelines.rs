@@ -54,7 +54,7 @@ async fn a_pipeline_takes_few_round_trips() {
         (Config::default(), for_keys("INCR #", 100), 100, 100),
         (overlapping(), for_keys("INCR #", 100), 1, 100),
         (overlapping(), for_keys("INCR #; GET #", 50), 3, 149),
-        (overlapping(), for_keys("INCR #; MGET a b", 5), 10, 15),
+        (overlapping(), for_keys("INCR #; EXISTS a b", 5), 10, 15),
         (limited, for_keys("INCR #", 100), 10, 100),
     ] {
         let (mut redis, store) = warm(config, 50).await;

@@ -122,6 +122,25 @@ proptest! {
 }
 
 #[test]
+fn a_named_write_counts_once_within_the_window_however_many_follow() {
+    let job = |slot| write(add(1), slot, 0, 0);
+    let mut key = Key::default();
+    let named = key.round(at(1), &Vec::from_iter((0..1_100).map(job)));
+    let verdicts = Vec::from_iter(named.iter().map(Outcome::verdict));
+    assert_eq!(verdicts[..1_024], [Verdict::Applied; 1_024]);
+    assert_eq!(verdicts[1_024..], [Verdict::Crowded; 76]);
+
+    // The clients' slots are not limited, and evict only each other.
+    let slots = Vec::from_iter((2_000..3_500).map(|slot| write(add(1), slot, 1, 2)));
+    key.round(at(2), &slots);
+    assert_eq!(key.one(at(WINDOW_MS), job(0)), Verdict::Applied);
+    assert_eq!(key.number(), 1_024 + 1_500);
+
+    let later = write(add(1), 1_099, 0, WINDOW_MS + 2);
+    assert_eq!(key.one(at(WINDOW_MS + 2), later), Verdict::Applied);
+}
+
+#[test]
 fn a_repeat_is_unknown_only_if_something_as_young_was_forgotten() {
     let lost = |first_ms| repeat(write(add(1), 9_999, 0, first_ms));
     let mut key = Key::default();
@@ -130,10 +149,10 @@ fn a_repeat_is_unknown_only_if_something_as_young_was_forgotten() {
     }
     assert_eq!(key.one(at(2), lost(0)), Verdict::Applied);
     for slot in 10..1_040 {
-        key.one(at(3), write(add(1), slot, 0, 3));
+        key.one(at(3), write(add(1), slot, 1, 3));
     }
     assert_eq!(
-        key.one(at(4), repeat(write(add(1), 10, 0, 3))),
+        key.one(at(4), repeat(write(add(1), 10, 1, 3))),
         Verdict::Unknown
     );
     assert_eq!(

@@ -312,6 +312,7 @@ impl pb::kv_server::Kv for KvFrontEnd {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         stop_if_cancelled().await;
+        let request = request.map(pb::PutRequest::on_its_context);
         self.single::<_, Values, _>(request).await
     }
 
@@ -320,6 +321,7 @@ impl pb::kv_server::Kv for KvFrontEnd {
         request: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
         stop_if_cancelled().await;
+        let request = request.map(pb::DeleteRequest::on_its_context);
         self.single::<_, Values, _>(request).await
     }
 

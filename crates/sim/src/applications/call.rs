@@ -85,7 +85,8 @@ impl Call {
                 let updated = client.modify(key, |_| Change::Put(value.clone().into()));
                 updated.await.map(|_| true)
             }
-            Self::Delete => client.delete(key).await.map(|written| written.is_some()),
+            // It also deletes what its read has missed.
+            Self::Delete => client.delete(key).await.map(|_| true),
         };
         outcome.map_err(Error::into)
     }

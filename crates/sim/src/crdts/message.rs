@@ -15,7 +15,7 @@ pub(super) fn operation_of(
 ) -> Result<pb::call::Operation, Failure> {
     let mut crdt = Crdt::new(object.kind, call.action.clone());
     if call.action.has_deadline() {
-        crdt.attempt.idempotency_key = format!("{object} {index}").into();
+        crdt.attempt.idempotency_key = format!("@slot/{object} {index}/1").into();
         crdt.attempt.repeated = call.is_repeated();
     }
 

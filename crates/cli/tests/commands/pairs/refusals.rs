@@ -54,11 +54,15 @@ pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
         Event::DeleteValue => match data {
             Items if is_redis => Some(ITEMS_IN_REDIS),
             Items | Counter | Set | MapOfBytes | MapOfNumbers | RedisString if !is_redis => {
-                Some(REMAINS)
+                Some(NO_PLAIN_VALUE)
             }
             _ => None,
         },
-        Event::Expire => (data == Items).then_some(EXPIRY_OF_ITEMS),
+        Event::Expire => match data {
+            Items => Some(EXPIRY_OF_ITEMS),
+            Siblings => Some(RENEWAL_OF_SIBLINGS),
+            _ => None,
+        },
         Event::Watch if is_redis => Some(WATCH_IN_REDIS),
         Event::Watch => (data == RedisString).then_some(STRING_OF_REDIS),
         Event::SetTtl => matches!(data, Counter | MapOfNumbers).then_some(TTL_STRANDS),
@@ -86,11 +90,11 @@ pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
 
 const SIBLINGS_IN_REDIS: Refusal = Refusal {
     words: &["siblings", "WRONGTYPE"],
-    reason: "Redis cannot show siblings. It only lists, expires and deletes such a key.",
+    reason: "Redis cannot show siblings. It only lists and deletes such a key.",
 };
 const ITEMS_IN_REDIS: Refusal = Refusal {
-    words: &[NO_CALL, "no value"],
-    reason: "Redis has no commands for items. Its listings omit them, and `DEL` spares them.",
+    words: &[NO_CALL, "no value", "has items"],
+    reason: "Redis has no commands for items. Its listings omit them, and `DEL` does not delete them.",
 };
 const ONLY_REDIS: Refusal = Refusal {
     words: &[NO_CALL],
@@ -108,12 +112,16 @@ const RETRY_OF_ADDITION: Refusal = Refusal {
     words: &["idempotency", NO_CALL],
     reason: "An addition takes no idempotency key, since it could count twice. Use increments.",
 };
-const REMAINS: Refusal = Refusal {
-    words: &["remains"],
-    reason: "A plain delete removes only a value, and names what remains. Delete the key instead.",
+const NO_PLAIN_VALUE: Refusal = Refusal {
+    words: &["plain value"],
+    reason: "A plain delete fails if the key has other data and no value. Delete the key instead.",
+};
+const RENEWAL_OF_SIBLINGS: Refusal = Refusal {
+    words: &["keeps siblings"],
+    reason: "A renewal could undo a delete. Write the value again with a TTL, or use another kind of keyspace.",
 };
 const EXPIRY_OF_ITEMS: Refusal = Refusal {
-    words: &["no value", "not_found", "has items"],
+    words: &["no value", "keeps siblings"],
     reason: "Items expire one by one, each by its own TTL.",
 };
 const WATCH_IN_REDIS: Refusal = Refusal {

@@ -19,7 +19,8 @@ use dynamokv_api::{Attempt, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Error, Membership, Options, PutRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
-use dynamokv_storage::crdt::{self, ADDITION};
+use dynamokv_storage::crdt;
+use dynamokv_storage::planted::{self, Bug};
 use dynamokv_vclock::CausalContext;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
@@ -223,10 +224,11 @@ impl CrdtRequest<'_> {
             };
 
             let begun = addition.begin(self.core, self.options);
-            match begun.and_then(|()| foresee(&mut seen, addition.amount)) {
-                Ok(()) => {
+            let foreseen = begun.and_then(|()| foresee(&mut seen, addition.amount));
+            match foreseen.and_then(|()| self.element(&seen)) {
+                Ok(element) => {
                     sum = new_sum;
-                    accepted.push((addition, seen.element()));
+                    accepted.push((addition, element));
                 }
                 Err(error) => addition.answer(Err(error)),
             }
@@ -309,18 +311,16 @@ impl CrdtRequest<'_> {
         sum: i64,
         deadline_ms: Option<u64>,
     ) -> Result<(), Error> {
-        // The coordinator would count on from the totals that have expired.
-        if let Some(stored) = seen.expired {
+        // A coordinator of 0.1.1 would count on from the totals that have expired.
+        let removes = !self.dates_lives() || planted::is(Bug::ExpiredTotalsRemoved);
+        if let Some(stored) = seen.expired.filter(|_| removes) {
             let expired = vec![(seen.key.clone(), *stored)];
             let removed = Box::pin(self.removal(2)?.remove(expired)).await;
             removed.map_err(|error| self.before_the_write(error))?;
         }
         self.renew().await?;
 
-        let content_type = match kind == Kind::Counter {
-            true => self.stamp_of_addition(&seen.state)?,
-            false => Some(ADDITION.into()),
-        };
+        let content_type = self.stamp_of_addition(kind, &seen.state)?;
         let write = PutRequest {
             key: seen.key,
             value: Some(sum.to_string().into()),
@@ -348,11 +348,11 @@ impl CrdtRequest<'_> {
 fn foresee(seen: &mut Seen, amount: i64) -> Result<(), Error> {
     let content = &mut seen.content;
     let sum = content.number.unwrap_or(0).saturating_add(amount.into());
-    if i64::try_from(sum).is_err() && sum.signum() == amount.signum().into() {
+    if i64::try_from(sum).is_err() {
         return Err(Error::OutOfBounds {
             present: content.clamped_number().unwrap_or(0),
             by: amount,
-            bound: if amount < 0 { i64::MIN } else { i64::MAX },
+            bound: if sum < 0 { i64::MIN } else { i64::MAX },
         });
     }
 

@@ -55,7 +55,7 @@ impl CrdtRequest<'_> {
                 Err(self.wrong_type(other.name(), kind))
             }
             (None, _) if self.has_plain_value().await? => {
-                let message = "not applied: the key is a plain value; give it a ttl by `touch`";
+                let message = "not applied: the key is a plain value; write it again with a ttl";
                 Err(self.refusal(ErrorKind::Precondition, Reason::WrongType, message))
             }
             (first, _) => Ok(first.is_some()),

@@ -1,13 +1,14 @@
 //! Reads and changes the [`Lifetime`] of a key, for the requests of clients.
 //!
 //! Invariant: a write changes the lifetime before its elements, and is timed within that lifetime.
-//! So its elements expire with the key, and never by an earlier expiry.
+//! So its elements expire with the key, and never by an earlier expiry. It removes nothing that has
+//! expired, since a node out of its reach may have extended the key.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_api::crdt::Expiry;
+use dynamokv_api::crdt::{Expiry, Kind};
 use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::{
@@ -16,7 +17,6 @@ use dynamokv_coordinator::{
 };
 use dynamokv_objects::crdt::{all_elements, check_ttl};
 use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime, Stamp, siblings};
-use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State, Value, join_states};
 use futures_util::future::join_all;
 
@@ -100,7 +100,7 @@ impl CrdtRequest<'_> {
             Box::pin(self.join_extensions(&mut state)).await?;
             self.judge(&state)?;
 
-            // No clock decides alone what is removed. The write goes on as if it had read no lifetime.
+            // No clock decides alone that a key has ended. The write goes on as if it had read no lifetime.
             if self.lifetime.has_ended && self.core.clock.read().basis == Basis::Unheard {
                 state = State::new();
                 self.judge(&state)?;
@@ -135,7 +135,7 @@ impl CrdtRequest<'_> {
         state: &State,
         purpose: Purpose,
     ) -> Result<(), Error> {
-        // A write removes what has expired, so it must have read the lifetime, and know the time.
+        // A write stores the start that it finds, so it must have read the lifetime, and know the time.
         let clock = &self.core.clock;
         if purpose != Purpose::Answer && self.response.degraded {
             return Ok(());
@@ -150,17 +150,54 @@ impl CrdtRequest<'_> {
         Ok(())
     }
 
-    /// Returns the content type of an addition to the counter that a read has found.
-    pub(super) fn stamp_of_addition(&self, counter: &State) -> Result<Option<Arc<str>>, Error> {
+    /// Returns the content type of an addition to the element that a read has found.
+    pub(super) fn stamp_of_addition(
+        &self,
+        kind: Kind,
+        element: &State,
+    ) -> Result<Option<Arc<str>>, Error> {
+        // A lifetime that was not read in full may have ended just before this one began.
+        let lifetime = self.lifetime.current;
+        let mut stamp = Stamp::default();
+        stamp.from_ms = match self.response.degraded {
+            _ if !self.dates_lives() => 0,
+            true => lifetime.begin_ms(),
+            false => lifetime.start_ms,
+        };
+        if kind != Kind::Counter {
+            return Ok(stamp.of_addition([])?);
+        }
+
         // Only where a delete may have removed an end can the coordinator have an outdated one.
-        let end = self.lifetime.current.end;
+        stamp.end = lifetime.end;
         let read = self.lifetime.state.as_ref();
-        let may_follow_delete = end == End::Unset && read.is_some_and(|state| !state.is_empty());
+        let may_follow_delete =
+            stamp.end == End::Unset && read.is_some_and(|state| !state.is_empty());
 
         // After a degraded read, the ends of the additions that it has seen were not heeded.
         let is_heeded = |sibling: &&Value| !self.response.degraded || sibling.is_tombstone();
-        let seen = siblings(counter).filter(|sibling| may_follow_delete && is_heeded(sibling));
-        Ok(Stamp::of_addition(end, seen)?)
+        let seen = siblings(element).filter(|sibling| may_follow_delete && is_heeded(sibling));
+        Ok(stamp.of_addition(seen)?)
+    }
+
+    /// Returns whether all members heed the times at which the lives of a key have begun.
+    pub(super) fn dates_lives(&self) -> bool {
+        self.core.store.format() >= 11
+    }
+
+    /// Returns the present lifetime with another end.
+    fn ending(&self, end: End) -> Lifetime {
+        let before = self.lifetime.current;
+        let mut after = before.ending(end);
+
+        // A time that is too late would hide a key that this write has extended just in time.
+        if before.end == End::Unset && end != End::Unset && self.dates_lives() {
+            let clock = self.core.clock.read();
+            if clock.basis != Basis::Unheard {
+                after.since_ms = clock.time.earliest_ms;
+            }
+        }
+        after
     }
 
     /// Returns whether the lifetime was read, so that a stamp holds unless that overrides it.
@@ -217,7 +254,7 @@ impl CrdtRequest<'_> {
     }
 
     /// Prepares the key for the writes of this request, once: stores the lifetime that holds for
-    /// them, and removes what has expired.
+    /// them.
     pub(super) async fn renew(&mut self) -> Result<(), Error> {
         if std::mem::replace(&mut self.lifetime.is_renewed, true) {
             return Ok(());
@@ -225,7 +262,7 @@ impl CrdtRequest<'_> {
 
         let end = self.renewed_end()?;
         self.lifetime.is_vacant = false;
-        let mut renewed = self.lifetime.current.ending(end);
+        let mut renewed = self.ending(end);
 
         // Without a grace time, an old copy of the lifetime could come back and end what must stay.
         let read = self.lifetime.state.as_ref();
@@ -238,10 +275,7 @@ impl CrdtRequest<'_> {
         }
 
         let stored = Box::pin(self.store(renewed, Attempt::default())).await;
-        stored.map_err(|error| self.before_the_write(error))?;
-
-        self.remove_expired().await;
-        Ok(())
+        stored.map_err(|error| self.before_the_write(error))
     }
 
     /// Returns the end that the key has after a write which states none.
@@ -314,23 +348,6 @@ impl CrdtRequest<'_> {
         self.core.write(write, Terms::default()).await.map(drop)
     }
 
-    /// Removes the elements of a key that was found expired. The new start hides what is left, until
-    /// the sweep removes it. That asks all zones, so an extension in another one keeps the key whole.
-    pub(super) async fn remove_expired(&self) {
-        if self.lifetime.has_ended && !self.stays_in_zone() && !planted::is(Bug::ExpiredKeyKept) {
-            let _ = Box::pin(self.remove_pages()).await;
-        }
-    }
-
-    async fn remove_pages(&self) -> Result<(), Error> {
-        let mut rest = Some(all_elements());
-        while let Some(range) = rest {
-            rest = self.removal(4)?.page(range).await?;
-            rest = rest.filter(|_| !self.time.is_half_over());
-        }
-        Ok(())
-    }
-
     /// Returns a removal of expired elements whose steps may each take one of `shares` of the time.
     pub(super) fn removal(&self, shares: u32) -> Result<Removal<'_>, Error> {
         Ok(Removal {
@@ -360,7 +377,7 @@ impl CrdtRequest<'_> {
             self.hear_lifetime(reply, Purpose::Remove).await?;
         }
         if !self.exists().await? {
-            return Ok(());
+            return self.require_full_read("found no such key");
         }
         self.check_deadline()?;
 
@@ -376,8 +393,7 @@ impl CrdtRequest<'_> {
                 self.store(ended.at(u64::MAX), Attempt::default()).await?;
             }
         } else {
-            self.store(self.lifetime.current.ending(end), self.attempt.clone())
-                .await?;
+            self.store(self.ending(end), self.attempt.clone()).await?;
         }
 
         self.response.count = 1;

@@ -3,7 +3,7 @@
 //!
 //! Each write [reads](read) its elements first, and [replaces](write) what it has seen. No record
 //! names the type of a key: the key has the [`kinds`] of which it has elements. Its [`lifetime`]
-//! hides the [`expired`] ones, which the next write or the [`sweep`] removes. At one node the
+//! hides the [`expired`] ones until the [`sweep`] removes them. At one node the
 //! requests for a key take turns by [`locks`], and the [`additions`] that wait share a write.
 
 pub(super) mod additions;
@@ -154,6 +154,16 @@ pub(super) async fn delete_all(
 /// Once a part of a key is written, no failure may say that nothing was done.
 pub(super) fn partly_applied(core: &DataPath, error: Error) -> Error {
     let failure = Failure::from(error).unknown_since("only some members or fields are changed");
+    reported(core.me, failure)
+}
+
+/// Returns the error of a write that depends on a degraded read.
+pub(super) fn incomplete_read(core: &DataPath, finding: &str) -> Error {
+    let message = format!(
+        "not applied: too few replicas have answered, and these have {finding}; retry later or on \
+         another node"
+    );
+    let failure = Failure::new(ErrorKind::NotApplied, Reason::Unreadable, message);
     reported(core.me, failure)
 }
 

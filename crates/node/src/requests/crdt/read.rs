@@ -66,21 +66,6 @@ impl Seen {
             owner: None,
         })
     }
-
-    /// Returns the element as a client gets it; `None` if it does not exist.
-    pub(super) fn element(&self) -> Option<Element> {
-        let (kind, name) = element_of(self.key.sort()?)?;
-
-        let mut element = Element::default();
-        element.name = name;
-        element.bytes = self.content.bytes.clone().filter(|_| kind != Kind::Set);
-        element.number = self.content.clamped_number();
-        if kind == Kind::Counter && element.number.is_none() {
-            element.number = element.bytes.as_deref().and_then(parse_number);
-        }
-        element.expires_ms = self.content.expires_ms;
-        self.content.is_present().then_some(element)
-    }
 }
 
 pub(super) fn count_present(seen: &[Seen]) -> u64 {
@@ -88,6 +73,41 @@ pub(super) fn count_present(seen: &[Seen]) -> u64 {
 }
 
 impl CrdtRequest<'_> {
+    /// Returns an element as a client gets it; `None` if it does not exist.
+    ///
+    /// # Errors
+    /// Concurrent additions have taken its number beyond 64 bits.
+    pub(super) fn element(&self, seen: &Seen) -> Result<Option<Element>, Error> {
+        let content = &seen.content;
+        let named = seen.key.sort().and_then(element_of);
+        let Some((kind, name)) = named.filter(|_| content.is_present()) else {
+            return Ok(None);
+        };
+
+        let fit = |number| i64::try_from(number).map_err(|_| self.too_large(kind, &name, number));
+        let mut element = Element::default();
+        element.bytes = content.bytes.clone().filter(|_| kind != Kind::Set);
+        element.number = content.number.map(fit).transpose()?;
+        if kind == Kind::Counter && element.number.is_none() {
+            element.number = element.bytes.as_deref().and_then(parse_number);
+        }
+        element.expires_ms = content.expires_ms;
+        element.name = name;
+        Ok(Some(element))
+    }
+
+    fn too_large(&self, kind: Kind, name: &[u8], number: i128) -> Error {
+        let what = match kind {
+            Kind::Counter => "the counter".to_owned(),
+            _ => format!("the field \"{}\"", name.escape_ascii()),
+        };
+        let message = format!(
+            "concurrent additions have taken {what} to {number}, which is beyond 64 bits; add an \
+             amount that brings it back, or remove it"
+        );
+        self.refusal(ErrorKind::Precondition, Reason::OutOfBounds, message)
+    }
+
     pub(super) async fn get(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Result<(), Error> {
         names.sort();
         names.dedup();
@@ -96,7 +116,7 @@ impl CrdtRequest<'_> {
         for some in names.chunks(AT_ONCE) {
             for seen in self.read(kind, some, Purpose::Answer).await? {
                 bytes += seen.content.bytes.as_ref().map_or(0, Bytes::len);
-                let element = seen.element();
+                let element = self.element(&seen)?;
                 let lacks_number = element.as_ref().is_some_and(|it| it.number.is_none());
                 if kind == Kind::Counter && lacks_number && !self.accepts_string {
                     return Err(self.wrong_type("string", kind));
@@ -129,7 +149,9 @@ impl CrdtRequest<'_> {
             .page(range_of(kind, &from), limit, Purpose::Answer)
             .await?;
 
-        self.response.elements = page.seen.iter().filter_map(Seen::element).collect();
+        for seen in &page.seen {
+            self.response.elements.extend(self.element(seen)?);
+        }
         self.leave(page.rest);
         Ok(())
     }
@@ -189,27 +211,23 @@ impl CrdtRequest<'_> {
             self.hear_stamps(first, state, purpose)?;
         }
 
-        if let Some(kind) = self.kind.filter(|kind| range == range_of(*kind, b"")) {
-            self.check_kind(kind, purpose, !read.page.items.is_empty())
-                .await?;
-        }
-        self.check_deadline()?;
-
         let seen = |(key, state): (ObjectKey, State)| {
             Ok(Seen {
                 is_lost: state.is_unknown(),
                 ..Seen::of(key, state, self.lifetime.current)?
             })
         };
-        Ok(Page {
-            seen: read
-                .page
-                .items
-                .into_iter()
-                .map(seen)
-                .collect::<Result<_, Error>>()?,
-            rest: read.page.rest,
-        })
+        let seen = read.page.items.into_iter().map(seen);
+        let seen: Vec<Seen> = seen.collect::<Result<_, Error>>()?;
+
+        if let Some(kind) = self.kind.filter(|kind| range == range_of(*kind, b"")) {
+            let is_found = seen.iter().any(|it| it.is_lost || it.content.is_present());
+            self.check_kind(kind, purpose, is_found).await?;
+        }
+        self.check_deadline()?;
+
+        let rest = read.page.rest;
+        Ok(Page { seen, rest })
     }
 
     async fn read_page(

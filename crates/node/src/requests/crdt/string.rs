@@ -45,8 +45,10 @@ impl CrdtRequest<'_> {
             .await?;
 
         for seen in self.read(Kind::Counter, &names, Purpose::Write).await? {
-            if must_exist == Some(!seen.content.is_present()) {
-                return Ok(());
+            match (must_exist, seen.content.is_present()) {
+                (Some(true), false) => return self.require_full_read("found no string"),
+                (Some(false), true) => return Ok(()),
+                _ => self.admit_assignment(&bytes)?,
             }
 
             self.await_string(&seen);
@@ -152,7 +154,6 @@ impl CrdtRequest<'_> {
 
         self.lifetime.current = after;
         self.lifetime.is_vacant = false;
-        self.remove_expired().await;
         Ok(())
     }
 

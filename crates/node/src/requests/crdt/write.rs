@@ -1,4 +1,5 @@
-//! Changes elements. Each write replaces what the read before it has seen, and no more.
+//! Changes elements. Each write replaces what the read before it has seen, and no more. So one whose
+//! result depends on that read fails if the read is degraded.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use futures_util::StreamExt;
 
 use super::lifetime::unless_full;
 use super::read::{Purpose, Seen, count_present};
-use super::{AT_ONCE, CrdtRequest};
+use super::{AT_ONCE, CrdtRequest, incomplete_read};
 use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 use crate::requests::room;
@@ -39,6 +40,7 @@ impl CrdtRequest<'_> {
                     continue;
                 }
 
+                self.admit_assignment(value)?;
                 let mut write = self.replacement(seen, Some(value.clone()))?;
                 // A remove that has seen the first attempt removes a repeat too. With it would go
                 // the adds that the repeat had replaced, which that remove has not seen.
@@ -63,6 +65,9 @@ impl CrdtRequest<'_> {
 
         for names in names.chunks(AT_ONCE) {
             let seen = self.read(kind, names, Purpose::Remove).await?;
+            if !seen.iter().all(|seen| self.has_found(seen)) {
+                self.require_full_read("not found all that is to be removed")?;
+            }
             if count_present(&seen) > 0 {
                 unless_full(self.renew().await)?;
             }
@@ -74,12 +79,41 @@ impl CrdtRequest<'_> {
     pub(super) async fn delete(&mut self, kind: Kind, from: Bytes) -> Result<(), Error> {
         if kind == Kind::Counter {
             let seen = self.read(kind, &[Bytes::new()], Purpose::Remove).await?;
-            return self.delete_counter(&seen).await;
+            self.delete_counter(&seen).await?;
+        } else {
+            let rest = self.delete_within(range_of(kind, &from)).await?;
+            self.leave(rest);
         }
 
-        let rest = self.delete_within(range_of(kind, &from)).await?;
-        self.leave(rest);
+        let has_found = self.response.count > 0 || self.attempt.repeated && self.has_written;
+        if from.is_empty() && !has_found && self.response.next.is_none() {
+            // The tombstones that were written again have changed nothing.
+            self.has_written = false;
+            self.require_full_read("found nothing to delete")?;
+        }
         Ok(())
+    }
+
+    /// Returns whether a removal has found its element, or else maybe its own first attempt.
+    fn has_found(&self, seen: &Seen) -> bool {
+        seen.content.is_present() || self.attempt.repeated && !seen.state.is_unknown()
+    }
+
+    /// Checks that bytes can replace an element. A number would add up with the additions that a
+    /// degraded read has missed.
+    pub(super) fn admit_assignment(&self, bytes: &[u8]) -> Result<(), Error> {
+        match self.response.degraded && crdt::parse_number(bytes).is_some() {
+            true => self.require_full_read("perhaps missed additions to the number"),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if a read of this request was degraded. `finding` is what the replicas have then done.
+    pub(super) fn require_full_read(&self, finding: &str) -> Result<(), Error> {
+        if !self.response.degraded || planted::is(Bug::UnseenRemovalSucceeds) {
+            return Ok(());
+        }
+        Err(incomplete_read(self.core, finding))
     }
 
     /// Removes the counter that a read has found, and with it the end of its key.

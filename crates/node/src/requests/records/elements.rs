@@ -21,7 +21,7 @@ pub(super) fn values(state: &State) -> Result<Vec<RecordValue>, Error> {
     let times = crdt::siblings(state).map(|value| value.time.millis());
     let time_ms = times.max().unwrap_or(0);
 
-    let number = content.clamped_number().map(|number| RecordValue {
+    let number = content.number.map(|number| RecordValue {
         value: number.to_string().into(),
         content_type: Some(NUMBER.to_owned()),
         expires_ms: Some(0),

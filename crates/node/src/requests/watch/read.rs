@@ -117,7 +117,7 @@ pub(super) async fn read(
     let (reply, state) = Box::pin(admitted.observe()).await?;
     let mut response = responder.respond(reply);
     if visibility.last_writer {
-        gate.mark_last_writer(&mut response);
+        gate.tell_clock(&mut response, true);
     }
 
     let Content { digest, expires_ms } = Content::of(&response);

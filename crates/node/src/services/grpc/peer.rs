@@ -26,7 +26,7 @@ use crate::local::prefetch::{BATCH_WAIT_MAX, Prefetch};
 use crate::recovery::restart_ticket;
 use crate::registers;
 use crate::repair::{expiry, tombstone_gc};
-use crate::requests::{items, keys};
+use crate::requests::{items, keys, other_data};
 
 /// Adds reason and limit to the error of a forwarded write, so that the client gets them through
 /// any node. A refusal is for the node that has forwarded.
@@ -137,6 +137,13 @@ impl PeerService for Services {
         let settings = self.core.keyspaces.get(forwarded.put.key.keyspace());
         keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
+        if other_data::is_blind_put(&forwarded.put, terms)
+            && !planted::is(Bug::ForwardedPutUnchecked)
+        {
+            let checked = other_data::check_write(&self.core, &settings, &forwarded.put, terms);
+            Box::pin(checked).await?;
+        }
+
         let written = self
             .core
             .coordinator

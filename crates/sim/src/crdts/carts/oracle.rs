@@ -3,9 +3,9 @@
 //! An *extension* is a call that may have set an expiry time. It may *lapse* for a call that is at
 //! work after that time, unless that call must see a further extension that was made in time.
 //!
-//! - A write stays, unless an extension that ends after it may lapse for the read or for a write.
+//! - A write stays, unless an extension that ends after it may lapse for the read. Whether it has
+//!   lapsed for another write makes no difference.
 //! - A write expires with an acknowledged extension, unless another one may have followed in time.
-//! - An amount that a later addition has found expired does not come back.
 //! - No amount counts twice, and no refused write shows.
 
 use std::time::Duration;
@@ -111,9 +111,6 @@ impl<'a> Cart<'a> {
         if !self.oracle.must_see(read, write) {
             return Ok(());
         }
-        if is_shown && let Some(remover) = self.remover(write, read) {
-            return Err(format!("it is back after [{remover}]"));
-        }
 
         let Some(late) = self.late else {
             self.record.judges(NAME, Some(Limit::WrongClocks));
@@ -168,21 +165,6 @@ impl<'a> Cart<'a> {
         }
     }
 
-    /// Returns an addition that has found an earlier one expired, if the read must know that.
-    fn remover(&self, addition: &Call, read: &Call) -> Option<&Call> {
-        // What a failed attempt has removed may be on too few nodes.
-        let is_certain = |call: &&Call| call.response().is_some() && !call.is_repeated();
-
-        addition.amount().filter(|_| read.is_at_rest)?;
-        self.writes_before(read)
-            .take_while(is_certain)
-            .find(|next| {
-                next.amount().is_some()
-                    && self.oracle.must_see(next, addition)
-                    && self.shows(next, addition) == Ok(false)
-            })
-    }
-
     fn may_have_expired(&self, write: &Call, read: &Call, late: Duration) -> bool {
         // A node whose clock is uncertain may put a write before an end that has just passed.
         let written = match write.is_repeated() {
@@ -192,11 +174,7 @@ impl<'a> Cart<'a> {
 
         self.extensions_before(read)
             .filter(|extension| written <= extension.latest)
-            .any(|extension| {
-                self.writes_before(read)
-                    .chain([read])
-                    .any(|call| self.may_lapse(extension, call))
-            })
+            .any(|extension| self.may_lapse(extension, read))
     }
 
     fn may_lapse(&self, extension: &Extension<'_>, call: &Call) -> bool {

@@ -1,10 +1,10 @@
-//! A cart that is in use on one side of a network partition, or meets a removal that reads late.
+//! A cart that is in use on one side of a network partition, or meets a late or plain call.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Kind};
-use dynamokv::api::{Failure, KeyspaceSettings, Request, Store, Trusted};
+use dynamokv::api::{Failure, KeyspaceSettings, Reason, Request, Store, Trusted, Values, Write};
 use dynamokv::storage::ObjectKey;
 use dynamokv_sim::network::Place;
 use tokio::time::sleep;
@@ -33,17 +33,91 @@ fn a_cart_that_only_stand_ins_extend_is_whole_after_healing() {
 }
 
 #[test]
-fn what_a_write_has_found_expired_does_not_return_with_an_extension() {
+fn a_write_that_finds_a_cart_expired_takes_nothing_from_its_extension() {
     async fn scenario() -> bool {
         let shop = Shop::open().await;
         shop.put(shop.owner, "milk").await;
+        shop.add(shop.owner, "tea", 6).await;
         shop.extend_on_stand_ins(TTL + A_WHILE).await;
-        shop.put(shop.owner, "tea").await;
+        assert_eq!(shop.add(shop.owner, "tea", 1).await, Some(1));
 
         shop.heal().await;
-        shop.fields().await == ["eggs", "tea"]
+        shop.fields().await == ["eggs", "milk", "tea"]
+            && shop.add(shop.owner, "tea", 0).await == Some(7)
     }
-    check!(scenario, ExpiredKeyKept);
+    check!(scenario, ExpiredTotalsRemoved);
+}
+
+#[test]
+fn a_number_starts_anew_when_its_cart_has_expired() {
+    async fn scenario() -> bool {
+        let shop = Shop::open().await;
+        shop.add(shop.owner, "tea", 6).await;
+        shop.cut_off_stand_ins();
+        sleep(TTL + A_WHILE).await;
+
+        shop.add(shop.owner, "tea", 1).await;
+        shop.add(shop.owner, "tea", 1).await == Some(2)
+    }
+    check!(scenario, ExpiredTotalsCounted);
+}
+
+#[test]
+fn a_write_that_reaches_no_replica_does_not_revive_an_expired_cart() {
+    async fn scenario() -> bool {
+        let shop = Shop::open().await;
+        shop.put(shop.owner, "milk").await;
+        shop.cut_off_stand_ins();
+        sleep(TTL + A_WHILE).await;
+        shop.put(shop.stand_ins[0], "eggs").await;
+
+        shop.heal().await;
+        shop.fields().await == ["eggs"]
+    }
+    check!(scenario, EndedKeyExtended);
+}
+
+#[test]
+fn a_removal_fails_if_its_degraded_read_has_missed_the_field() {
+    async fn scenario() -> bool {
+        let shop = Shop::open().await;
+        let (alone, near) = (shop.owner, shop.stand_ins[0]);
+        let world = &shop.cluster.world;
+        world.network(|network| network.isolate(&[alone, near]));
+        sleep(A_WHILE).await;
+        shop.put(shop.stand_ins[1], "milk").await;
+
+        let removal = Crdt::new(Kind::Map, Action::Remove(vec!["milk".into()]));
+        let removed = shop.send(alone, removal).await;
+        removed.is_err_and(|failure| failure.reason == Reason::Unreadable)
+    }
+    check!(scenario, UnseenRemovalSucceeds);
+}
+
+#[test]
+fn a_plain_put_of_a_cart_fails_at_a_node_that_is_no_replica() {
+    async fn scenario() -> bool {
+        let shop = Shop::open().await;
+        shop.put(shop.owner, "milk").await;
+        sleep(A_WHILE).await;
+
+        let written = shop.put_value(KEY, None).await;
+        written.is_err_and(|failure| failure.reason == Reason::WrongType)
+    }
+    check!(scenario, ForwardedPutUnchecked);
+}
+
+#[test]
+fn a_plain_put_is_refused_after_its_deadline() {
+    async fn scenario() -> bool {
+        let shop = Shop::open().await;
+        let clock_ms = shop.put(shop.owner, "milk").await.clock_ms;
+        sleep(A_WHILE).await;
+
+        let written = shop.put_value("note", clock_ms).await;
+        written.is_err_and(|failure| failure.reason == Reason::TooLate)
+    }
+    check!(scenario, LatePutAccepted);
 }
 
 #[test]
@@ -104,14 +178,19 @@ impl Shop {
 
     /// Cuts the stand-ins off, and writes `eggs` there again and again.
     async fn extend_on_stand_ins(&self, time: Duration) {
-        let world = &self.cluster.world;
-        world.network(|network| network.isolate(&self.stand_ins));
+        self.cut_off_stand_ins();
 
+        let world = &self.cluster.world;
         let until = world.now() + time;
         while world.now() < until {
             sleep(A_WHILE).await;
             self.put(self.stand_ins[0], "eggs").await;
         }
+    }
+
+    fn cut_off_stand_ins(&self) {
+        let world = &self.cluster.world;
+        world.network(|network| network.isolate(&self.stand_ins));
     }
 
     async fn heal(&self) {
@@ -123,6 +202,28 @@ impl Shop {
         let entries = vec![Entry::field(field, "some")];
         let put = Crdt::new(Kind::Map, Action::Put { entries, ttl: None });
         self.send(place, put).await.unwrap()
+    }
+
+    /// Returns the number that the field has then.
+    async fn add(&self, place: usize, field: &'static str, amount: i64) -> Option<i64> {
+        let name = field.into();
+        let add = Crdt::new(Kind::Map, Action::Add { name, amount });
+        self.send(place, add).await.unwrap().elements[0].number
+    }
+
+    /// Writes a plain value through a stand-in.
+    async fn put_value(
+        &self,
+        key: &'static str,
+        deadline_ms: Option<u64>,
+    ) -> Result<Values, Failure> {
+        let mut write = Write::default();
+        write.value = Some("plain".into());
+        write.deadline_ms = deadline_ms;
+
+        let service = self.cluster.node(self.stand_ins[0]).service();
+        let request = Request::new(KEYSPACE, key, write);
+        service.send(&Trusted, request).await
     }
 
     async fn fields(&self) -> Vec<Bytes> {

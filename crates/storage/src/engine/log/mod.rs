@@ -91,6 +91,10 @@ pub struct LogOptions {
     pub room_bytes_min: u64,
     /// What runs the background work. Default [`Upkeep::Thread`].
     pub upkeep: Upkeep,
+    /// Whether writes wait in memory until [`flush`](Engine::flush) or [`sync`](Engine::sync), and
+    /// so are lost if the process ends before. That saves a system call for each batch. Default
+    /// `false`.
+    pub buffers_writes: bool,
 }
 
 /// What runs the background work of a [`LogEngine`]: compaction, index files and marks.
@@ -109,6 +113,7 @@ impl Default for LogOptions {
             segment_bytes_max: 64 << 20,
             room_bytes_min: 64 << 20,
             upkeep: Upkeep::default(),
+            buffers_writes: false,
         }
     }
 }
@@ -214,6 +219,14 @@ impl Engine for LogEngine {
             .write(&batch)
             .inspect_err(|_| self.wake_keeper())?;
         self.report_progress();
+
+        // The batch is visible, so a failure here must not fail it. The next flush or sync tries
+        // again, and reports that.
+        if !self.core.options.buffers_writes
+            && let Err(error) = self.core.flush()
+        {
+            tracing::warn!(%error, "write not flushed");
+        }
         Ok(())
     }
 

@@ -7,8 +7,8 @@
 //! Each sibling of the item has an empty body, and the content type
 //! `crdt/lifetime;START;END;SWEPT`: a time, then a time, `unset` or `never`, then `true` or `false`.
 //! Once the key has had a string, `;` and the time of that follow. Format 10 may add
-//! `;ORIGIN;DELETED;FOLLOWS_DELETE;BRIEF`: two times, and twice `true` or `false`.
-//! A tombstone has it too, and so hides old copies until it is collected.
+//! `;ORIGIN;DELETED;FOLLOWS_DELETE;BRIEF`: two times, and twice `true` or `false`. Format 11 may add
+//! `;SINCE`, a time. A tombstone has it too, and so hides old copies until it is collected.
 //!
 //! Invariant: the lifetime of a string that has ended changes nothing in the next life of its key.
 //! Its tombstone has no grace time, so an old copy may return as a sibling of any later lifetime.
@@ -17,6 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use dynamokv_vclock::HybridTime;
+use smallvec::SmallVec;
 
 use super::{replacing, siblings};
 use crate::planted::{self, Bug};
@@ -94,6 +95,9 @@ pub struct Lifetime {
     pub follows_delete: bool,
     /// Whether the key has only strings that end, so that its tombstones need no grace time.
     pub is_brief: bool,
+    /// When a writer that knew of no end first gave the key one; 0 if that is not recorded. A
+    /// lifetime that had ended by then is not extended by this one.
+    pub since_ms: u64,
     /// The time that the own ends of strings are compared with; 0 if none has ended. Not stored.
     pub(super) as_of_ms: u64,
 }
@@ -167,7 +171,8 @@ impl Lifetime {
         let follows_delete =
             dated_standing().any(|(it, written)| it.follows_delete && Some(written) >= swept_at);
 
-        let longest = Self::longest(|| standing().map(corrected), least_start_ms);
+        let lives = Self::in_succession(standing().map(corrected));
+        let longest = Self::longest(|| lives.iter().copied(), least_start_ms);
         Self {
             string_ms,
             origin_ms,
@@ -176,6 +181,34 @@ impl Lifetime {
             is_brief: last.is_some() && standing().all(|it| it.is_brief),
             ..longest
         }
+    }
+
+    /// Gives each lifetime the start that the earlier ones had when it began. Its writer may not
+    /// have seen them, and must not bring back what had expired by then.
+    fn in_succession(concurrent: impl Iterator<Item = Self>) -> SmallVec<[Self; 2]> {
+        let mut lives: SmallVec<[Self; 2]> = concurrent.collect();
+        lives.sort_by_key(|it| it.begin_ms());
+
+        for at in 1..lives.len() {
+            let (earlier, later) = lives.split_at_mut(at);
+            let next = &mut later[0];
+            if next.since_ms == 0 || planted::is(Bug::EndedKeyExtended) {
+                continue;
+            }
+
+            let then = Self::longest(|| earlier.iter().copied(), 0).at(next.since_ms);
+            if then.start_ms > next.start_ms {
+                next.start_ms = then.start_ms;
+                next.is_swept = false;
+            }
+        }
+        lives
+    }
+
+    /// Returns the time from which the key is known to be in this life.
+    #[must_use]
+    pub fn begin_ms(self) -> u64 {
+        self.start_ms.max(self.since_ms)
     }
 
     /// Returns when the last string ends, or by when it has ended.
@@ -233,6 +266,7 @@ impl Lifetime {
             start_ms,
             end: end.unwrap_or_default(),
             is_swept: all().any(|it| it.is_swept && it.start_ms >= start_ms),
+            since_ms: current().map(|it| it.since_ms).min().unwrap_or(0),
             ..Self::default()
         }
     }
@@ -253,6 +287,7 @@ impl Lifetime {
                 end: End::Unset,
                 is_swept: false,
                 is_brief: false,
+                since_ms: 0,
                 ..self
             },
             _ => self,
@@ -281,6 +316,7 @@ impl Lifetime {
             string_ms,
             origin_ms,
             follows_delete: false,
+            since_ms: 0,
             ..self
         }
     }
@@ -381,8 +417,9 @@ impl Lifetime {
     #[must_use]
     pub fn time_of_write(self, now_ms: u64) -> Option<HybridTime> {
         let last_ms = self.expires_ms().map(|end_ms| end_ms.saturating_sub(1));
-        let within_ms = now_ms.min(last_ms.unwrap_or(u64::MAX)).max(self.start_ms);
-        (self.start_ms > 0 || last_ms.is_some()).then(|| HybridTime::new(within_ms, 0))
+        let begin_ms = self.begin_ms();
+        let within_ms = now_ms.min(last_ms.unwrap_or(u64::MAX)).max(begin_ms);
+        (begin_ms > 0 || last_ms.is_some()).then(|| HybridTime::new(within_ms, 0))
     }
 
     /// Returns the content type of a sibling with this lifetime.
@@ -397,11 +434,16 @@ impl Lifetime {
             deleted_ms,
             follows_delete,
             is_brief,
+            since_ms,
             as_of_ms: _,
         } = self;
 
-        let rest = if origin_ms > 0 || deleted_ms > 0 || follows_delete || is_brief {
-            format!(";{string_ms};{origin_ms};{deleted_ms};{follows_delete};{is_brief}")
+        let of_strings =
+            || format!(";{string_ms};{origin_ms};{deleted_ms};{follows_delete};{is_brief}");
+        let rest = if since_ms > 0 {
+            format!("{};{since_ms}", of_strings())
+        } else if origin_ms > 0 || deleted_ms > 0 || follows_delete || is_brief {
+            of_strings()
         } else if string_ms > 0 {
             format!(";{string_ms}")
         } else {
@@ -437,6 +479,7 @@ impl Lifetime {
         }
 
         self.start_ms == other.start_ms
+            && self.since_ms <= other.since_ms
             && self.end >= other.end
             && self.is_swept >= other.is_swept
             && self.string_ms >= other.string_ms
@@ -456,6 +499,7 @@ impl Lifetime {
             deleted_ms: fields.next().unwrap_or("0").parse().ok()?,
             follows_delete: fields.next() == Some("true"),
             is_brief: fields.next() == Some("true"),
+            since_ms: fields.next().unwrap_or("0").parse().ok()?,
             as_of_ms: 0,
         })
     }
@@ -480,6 +524,15 @@ mod tests {
             state.join(State::delta(dot, value, &CausalContext::new()));
         }
         Lifetime::of(&state)
+    }
+
+    /// Returns the lifetime of a writer that has read none.
+    fn life(since_ms: u64, end_ms: u64) -> Lifetime {
+        Lifetime {
+            since_ms,
+            end: End::At(end_ms),
+            ..Lifetime::default()
+        }
     }
 
     fn any_lifetime() -> impl Strategy<Value = Lifetime> {
@@ -513,9 +566,11 @@ mod tests {
 
         let deleted = Lifetime::default().without_strings_until(4).emptied();
         let saved = Lifetime::default().with_string(6, 3);
+        let dated = life(2, 9);
         for (lifetime, text) in [
             (deleted, "crdt/lifetime;5;unset;false;4;0;4;true;true"),
             (saved, "crdt/lifetime;0;unset;false;6;3;0;false;false"),
+            (dated, "crdt/lifetime;0;9;false;0;0;0;false;false;2"),
         ] {
             assert_eq!(&*lifetime.content_type(), text);
             assert_eq!(merged(&[lifetime]), lifetime);
@@ -537,6 +592,23 @@ mod tests {
     }
 
     proptest! {
+        /// The oracle makes the same writes one after the other, each with full knowledge.
+        #[test]
+        fn writers_that_read_no_lifetime_neither_end_a_key_nor_revive_it(
+            mut writes in vec((1..30_u64, 1..9_u64), 1..7),
+        ) {
+            let concurrent = writes.iter().map(|(at_ms, ttl_ms)| life(*at_ms, at_ms + ttl_ms));
+            let merged = merged(&Vec::from_iter(concurrent));
+
+            writes.sort_unstable();
+            let mut expected = Lifetime::default();
+            for (at_ms, ttl_ms) in writes {
+                expected = expected.at(at_ms);
+                expected.end = expected.end.max(End::At(at_ms + ttl_ms));
+            }
+            prop_assert_eq!((merged.start_ms, merged.end), (expected.start_ms, expected.end));
+        }
+
         #[test]
         fn a_write_is_shown_until_the_end_that_it_has_read(
             all in vec(any_lifetime(), 1..5),

@@ -201,7 +201,11 @@ impl Key {
         self.store(after);
 
         let number = self.now_ms * 1_000;
-        let stamp = Stamp { origin_ms, end };
+        let stamp = Stamp {
+            origin_ms,
+            end,
+            from_ms: 0,
+        };
         let content_type = stamp.of_string(siblings(&self.counter.state)).unwrap();
         let string = self.value(number.to_string(), content_type);
         self.counter.replace(string);
@@ -211,12 +215,16 @@ impl Key {
     }
 
     fn increment(&mut self) {
-        let lifetime = self.current();
-        self.counter.remove(self.now_ms, |it| lifetime.hides(it));
         self.renew();
 
+        let lifetime = self.current();
+        let stamp = Stamp {
+            origin_ms: 0,
+            end: lifetime.end,
+            from_ms: lifetime.start_ms,
+        };
         let record = &self.counter.state;
-        let content_type = Stamp::of_addition(self.current().end, siblings(record));
+        let content_type = stamp.of_addition(siblings(record));
         let mut addition = self.value("1", content_type.unwrap());
         let seen = widen(
             record,
@@ -245,7 +253,11 @@ impl Key {
     }
 
     fn end(&mut self, end: End) {
-        let after = self.current().ending(end);
+        let before = self.current();
+        let mut after = before.ending(end);
+        if before.end == End::Unset {
+            after.since_ms = self.now_ms;
+        }
         self.store(after);
         self.expected.expires_ms = after.expires_ms();
     }
@@ -376,4 +388,17 @@ fn an_old_lifetime_does_not_bring_back_the_fields_of_a_later_life() {
             ],
         );
     }
+}
+
+#[test]
+fn a_counter_that_expires_again_and_again_keeps_few_siblings() {
+    let mut key = Key::default();
+    for _ in 0..30 {
+        for step in [Step::Increment, Step::Increment, Step::Expire { ttl_ms: 1 }] {
+            key.wait(STEP_MS);
+            key.run(step);
+            assert_eq!(key.shown(), key.expected);
+        }
+    }
+    assert_eq!(key.counter.state.len(), 8);
 }

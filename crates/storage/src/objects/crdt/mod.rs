@@ -141,9 +141,12 @@ pub(crate) fn widen(
     order: &WriteOrder,
 ) -> CausalContext {
     let is_repeat = order.attempt.is_some_and(|attempt| attempt.is_repeat);
+    let is_addition = write.content_type.as_deref().map(without_parameters) == Some(ADDITION);
+    let earlier_lives = is_addition.then(|| Stamp::earlier_lives(write, record));
     let is_replaced = |sibling: &Value| {
-        if write.content_type.as_deref().map(without_parameters) == Some(ADDITION) {
-            return matches!(Form::of(sibling), Form::Totals | Form::Tombstone);
+        if let Some(kept) = &earlier_lives {
+            return matches!(Form::of(sibling), Form::Totals | Form::Tombstone)
+                && !kept.contains(&sibling);
         }
         if let Some(lifetime) = Lifetime::decode(write) {
             return Lifetime::decode(sibling)

@@ -1,15 +1,18 @@
 //! What the siblings of a counter record of their own lifetime, from format 10 on.
 //!
 //! A counter and its [`Lifetime`] are two items, so a reader can meet one without the other.
-//! Strings and additions therefore carry a *stamp* in their content type: `;origin=TIME`, and then
-//! `;end=END`.
+//! Strings and additions therefore carry a *stamp* in their content type: `;origin=TIME`, then
+//! `;end=END`, and from format 11 on `;from=TIME`.
 //!
 //! - A string ends at its own end, unless the lifetime knows that string or a later one. So an old
 //!   copy stays hidden after both tombstones of its key are collected.
 //! - A *save* is a string of `SET ... XX`. Its *origin* is the time of the plain string from which
 //!   it descends, and a delete that has seen that string or a later one hides it.
 //! - Additions that a delete has not seen keep the latest end that they have seen.
+//! - An addition leaves the totals from before its lifetime as siblings. Readers hide them, and
+//!   count them again if an extension shows that the key had not expired.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -20,6 +23,10 @@ use crate::{Error, Result, State, Value};
 
 const ORIGIN: &str = "origin=";
 const END: &str = "end=";
+const FROM: &str = "from=";
+
+/// Greatest number of earlier lifetimes whose totals stay apart until the sweep.
+const EARLIER_LIVES_MAX: usize = 7;
 
 /// The parameters of a string or an addition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +36,8 @@ pub struct Stamp {
     pub origin_ms: u64,
     /// The end of the key when it was written.
     pub end: End,
+    /// For an addition, when the lifetime of its key began; 0 if that is not known.
+    pub from_ms: u64,
 }
 
 impl Stamp {
@@ -40,9 +49,12 @@ impl Stamp {
             parameters.find_map(|parameter| parameter.strip_prefix(name))
         };
 
+        let time = |name| parameter(name).map_or(0, |text| text.parse().unwrap_or(0));
+
         Self {
-            origin_ms: parameter(ORIGIN).map_or(0, |text| text.parse().unwrap_or(0)),
+            origin_ms: time(ORIGIN),
             end: parameter(END).and_then(End::parse).unwrap_or_default(),
+            from_ms: time(FROM),
         }
     }
 
@@ -70,23 +82,43 @@ impl Stamp {
         replacing(own.as_deref(), replaced)
     }
 
-    /// Returns the content type of an addition to a counter whose key has this end. It names the
-    /// totals of the siblings that its read has `seen`, so that it takes no end from those.
+    /// Returns the content type of an addition with this stamp. It names the totals of the siblings
+    /// that its read has `seen`, so that it takes no end from those.
     ///
     /// # Errors
     /// As for [`replacing`].
     pub fn of_addition<'a>(
-        end: End,
+        self,
         seen: impl IntoIterator<Item = &'a Value>,
     ) -> Result<Option<Arc<str>>> {
-        let own = Self { origin_ms: 0, end }.after(ADDITION);
-        replacing(Some(&own), seen)
+        replacing(Some(&self.after(ADDITION)), seen)
+    }
+
+    /// Returns the siblings of a record that an addition leaves in place: the totals of earlier
+    /// lifetimes. Beyond a limit, the oldest go if the others have all their additions.
+    pub(super) fn earlier_lives<'a>(addition: &Value, record: &'a State) -> Vec<&'a Value> {
+        let from_ms = from_ms(addition, record);
+        let is_earlier = |it: &&Value| it.time.millis() < from_ms && Form::of(it) == Form::Totals;
+        let mut earlier: Vec<_> = siblings(record).filter(is_earlier).collect();
+
+        if earlier.len() > EARLIER_LIVES_MAX {
+            earlier.sort_by_key(|sibling| Reverse(sibling.time));
+            let oldest = earlier.split_off(EARLIER_LIVES_MAX);
+            let known = totals_of(earlier.iter().copied()).unwrap_or_default();
+            let has_more = |it: &&Value| totals_of([*it]).is_ok_and(|own| own.exceeds(&known));
+            earlier.extend(oldest.into_iter().filter(has_more));
+        }
+        earlier
     }
 
     /// Returns the content type of the totals that an addition leaves in a record. One without an
     /// end passes on that of the additions that it has not seen, unless it would expire at once.
     pub(super) fn of_totals(addition: &Value, record: &State) -> Result<String> {
         let mut stamp = Self::of(addition);
+        stamp.from_ms = match Self::earlier_lives(addition, record).is_empty() {
+            true => 0,
+            false => from_ms(addition, record),
+        };
         if stamp.end != End::Unset {
             return Ok(stamp.after(TOTALS));
         }
@@ -113,7 +145,21 @@ impl Stamp {
         if self.end != End::Unset {
             let _ = write!(text, ";{END}{}", self.end);
         }
+        if self.from_ms > 0 {
+            let _ = write!(text, ";{FROM}{}", self.from_ms);
+        }
         text
+    }
+}
+
+/// Returns when the lifetime of an addition began. If its writer could not read that, the totals of
+/// the record tell.
+fn from_ms(addition: &Value, record: &State) -> u64 {
+    let stored = || siblings(record).map(|it| Stamp::of(it).from_ms).max();
+    match Stamp::of(addition).from_ms {
+        _ if planted::is(Bug::ExpiredTotalsCounted) => 0,
+        0 if record.len() > 1 => stored().unwrap_or(0),
+        from_ms => from_ms,
     }
 }
 
@@ -128,7 +174,7 @@ impl Lifetime {
         if let Some(string) = self.ending_string(counter)
             && string.time.millis() > self.string_ms
         {
-            let Stamp { origin_ms, end } = Stamp::of(string);
+            let Stamp { origin_ms, end, .. } = Stamp::of(string);
             return self
                 .with_string(string.time.millis(), origin_ms)
                 .ending(end);

@@ -309,14 +309,49 @@ fn the_format_is_stable() {
     assert!(Totals::decode(&first[..10]).is_err());
 }
 
+fn ending(end: End) -> Stamp {
+    Stamp {
+        end,
+        ..Stamp::default()
+    }
+}
+
+#[test]
+fn an_addition_that_has_read_no_lifetime_keeps_the_earlier_totals_apart() {
+    let mut record = State::new();
+    for (time_ms, from_ms) in [(1, 0), (5, 4), (6, 0)] {
+        let stamp = Stamp {
+            from_ms,
+            ..Stamp::default()
+        };
+        let mut addition = Value {
+            content_type: stamp.of_addition([]).unwrap(),
+            ..Value::new(HybridTime::new(time_ms, 0), "1")
+        };
+
+        let actor = ActorId::new(1, Epoch(1));
+        let seen = widen(
+            &record,
+            &addition,
+            &CausalContext::new(),
+            &WriteOrder::default(),
+        );
+        count(&record, actor, &mut addition).unwrap();
+        record.join(State::delta(Dot::new(actor, time_ms), addition, &seen));
+    }
+
+    let types = siblings(&record).map(|sibling| sibling.content_type.as_deref().unwrap());
+    assert_eq!(Vec::from_iter(types), ["crdt/totals", "crdt/totals;from=4"]);
+}
+
 #[test]
 fn the_format_of_stamps_is_stable() {
     let stamp = Stamp {
         origin_ms: 3,
-        end: End::At(9),
+        ..ending(End::At(9))
     };
     let mut addition = Value {
-        content_type: Stamp::of_addition(End::Never, []).unwrap(),
+        content_type: ending(End::Never).of_addition([]).unwrap(),
         ..Value::new(HybridTime(0), "1")
     };
     count(&State::new(), ActorId::new(5, Epoch(1)), &mut addition).unwrap();
@@ -339,7 +374,7 @@ fn the_format_of_stamps_is_stable() {
 fn an_addition_passes_on_the_end_only_of_those_that_its_read_has_missed() {
     let add = |node, end, seen: &State, record: &State| {
         let mut addition = Value {
-            content_type: Stamp::of_addition(end, siblings(seen)).unwrap(),
+            content_type: ending(end).of_addition(siblings(seen)).unwrap(),
             ..Value::new(HybridTime::new(5, 0), "1")
         };
         let actor = ActorId::new(node, Epoch(1));

@@ -83,6 +83,7 @@ fn check_log_in_a_folder(flaw: Flaw) {
         segment_bytes_max: 64 << 10,
         room_bytes_min: 0,
         upkeep: Upkeep::Manual,
+        buffers_writes: true,
     };
 
     let remains = Arc::default();

@@ -6,9 +6,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::Value as Json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::{
-    Answer, Call, IDEMPOTENCY_KEY, NO_CALL, Place, States, content_in, unless_remaining, words_in,
-};
+use super::{Answer, Call, IDEMPOTENCY_KEY, NO_CALL, Place, States, content_in, words_in};
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
     RedisString, Set, Siblings,
@@ -73,9 +71,6 @@ pub(super) async fn call(shell: &Dynamokv, place: &Place, call: Call) -> Answer 
     match (call, exit(&output)) {
         (Call::Read, 0 | NOT_FOUND) => Ok(content_in(&json)),
         (Call::List, 0) => Ok(words_in(&json["keys"][0]["types"])),
-        (Call::DeleteValue, 0 | NOT_FOUND) => {
-            unless_remaining(place, &String::from_utf8_lossy(&output.stderr))
-        }
         _ => outcome(&output),
     }
 }

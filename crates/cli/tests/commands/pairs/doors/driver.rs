@@ -11,8 +11,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
 
 use super::{
-    Answer, Call, IDEMPOTENCY_KEY, NO_CALL, NO_VALUE, Place, States, content_in, unless_remaining,
-    words_in,
+    Answer, Call, IDEMPOTENCY_KEY, NO_CALL, NO_VALUE, Place, States, content_in, words_in,
 };
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
@@ -107,7 +106,6 @@ impl Driver {
         match call {
             Call::Read => Ok(content_in(&result)),
             Call::List => Ok(words_in(&result["keys"]).replace(&format!("{} ", place.key), "")),
-            Call::DeleteValue => unless_remaining(place, &words_in(&result["remains"])),
             Call::Expire { .. } if result["missing"] == true => Err(NO_VALUE.to_owned()),
             _ => Ok(String::new()),
         }

@@ -4,9 +4,7 @@ use dynamokv::api::DataType;
 use futures_util::{StreamExt, stream};
 use serde_json::Value as Json;
 
-use super::{
-    Answer, Call, IDEMPOTENCY_KEY, NO_CALL, Place, States, content_in, unless_remaining, words_in,
-};
+use super::{Answer, Call, IDEMPOTENCY_KEY, NO_CALL, Place, States, content_in, words_in};
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
     RedisString, Set, Siblings,
@@ -61,9 +59,6 @@ pub(super) async fn call(address: &str, place: &Place, call: Call) -> Answer {
         (Call::Read, _) if json.is_object() => Ok(content_in(&json)),
         (Call::Read, _) => Ok(content([answer.body])),
         (Call::List, _) => Ok(words_in(&json["types"][0])),
-        (Call::DeleteValue, _) if answer.head.contains("dynamokv-remains:") => {
-            unless_remaining(place, answer.header("dynamokv-remains"))
-        }
         _ => Ok(String::new()),
     }
 }

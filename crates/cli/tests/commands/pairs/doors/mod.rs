@@ -140,15 +140,6 @@ pub(crate) const NO_CALL: &str = "the interface has no such call";
 const NO_VALUE: &str = "the key has no value";
 const IDEMPOTENCY_KEY: &str = "once";
 
-/// Returns the answer to a plain delete that has named these types as remaining.
-fn unless_remaining(place: &Place, types: &str) -> Answer {
-    let own = place.data.data_type();
-    if own != DataType::Value && types.contains(own.name()) {
-        return Err(format!("{own} remains"));
-    }
-    Ok(String::new())
-}
-
 /// Returns the content in the JSON of a read. All doors use these names for it.
 fn content_in(json: &Json) -> String {
     let part = |(name, field): (&String, &Json)| match (name.as_str(), field) {

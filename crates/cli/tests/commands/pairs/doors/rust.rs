@@ -7,7 +7,7 @@ use dynamokv::api::DataType;
 use dynamokv_client::{Client, Context, Element, Increment, Item, ItemRange, Value};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 
-use super::{Answer, Call, IDEMPOTENCY_KEY, NO_CALL, NO_VALUE, Place, States, unless_remaining};
+use super::{Answer, Call, IDEMPOTENCY_KEY, NO_CALL, NO_VALUE, Place, States};
 use crate::pairs::data::Data::{
     Collection, Counter, Increments, Items, LastWriter, Linearizable, MapOfBytes, MapOfNumbers,
     RedisString, Set, Siblings,
@@ -50,13 +50,7 @@ async fn perform(client: Client, place: &Place, call: Call) -> Outcome {
         (Call::RemoveAll, Counter | RedisString) => _ = client.counter(key()).delete().await?,
         (Call::RemoveAll, Set) => _ = set.delete().await?,
         (Call::RemoveAll, MapOfBytes | MapOfNumbers) => _ = map.delete().await?,
-        (Call::RemoveAll | Call::DeleteValue, _) => {
-            let remains = match client.delete(key()).await? {
-                Some(written) => written.remains,
-                None => client.remains(key()).await?,
-            };
-            unless_remaining(place, &names(&remains))?;
-        }
+        (Call::RemoveAll | Call::DeleteValue, _) => drop(client.delete(key()).await?),
         (Call::DeleteKey, _) => _ = client.delete_all(key()).await?,
 
         (Call::Expire { seconds }, data) => {
@@ -116,9 +110,9 @@ async fn list(client: &Client, key: String) -> Outcome {
     let listed = client.keys_with_types(key.clone());
     let types = listed.map_ok(|key| key.types).try_concat().await?;
 
-    let values: Vec<_> = client.keys_with_prefix(key.clone()).try_collect().await?;
-    assert_eq!(values.len(), usize::from(types == [DataType::Value]));
-    if values.is_empty() && !types.is_empty() {
+    let keys: Vec<_> = client.keys_with_prefix(key.clone()).try_collect().await?;
+    assert_eq!(keys.len(), usize::from(!types.is_empty()));
+    if types.iter().any(|held| *held != DataType::Value) {
         let others: Vec<_> = client.partition_keys(key.clone()).try_collect().await?;
         assert_eq!(others, [key]);
     }

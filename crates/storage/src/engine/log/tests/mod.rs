@@ -95,6 +95,7 @@ fn by_hand() -> LogOptions {
         segment_bytes_max: 64 << 10,
         room_bytes_min: 0,
         upkeep: Upkeep::Manual,
+        buffers_writes: true,
     }
 }
 
@@ -119,6 +120,23 @@ fn delete(engine: &LogEngine, number: u32) {
     batch.delete(&Family::OBJECTS, number.to_be_bytes().to_vec());
     engine.write(batch).unwrap();
     engine.flush().unwrap();
+}
+
+#[test]
+fn a_write_survives_the_end_of_the_process_unless_it_may_be_buffered() {
+    for buffers_writes in [LogOptions::default().buffers_writes, true] {
+        let disk = SimDisk::new(1);
+        let options = LogOptions {
+            buffers_writes,
+            ..by_hand()
+        };
+        let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();
+        write(&engine, 1, 10);
+
+        let engine = crash(engine, &disk);
+        assert_eq!(read(&engine, 1).unwrap().is_some(), !buffers_writes);
+    }
+    assert!(!LogOptions::default().buffers_writes);
 }
 
 /// Writes each of these keys with 1,000 bytes, and runs the background work.

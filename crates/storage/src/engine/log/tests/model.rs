@@ -50,6 +50,7 @@ impl Life {
             segment_bytes_max: [300, 2_000, 8_000][self.dice.below(3)],
             room_bytes_min: 0,
             upkeep: Upkeep::Manual,
+            buffers_writes: true,
         };
         for _ in 0..8 {
             let files = Arc::new(self.disk.clone());
