@@ -15,6 +15,7 @@ mod routes;
 use std::error::Error;
 use std::time::Duration;
 
+use dynamokv::api::KeyspaceSettings;
 use dynamokv::{EngineKind, Node, NodeConfig, StopSignal};
 use tokio::net::TcpListener;
 
@@ -35,6 +36,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // The port opens once this copy has its data, so a rollout that waits for it loses no cart.
     node.wait_until_next_may_go(Duration::from_secs(300))
         .await?;
+    node.create_keyspace(
+        "carts",
+        KeyspaceSettings::default(),
+        Duration::from_secs(300),
+    )
+    .await?;
+
     let mut stop = StopSignal::new()?;
     let listener = TcpListener::bind(address).await?;
     println!("carts are served on {}", listener.local_addr()?);

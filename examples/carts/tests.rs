@@ -64,6 +64,9 @@ async fn start_here(own_node: &str, all_nodes: &[String]) -> (Node, String) {
     let builder = Node::builder(config).pause_clock(patient_clock());
     let node = builder.start().await.unwrap();
     node.wait_until_next_may_go(PATIENCE).await.unwrap();
+    node.create_keyspace("carts", Default::default(), PATIENCE)
+        .await
+        .unwrap();
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

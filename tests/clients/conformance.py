@@ -126,6 +126,9 @@ class Run:
     def case(self, case: Step) -> None:
         saved: dict[str, Step] = {}
         shared = {name: case[name] for name in SHARED if name in case}
+        if case.get("keyspace", "exact") not in ("exact", "latest"):
+            self.nodes.run(f"keyspace create {case['keyspace']}")
+
         for step in case["steps"]:
             if "fault" in step and "do" not in step:
                 self.fault(step["fault"], step["nodes"])

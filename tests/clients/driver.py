@@ -187,6 +187,11 @@ async def perform(client: Any, step: Step) -> Any:
         case "counter" | "set" | "map":
             handle = getattr(client, do)(named.pop("key"))
             return await perform_crdt(handle, step, named)
+        case "create_keyspace":
+            kind = step.get("kind", "siblings")
+            create = client.create_keyspace
+            await call(create, step["keyspace"], kind=kind, ttl=named.get("ttl"))
+            return {}
         case "types":
             return {"types": await call(client.types, **named)}
         case "repeat":

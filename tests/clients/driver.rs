@@ -128,6 +128,16 @@ impl Driver {
                 }
                 deleted => written(deleted),
             },
+            ("create_keyspace", _) => {
+                let mut settings = dynamokv_client::KeyspaceSettings::default();
+                settings.linearizable = step["kind"] == "linearizable";
+                settings.last_writer = step["kind"] == "last-writer";
+                settings.ttl_s = step["ttl_ms"].as_u64().map(|ms| ms / 1_000);
+                client
+                    .create_keyspace(text(&step["keyspace"]), settings)
+                    .await?;
+                json!({})
+            }
             ("delete_all", _) => json!({"number": client.delete_all(key).await?.count}),
             ("one", _) => match client.get(key).await?.value()? {
                 Some(value) => json!({"value": hex(&value.bytes)}),

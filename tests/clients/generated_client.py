@@ -244,6 +244,8 @@ def main() -> None:
         api = Api(http, Path(folder))
         node.run("keyspace create locks --kind linearizable")
         node.run("keyspace create sessions --kind last-writer")
+        for name in ("rows", "chat", "shop"):
+            assert api.call("create_keyspace", name, tag="keyspaces").parsed.keyspace == name
         of_one_key = (values_and_siblings, replacing, expiry, conditions, counters)
         for check in (*of_one_key, batches_and_pages, items, crdts):
             check(api)

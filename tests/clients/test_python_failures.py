@@ -389,6 +389,8 @@ class Node:
     address: str = ""
     probes: int = 0
     refused: int = 0
+    # The addresses that it tells as those of its members.
+    members: list[str] = field(default_factory=list)
     # The node's cluster, and the request.
     served: list[tuple[str | None, Request]] = field(default_factory=list)
 
@@ -400,7 +402,7 @@ class Node:
             self.refused += not is_probe
             answer = problem(503, "wrong_cluster")
         elif is_probe:
-            answer = Answer(200)
+            answer = Answer(200, {"dynamokv-members": ",".join(self.members)})
         else:
             self.served.append((cluster, request))
             answer = self.script(request)
@@ -497,6 +499,39 @@ class OneCluster(Scripted):
             for _ in range(4):
                 self.finish(client.counter("k").add(1))
         self.assertEqual([sent.headers[HEADER] for _, sent in node.served], [OLD] * 4)
+
+    def test_a_minority_is_taken_only_if_it_has_a_member_at_another_address(
+        self,
+    ) -> None:
+        [node], silent = self.nodes(OLD), self.frozen()
+        with patch("dynamokv._identity.SURVEY_S", 0.05):
+            node.members = [node.address]
+            client = self.connect([node.address, silent], timeout=1)
+            error = self.fails(kv.NotAppliedError, lambda: client.put("k", "v"))
+            self.assertIn("may be a foreign one", str(error))
+            self.assertEqual(node.served, [])
+
+            node.members.append(silent)
+            self.finish(client.with_options(timeout=PATIENCE_S).put("k", "v"))
+
+    def test_a_minority_is_left_once_most_addresses_name_another_cluster(self) -> None:
+        nodes = [Node(NEW), Node(OLD), Node(OLD)]
+        is_up = threading.Event()
+
+        def script(node: Node, request: Request) -> Answer:
+            return node(request) if is_up.is_set() or node is nodes[0] else UNREADABLE
+
+        addresses = [self.serve(partial(script, node), True) for node in nodes]
+        client = self.connect(addresses, timeout=PATIENCE_S)
+        self.finish(client.get("k"))
+        is_up.set()
+
+        def has_changed() -> bool:
+            with suppress(kv.NotAppliedError):
+                self.finish(client.get("k"))
+            return bool(nodes[1].served + nodes[2].served)
+
+        await_that("the client has changed", has_changed)
 
     def test_a_survey_without_an_answer_is_repeated(self) -> None:
         nodes = [Node(NEW), Node(OLD), Node(OLD)]

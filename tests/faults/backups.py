@@ -45,6 +45,7 @@ def fill(old: Cluster) -> None:
 
 
 def back_up(old: Cluster, place: Path) -> None:
+    old.run("keyspace create load")
     load = old.command("bench a -k load --records 500 --rate 200 --duration 600")
     create = old.command(f"backup create --to {place} --rate 0.5")
     log = place.with_name("backup.log")

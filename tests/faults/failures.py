@@ -189,6 +189,7 @@ CALLS = {
 KEYSPACES = {
     "latest": "--last-writer",
     "strict": "--strict",
+    "ballast": "",
     "exact": "--kind linearizable",
 }
 

@@ -295,6 +295,7 @@ def check_outage_of_restore(setup: Setup) -> None:
 
 
 def check(setup: Setup) -> None:
+    setup.node.run("keyspace create steady")
     setup.node.run("import -k steady", ROWS)
 
     outages = [

@@ -172,7 +172,7 @@ def ask(nodes: Cluster, line: str) -> Any:
     """Returns the lasting fields of an answer, or None if the key is not found."""
     command = nodes.command(f"{line} --output json")
     done = subprocess.run(command, capture_output=True, check=False)
-    if done.returncode == NOT_FOUND:
+    if done.returncode == NOT_FOUND or b"was not created" in done.stderr:
         return None
 
     assert done.returncode == 0, done
@@ -226,6 +226,8 @@ def fill(nodes: Cluster, kinds: list[str]) -> dict[str, Any]:
         "redis": {},
     }
 
+    if "backup" in kinds:
+        write(nodes, "keyspace create carts")
     for line in commands("".join(WRITES[kind] for kind in kinds)):
         write(nodes, line)
     if "backup" in kinds:

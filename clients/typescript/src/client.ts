@@ -4,6 +4,7 @@ import { type ClientOptions, Cluster, type Options } from "./cluster.js";
 import { CrdtCounter, CrdtMap, CrdtSet, type CrdtType, type Page, Requests } from "./crdt.js";
 import { BatchError, type UnknownOutcomeError } from "./errors.js";
 import { type Fields, type Reply, entry } from "./http.js";
+import { type KeyspaceOptions, creation } from "./keyspace.js";
 import { Lease, type Lock, type LockOptions } from "./lock.js";
 import { type Addresses, Network } from "./network.js";
 import * as ops from "./ops.js";
@@ -39,6 +40,14 @@ export class Client {
     const given = Object.entries(options).filter(([, option]) => option !== undefined);
     other.#cluster = this.#cluster.with(Object.fromEntries(given));
     return other;
+  }
+
+  /**
+   * Creates a keyspace, which needs the role `maintain`. Succeeds if it exists with these settings,
+   * and throws a `RefusedError` with the difference if it has others.
+   */
+  async createKeyspace(name: string, options: KeyspaceOptions = {}): Promise<void> {
+    await this.#cluster.with({ keyspace: name }).page(creation(options));
   }
 
   /** Reads a key, or an item of it. */

@@ -37,6 +37,7 @@ export interface ClientOptions extends Options {
 const SMALL_BYTES = 64 << 10;
 /** Of one attempt, while its deadline is refused. */
 const SENDS_MAX = 3;
+const SURVEY_PAUSE_MS = 100;
 /** Longest time until the deadline of an attempt, for which a later write may have to wait. */
 const VALID_MS_MAX = 60_000;
 
@@ -160,9 +161,13 @@ export class Cluster {
     await sleepUntil(Math.max(...calls.map((call) => call.heldUntil)), this.options.signal);
   }
 
-  #survey(deadline: number): Promise<void> {
-    const leftMs = deadline - this.timeoutMs / 10 - performance.now();
-    return this.network.survey(Math.min(this.timeoutMs / 3, leftMs), this.options.signal);
+  async #survey(deadline: number): Promise<void> {
+    const leftMs = () => deadline - this.timeoutMs / 10 - performance.now();
+    for (;;) {
+      await this.network.survey(Math.min(this.timeoutMs / 3, leftMs()), this.options.signal);
+      if (!this.network.identity.refusal() || leftMs() < this.timeoutMs / 10) return;
+      await sleep(SURVEY_PAUSE_MS, this.options.signal);
+    }
   }
 
   async #failOver(calls: Call<unknown>[], order: string[], deadline: number): Promise<void> {
@@ -171,6 +176,12 @@ export class Cluster {
     const leastMs = this.timeoutMs / 10;
     const misdirected = new Set<string>();
     for (let attempt = 0; !identity.hasLeft(clusterId); attempt++) {
+      const refusal = identity.refusal();
+      if (refusal) {
+        for (const call of calls) call.reply = failed(0, refusal, false);
+        return;
+      }
+
       const address = order[attempt % order.length]!;
       // A third, so that a node that hangs leaves time for others; at first less.
       let ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);

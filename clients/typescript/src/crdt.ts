@@ -69,20 +69,21 @@ export class Field {
 /** The requests for one type of one key. */
 export class Requests {
   degraded = false;
-  readonly #key: string;
+  readonly #key: Uint8Array;
 
   constructor(
     readonly cluster: Cluster,
     key: Key,
     readonly type?: CrdtType,
   ) {
-    this.#key = toBase64(keyBytes(key));
+    this.#key = keyBytes(key);
   }
 
   async send(op: Op, more: object = {}, cluster = this.cluster): Promise<Reply> {
-    const request = { op, type: this.type, key_base64: this.#key, ...more };
+    const request = { op, type: this.type, key_base64: toBase64(this.#key), ...more };
     const reply = await cluster.page({
       op: CALLS[op],
+      key: this.#key,
       value: encoder.encode(JSON.stringify(request)),
       content_type: "application/json",
     });
@@ -133,7 +134,7 @@ export class Requests {
   }
 
   watch<T>(read: (reply: Reply) => T, more: Query = {}): Watch<T> {
-    return new Watch(this.cluster, { type: this.type, key_base64: this.#key, ...more }, (reply) => {
+    return new Watch(this.cluster, { type: this.type, key_base64: toBase64(this.#key), ...more }, (reply) => {
       if (reply.degraded) this.degraded = true;
       return read(reply);
     });

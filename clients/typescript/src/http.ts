@@ -18,6 +18,7 @@ export const ROUTES = {
   crdtWrite: ["POST", "crdts"],
   crdtAdd: ["POST", "crdts"],
   watch: ["POST", "watch"],
+  createKeyspace: ["PUT", ""],
 } as const;
 /** Without the second type, a node of 0.1.1 withholds degraded reads. */
 const ACCEPT = "application/json, application/problem+json";
@@ -33,6 +34,7 @@ const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
 export const WRONG_SERVER = "wrong_server";
 export const WRONG_CLUSTER = "wrong_cluster";
 export const CLUSTER_HEADER = "dynamokv-cluster";
+export const MEMBERS_HEADER = "dynamokv-members";
 /** The status of a reply after which only another address can help. */
 export const MISDIRECTED = 421;
 /** Of target and headers; nginx takes lines of 8 KiB. A longer request goes as a batch of one. */
@@ -162,6 +164,10 @@ export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Qu
   if (op === "watch") return posted(`${base}/watch`, { ...options, w: undefined }, asJson(fields));
 
   const [method, route] = ROUTES[op];
+  if (op === "createKeyspace") {
+    return { ...posted(base, { timeout_ms: options.timeout_ms }, ""), method, body };
+  }
+
   const headers: Record<string, string> = { accept: ACCEPT, prefer: "context-in-body" };
   const query: Query = { timeout_ms: options.timeout_ms, settle: op === "settle" || undefined };
   Object.assign(query, method === "GET" ? { r: options.r } : { w: options.w });
@@ -173,7 +179,8 @@ export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Qu
     if (header) headers[header] = String(field);
     else query[PARAMETERS[name] ?? name] = field;
   }
-  if (route === "crdts") Object.assign(query, options);
+  // The body of such a request names the key.
+  if (route === "crdts") Object.assign(query, options, { key: undefined });
   // In the query, neither `fetch` nor a proxy takes the key `..` for a step in the path.
   const target = `${base}/${route}?${asQuery(query)}`;
   const fits = target.length + Object.values(headers).join("").length <= HEAD_BYTES_MAX;
@@ -221,6 +228,8 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
       const { changed, behind, token } = body;
       return { ...reply, ...(body.key ?? body.range ?? body.crdt), changed, behind, token };
     }
+
+    if (status === 200 && op === "createKeyspace" && "keyspace" in body) return reply;
 
     const known = isCrdt
       ? (body.number ?? body.elements ?? body.count ?? body.types)

@@ -2,7 +2,9 @@
 //
 // Answers name their cluster, and a node refuses a request that names another one. A client with
 // one address takes the first id. With several it surveys them, and takes the id that most of them
-// name. It changes cluster only when all addresses keep naming the same new one.
+// name. If only a minority answers, it passes over a cluster that has a member at just one address,
+// and takes another one until a majority names its own. Otherwise it changes cluster only when all
+// addresses keep naming the same new one.
 //
 // A call keeps the id under which it began, so no write is applied in two clusters.
 
@@ -36,6 +38,10 @@ export class Identity {
   /** By the last answer of each address. */
   readonly #named: Map<string, Named>;
   readonly #reported = new Set<string>();
+  /** The clusters that have a member at only one of the addresses, which has told so itself. */
+  readonly #strangers = new Set<string>();
+  /** Whether the id is only that of a minority of the addresses. */
+  #isDoubtful = false;
   #streak?: Streak;
 
   constructor(addresses: string[]) {
@@ -67,9 +73,9 @@ export class Identity {
 
   /** Chooses the cluster. Without any answer, the next attempt needs another survey. */
   endSurvey(): void {
-    if (this.id || !this.hasAnswer) return;
+    const votes = this.#candidates();
+    if (this.id || !votes.size) return;
 
-    const votes = this.#votes();
     const ids = [...votes].filter(([id]) => id).sort(([, a], [, b]) => b - a);
     const naming = ids.reduce((sum, [, count]) => sum + count, 0);
     const [chosen, count] = ids[0] ?? ["", 0];
@@ -78,8 +84,15 @@ export class Identity {
     // such a survey, the choice waits until most addresses name an id.
     if (2 * count > this.#named.size || (this.needsSurvey && naming >= (votes.get("") ?? 0))) {
       this.id = this.#firstId = chosen;
+      this.#isDoubtful = !this.#isOfMajority(chosen);
     }
     this.needsSurvey = false;
+  }
+
+  /** Notes at which of the addresses the cluster at `address` has members, if it can tell. */
+  noteMembers(address: string, id: string, members: string): void {
+    if (members === new URL(address).host) this.#strangers.add(id);
+    else this.#strangers.delete(id);
   }
 
   /** `asked` is the id in the request, or empty. */
@@ -97,9 +110,31 @@ export class Identity {
     const ids = [...this.#named.values()];
     if (!this.id || ids.includes(this.id) || !ids.some(Boolean)) return undefined;
 
-    const answers = [...this.#named].map(([address, named]) => `${address} ${said(named)}`);
     const rule = `until all its addresses have named the same new one for ${CHANGE_MS / 1000} s`;
-    return `the client stays with the cluster ${this.id} ${rule}: ${answers.join(", ")}`;
+    return `the client stays with the cluster ${this.id} ${rule}: ${this.#answers()}`;
+  }
+
+  /** Returns why no call may be sent, if only clusters answer that may be foreign. */
+  refusal(): string | undefined {
+    if (!this.needsSurvey || !this.hasAnswer || this.#candidates().size) return undefined;
+    return (
+      "not sent: the cluster that answers has no member at any other of the client's " +
+      `addresses, and may be a foreign one; if not, give only its addresses: ${this.#answers()}`
+    );
+  }
+
+  #answers(): string {
+    return [...this.#named].map(([address, named]) => `${address} ${said(named)}`).join(", ");
+  }
+
+  #isOfMajority(id: string): boolean {
+    return 2 * (this.#votes().get(id) ?? 0) > this.#named.size;
+  }
+
+  /** Returns the votes for the clusters that the client may take. */
+  #candidates(): Map<string, number> {
+    const mayTake = (id: string) => !this.#strangers.has(id) || this.#isOfMajority(id);
+    return new Map([...this.#votes()].filter(([id]) => mayTake(id)));
   }
 
   /** Counts the ids, in the order of the addresses. */
@@ -113,6 +148,11 @@ export class Identity {
 
   /** Reports a foreign address, and changes cluster at the end of a streak. */
   #follow(address: string, named: Named): void {
+    if (this.#isDoubtful && named && this.#isOfMajority(named)) {
+      this.#isDoubtful = false;
+      if (named !== this.id) this.#change(named);
+    }
+
     if (!named || named === this.id) {
       this.#streak = undefined;
       return;
@@ -142,7 +182,7 @@ export class Identity {
   }
 
   #change(id: string): void {
-    const report = `changed from the cluster ${this.id} to ${id}, which all addresses name`;
+    const report = `changed from the cluster ${this.id} to ${id}, which the addresses now name`;
     console.warn(`dynamokv: ${report}`);
     this.id = id;
     this.clock = new ClusterClock();

@@ -4,6 +4,7 @@ export { Field } from "./crdt.js";
 export type { CrdtCounter, CrdtMap, CrdtSet, CrdtType } from "./crdt.js";
 export type { Names, Page, PageOptions, TtlOptions } from "./crdt.js";
 export * from "./errors.js";
+export type { KeyspaceOptions } from "./keyspace.js";
 export type { Lock, LockOptions } from "./lock.js";
 export * as ops from "./ops.js";
 export { DELETE, KEEP, type Decision, type UpdateOptions } from "./update.js";

@@ -5,7 +5,7 @@ import { Cancelled } from "./cancelled.js";
 import type { ClientOptions } from "./cluster.js";
 import { Health, isGood } from "./health.js";
 import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
-import { CLUSTER_HEADER, MISDIRECTED } from "./http.js";
+import { CLUSTER_HEADER, MEMBERS_HEADER, MISDIRECTED } from "./http.js";
 import { Identity } from "./identity.js";
 import { abortable, onAbort } from "./waits.js";
 
@@ -17,6 +17,8 @@ export interface Answer {
   replies: Reply | Reply[];
   /** The id in the response, if that has one. */
   clusterId?: string;
+  /** Of the addresses that a probe has listed, those at which that cluster has members. */
+  members?: string | null;
   /** The reason of a refusal does not tell this, since a gateway passes that of a node on. */
   isForeign?: boolean;
   /** Whether the address cannot serve the request, however often it is asked. */
@@ -141,10 +143,15 @@ export class Network {
     // Behind a load balancer, only a new connection may lead to another backend.
     if (this.identity.isForeign(address)) headers.connection = "close";
 
-    const answer = await this.#send(address, op, { ...request, headers }, waitMs, signal);
-    const { clusterId, replies } = answer;
-
     const isProbe = request === PROBE;
+    if (isProbe && this.identity.needsSurvey) {
+      headers[MEMBERS_HEADER] = this.#addresses.map((each) => new URL(each).host).join();
+    }
+
+    const answer = await this.#send(address, op, { ...request, headers }, waitMs, signal);
+    const { clusterId, members, replies } = answer;
+    if (clusterId && members) this.identity.noteMembers(address, clusterId, members);
+
     const first = Array.isArray(replies) ? replies[0]! : replies;
     // No answer to a probe is that of a read, so only its status counts.
     const isServed = isGood(isProbe ? { status: first.status } : first);
@@ -178,7 +185,8 @@ export class Network {
       const replies = decode(op, response, new Uint8Array(await response.arrayBuffer()));
       const clusterId = response.headers.get(CLUSTER_HEADER)?.match(/^[0-9a-f]{16}$/)?.[0];
       const isMisdirected = !Array.isArray(replies) && replies.status === MISDIRECTED;
-      return { replies, clusterId, isMisdirected };
+      const members = response.headers.get(MEMBERS_HEADER);
+      return { replies, clusterId, members, isMisdirected };
     } catch (error) {
       signal?.throwIfAborted();
       const cause = ((error as Error).cause ?? error) as Error & Record<string, string | undefined>;

@@ -11,6 +11,7 @@ interface Step {
   do: string;
   connect: { addresses: string[]; token?: string };
   keyspace: string;
+  kind?: "last-writer" | "linearizable";
   timeout_ms?: number;
   resolver?: "last" | "union";
   r?: number;
@@ -228,6 +229,9 @@ async function perform(client: kv.Client, step: Step): Promise<unknown> {
       const { value } = await client.get(key);
       return value && { value: value.text() };
     }
+    case "create_keyspace":
+      await client.createKeyspace(step.keyspace, { kind: step.kind, ttlMs: step.ttl_ms });
+      return {};
     case "delete_all":
       return client.deleteAll(key);
     case "delete_range":

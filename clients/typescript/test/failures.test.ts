@@ -7,6 +7,7 @@ import type { AddressInfo } from "node:net";
 import { type TestContext, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Client, type Lock, UnknownOutcomeError, lastWriter, ops } from "dynamokv";
+import { eventually } from "./processes.js";
 
 /** Far from the wall clock. */
 const CLOCK_MS = 1_000_000;
@@ -305,6 +306,8 @@ class Node {
   state: "up" | "dead" | "frozen" = "up";
   probes = 0;
   refused = 0;
+  /** The addresses that it tells as those of its members. */
+  members = "";
   served: { cluster?: string; request: Request }[] = [];
 
   constructor(public cluster?: string) {}
@@ -325,6 +328,7 @@ class Node {
       response = await this.script(request);
     }
     if (cluster) response.headers.set(HEADER, cluster);
+    if (isProbe) response.headers.set("dynamokv-members", this.members);
     return response;
   }
 
@@ -392,6 +396,32 @@ clusterTest("a survey without an answer is repeated", 1, async () => {
   for (const node of nodes) node.state = "up";
   for (const key of "abcdef") await client.put(key, "v");
   assert.deepEqual(nodes.flatMap((node) => node.servedIn(OLD)).map(idOf), new Array(6).fill(OLD));
+});
+
+clusterTest("a minority is taken only if it has a member at another address", 1, async () => {
+  const [node, dead] = [new Node(OLD), new Node(OLD)];
+  dead.state = "dead";
+  const client = connect(node, dead);
+
+  node.members = "n0:8080";
+  await assert.rejects(client.withOptions({ timeoutMs: 1000 }).put("k", "v"), /a foreign one/);
+  assert.deepEqual(node.served, []);
+
+  node.members = "n0:8080,n1:8080";
+  await client.put("k", "v");
+});
+
+clusterTest("a minority is left once most addresses name another cluster", 1, async () => {
+  const own = [new Node(OLD), new Node(OLD)];
+  for (const node of own) node.state = "dead";
+  const client = connect(new Node(NEW), ...own);
+  await client.get("k");
+
+  for (const node of own) node.state = "up";
+  await eventually("the client has changed", async () => {
+    await client.get("k").catch(() => undefined);
+    return own.some(({ served }) => served.length);
+  });
 });
 
 clusterTest("a token that cannot be sent fails the call, and no probe", 1, async () => {

@@ -6,6 +6,19 @@ use crate::{ErrorKind, Failure, Reason};
 /// HTTP header and gRPC metadata key of the id of a cluster.
 pub const CLUSTER_HEADER: &str = "dynamokv-cluster";
 
+/// HTTP header in which a request for `/readyz` lists addresses, separated by commas. The response
+/// has those at which members of the cluster serve HTTP.
+pub const MEMBERS_HEADER: &str = "dynamokv-members";
+
+/// Returns whether two texts of the form `host:port` are known to name the same port.
+pub fn is_same_address(one: &str, other: &str) -> bool {
+    let plain = |address: &str| match address.to_ascii_lowercase().rsplit_once(':') {
+        Some(("localhost", port)) => format!("127.0.0.1:{port}"),
+        _ => address.to_ascii_lowercase(),
+    };
+    plain(one) == plain(other)
+}
+
 /// Returns an id as the header has it.
 pub fn format(id: u64) -> String {
     format!("{id:016x}")

@@ -71,7 +71,7 @@ reasons! {
     NotMember "not_member"
     /// The keyspace is being created.
     KeyspacePending "keyspace_pending"
-    /// The keyspace was not created, and the cluster setting `require-keyspaces` is on.
+    /// The keyspace was not created, or was dropped.
     KeyspaceUnknown "keyspace_unknown"
     /// The keyspace is being dropped.
     KeyspaceDropped "keyspace_dropped"

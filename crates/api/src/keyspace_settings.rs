@@ -10,14 +10,16 @@ use std::str::FromStr;
 
 use dynamokv_quorum::zones::ZoneQuorum;
 
+use crate::databases::database_number;
 use crate::{ErrorKind, Failure, Reason};
 
 const PREFIX: &str = "keyspace/";
 /// The names of the settings that can be listed apart.
-const LISTED_APART: [&str; 4] = [
+const LISTED_APART: [&str; 5] = [
     "crdt-ttl-s",
     "non-exclusive-nx",
     "read-quorum",
+    "redis-siblings",
     "write-quorum",
 ];
 /// The listed value of a setting whose word is only its name.
@@ -50,11 +52,12 @@ pub struct KeyspaceSettings {
     /// The seconds for which a counter, set or map outlives its last write.
     pub crdt_ttl_s: Option<u64>,
     /// The keyspace was dropped, by the drop with this number. Of its other settings it keeps only
-    /// its kind.
+    /// `linearizable` and its write quorum.
     pub dropped: Option<u64>,
     /// Quota of keys and items.
     pub keys_max: Option<NonZeroU64>,
-    /// Reads return only the value that was written last, by the clocks of the nodes.
+    /// Reads return only the value that was written last, by the clocks of the nodes. It stays so
+    /// until a drop.
     pub last_writer: bool,
     /// Each key is a register that a majority of its owners decides. It stays so until a drop.
     pub linearizable: bool,
@@ -67,6 +70,8 @@ pub struct KeyspaceSettings {
     pub pending: bool,
     /// R. It is never [`ZoneQuorum::EachZone`].
     pub read_quorum: Option<KeyspaceQuorum>,
+    /// Redis clients may write although the keyspace keeps siblings, where commands are weaker.
+    pub redis_siblings: bool,
     /// Quota of requests a second, for all nodes together.
     pub requests_per_second: Option<NonZeroU64>,
     /// Stand-ins never count, whatever a request says.
@@ -101,8 +106,39 @@ impl KeyspaceSettings {
         !self.linearizable && !self.last_writer
     }
 
-    /// Returns whether these settings hold from the first key on, so that only a new keyspace can
-    /// get them and only a drop ends them.
+    /// Returns whether Redis clients may write if the keyspace keeps siblings.
+    pub fn allows_redis_siblings(&self) -> bool {
+        let has_named_quorum = self.read_zones().or(self.write_zones()).is_some();
+        self.redis_siblings || self.non_exclusive_nx || has_named_quorum
+    }
+
+    /// Returns the settings for a keyspace of a release before 0.2.0, which had no
+    /// `redis-siblings`. Redis clients may go on writing where they could, except in `default`.
+    #[must_use]
+    pub fn upgraded(mut self, keyspace: &str) -> Self {
+        let was_open = keyspace != "default" && database_number(keyspace).is_none();
+        self.redis_siblings |= was_open && self.keeps_siblings();
+        self
+    }
+
+    /// Describes each setting in which a keyspace differs from what a creation has `asked` for.
+    pub fn differences(mut self, asked: Self) -> Vec<String> {
+        // No caller sets the first, and an upgrade sets the second.
+        self.pending = asked.pending;
+        self.redis_siblings &= asked.redis_siblings;
+
+        let shown = |value: Option<String>| value.unwrap_or_else(|| "unset".to_owned());
+        let pairs = self.fields().into_iter().zip(asked.fields());
+        pairs
+            .filter(|(has, asked)| has != asked)
+            .map(|((name, has), (_, asked))| {
+                format!("`{name}` is {}, not {}", shown(has), shown(asked))
+            })
+            .collect()
+    }
+
+    /// Returns whether the members must check that a keyspace has no keys before it gets these
+    /// settings.
     pub fn needs_new_keyspace(&self) -> bool {
         self.linearizable || self.ttl_max_s.is_some()
     }
@@ -159,6 +195,7 @@ impl KeyspaceSettings {
             crdt_ttl_s: self.crdt_ttl_s,
             non_exclusive_nx: self.non_exclusive_nx,
             read_quorum: self.read_zones().map(KeyspaceQuorum::Zones),
+            redis_siblings: self.redis_siblings,
             write_quorum: self.write_zones().map(KeyspaceQuorum::Zones),
             ..Self::default()
         };
@@ -166,6 +203,7 @@ impl KeyspaceSettings {
             crdt_ttl_s: None,
             non_exclusive_nx: false,
             read_quorum: self.read_copies().map(KeyspaceQuorum::Copies),
+            redis_siblings: false,
             write_quorum: self.write_copies().map(KeyspaceQuorum::Copies),
             ..self
         };
@@ -209,7 +247,7 @@ impl KeyspaceSettings {
         fields.filter_map(|(name, value)| Some((name, value?)))
     }
 
-    fn fields(&self) -> [(&'static str, Option<String>); 16] {
+    fn fields(&self) -> [(&'static str, Option<String>); 17] {
         fn text(value: Option<impl ToString>) -> Option<String> {
             value.map(|value| value.to_string())
         }
@@ -226,6 +264,7 @@ impl KeyspaceSettings {
             ("non-exclusive-nx", on(self.non_exclusive_nx)),
             ("pending", on(self.pending)),
             ("read-quorum", text(self.read_quorum)),
+            ("redis-siblings", on(self.redis_siblings)),
             ("requests-per-second", text(self.requests_per_second)),
             ("strict", on(self.strict)),
             ("ttl-max-s", text(self.ttl_max_s)),
@@ -270,6 +309,7 @@ impl KeyspaceSettings {
             "non-exclusive-nx" => self.non_exclusive_nx = flag()?,
             "pending" => self.pending = flag()?,
             "read-quorum" => self.read_quorum = quorum(KeyspaceQuorum::of_reads)?,
+            "redis-siblings" => self.redis_siblings = flag()?,
             "requests-per-second" => self.requests_per_second = count()?,
             "strict" => self.strict = flag()?,
             "ttl-max-s" => self.ttl_max_s = seconds()?,
@@ -378,8 +418,8 @@ mod tests {
         for (read, write) in [("2", "each-zone"), ("local", "16")] {
             let words = format!(
                 "bytes-max=1 crdt-ttl-s=2 dropped=3 keys-max=4 {flags} read-quorum={read} \
-                 requests-per-second=5 strict ttl-max-s=7 ttl-s=6 value-bytes-max=8 \
-                 write-quorum={write}"
+                 redis-siblings requests-per-second=5 strict ttl-max-s=7 ttl-s=6 \
+                 value-bytes-max=8 write-quorum={write}"
             );
             let settings: KeyspaceSettings = words.parse().unwrap();
             assert_eq!(settings.to_string(), words);

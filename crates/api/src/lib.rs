@@ -6,7 +6,9 @@ mod caller;
 #[doc(hidden)]
 pub mod cluster_id;
 pub mod crdt;
+mod creation;
 mod data_type;
+pub mod databases;
 mod failure;
 mod flags;
 mod keyspace_settings;
@@ -22,6 +24,7 @@ pub mod versions;
 mod watch;
 
 pub use caller::{Caller, Credential, Trusted};
+pub use creation::Creation;
 pub use data_type::DataType;
 pub use failure::{Failure, Reason};
 pub use flags::Write;

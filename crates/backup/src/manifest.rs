@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_api::{Failure, KeyspaceSettings};
+use dynamokv_gossip_core::ClusterSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -98,6 +99,26 @@ impl Catalog {
             .max(self.incarnations.get(name))
             .copied()
             .unwrap_or(0)
+    }
+
+    pub(crate) fn has_format_11(&self) -> bool {
+        self.is_on("format-11")
+    }
+
+    /// Returns whether each keyspace has to be created, and needs a setting for Redis clients if it
+    /// keeps siblings. That was not so before 0.2.0.
+    pub(crate) fn has_adopted_keyspaces(&self) -> bool {
+        self.has_format_11() && self.requires_keyspaces()
+    }
+
+    pub(crate) fn requires_keyspaces(&self) -> bool {
+        self.is_on(ClusterSettings::REQUIRE_KEYSPACES)
+    }
+
+    fn is_on(&self, setting: &str) -> bool {
+        self.settings
+            .get(setting)
+            .is_some_and(|value| value == "on")
     }
 
     /// Returns `None` if the keyspace was not created.

@@ -50,8 +50,8 @@ pub(crate) fn report_foreign(address: &str) {
 
 pub(crate) fn report_doubt(seed: &str, seeds: usize) {
     tracing::warn!(
-        "most of the {seeds} given nodes do not answer for the cluster at {seed}, which has fewer \
-         members; check that it is the right one"
+        "most of the {seeds} given nodes do not answer for the cluster at {seed}; check that it \
+         is the right one"
     );
 }
 

@@ -21,6 +21,7 @@ mod items;
 #[cfg(feature = "json")]
 mod json;
 mod keys;
+mod keyspace;
 mod lanes;
 mod latency;
 mod local;
@@ -81,7 +82,9 @@ pub use value::{Context, NewValue, Seen, Versions, Written};
 pub use watch::Watch;
 
 pub use dynamokv_api::crdt::{Element, Kind as CrdtKind};
-pub use dynamokv_api::{DataType, Deleted, Increment, Reason, Value};
+pub use dynamokv_api::{
+    DataType, Deleted, Increment, KeyspaceQuorum, KeyspaceSettings, Reason, Value,
+};
 pub use dynamokv_quorum::{Answer, AnswerKind, ErrorKind, QuorumMode};
 pub use dynamokv_ring::NodeId;
 pub use dynamokv_vclock::HybridTime;

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 
+use dynamokv_api::cluster_id::is_same_address;
 use dynamokv_api::{Failure, Reason};
 use dynamokv_proto::pb;
 use dynamokv_quorum::ErrorKind;
@@ -18,13 +19,14 @@ use crate::{ClientConfig, Error, Result, Topology, cluster};
 /// The cluster that a client has chosen when it connected.
 pub(crate) struct Choice {
     pub(crate) topology: Topology,
-    /// Whether at most half of the seeds named it, and it has fewer members than there are seeds. It
-    /// may then be a foreign node, and the client's own nodes were only silent.
+    /// Whether at most half of the seeds named it, and none is known as its member. It may then be
+    /// a foreign cluster, and the client's own nodes were only silent.
     pub(crate) is_doubtful: bool,
 }
 
 /// Chooses the cluster behind the seeds. If they belong to different clusters, that of most seeds
-/// wins, and then that with the most nodes: a founder that lost its disk is alone.
+/// wins, and then that with the most nodes. A cluster that most seeds do not name is passed over if
+/// only one of them is its member, as is a founder that has lost its disk.
 /// Repeats until `config.timeout` has passed, since clients may start before the cluster does.
 pub(crate) async fn fetch_first<T: Transport>(
     transport: &T,
@@ -50,6 +52,19 @@ pub(crate) async fn fetch_first<T: Transport>(
                 }
             }
         }
+        let ids = Vec::from_iter(found.iter().map(|(_, topology)| topology.cluster_id()));
+        found.retain(|(seed, topology)| {
+            let votes = ids
+                .iter()
+                .filter(|id| **id == topology.cluster_id())
+                .count();
+            let is_stranger = 2 * votes <= seeds.len() && members_among(topology, seeds) == [*seed];
+            if is_stranger {
+                reasons.push(((*seed).clone(), STRANGER.to_owned()));
+            }
+            !is_stranger
+        });
+
         if let Some(choice) = choose(found, seeds) {
             return Ok(choice);
         }
@@ -72,6 +87,22 @@ pub(crate) async fn fetch_first<T: Transport>(
     }
 }
 
+/// Returns the seeds that are addresses of members; none if the topology does not tell, as that of
+/// a gateway.
+fn members_among<'a>(topology: &Topology, seeds: &'a [String]) -> Vec<&'a String> {
+    let nodes = topology.nodes();
+    if topology.ring().is_none() || nodes.iter().any(|node| node.address.is_empty()) {
+        return Vec::new();
+    }
+
+    let is_member = |seed: &&String| {
+        nodes
+            .iter()
+            .any(|node| is_same_address(seed, &node.address))
+    };
+    seeds.iter().filter(is_member).collect()
+}
+
 /// Chooses the first topology of the cluster that most seeds name, and reports the other seeds.
 fn choose(mut found: Vec<(&String, Topology)>, seeds: &[String]) -> Option<Choice> {
     let ids = Vec::from_iter(found.iter().map(|(_, topology)| topology.cluster_id()));
@@ -89,7 +120,8 @@ fn choose(mut found: Vec<(&String, Topology)>, seeds: &[String]) -> Option<Choic
     }
 
     let (seed, topology) = found.swap_remove(chosen);
-    let is_doubtful = 2 * votes(chosen) <= seeds.len() && topology.nodes().len() < seeds.len();
+    let is_doubtful =
+        2 * votes(chosen) <= seeds.len() && members_among(&topology, seeds).is_empty();
     if is_doubtful {
         cluster::report_doubt(seed, seeds.len());
     }
@@ -175,10 +207,6 @@ impl<T: Transport> Shared<T> {
     /// Returns whether the doubt remains.
     async fn reconsider(&self) -> bool {
         let known = self.topology();
-        if known.nodes().len() >= self.seeds.len() {
-            return false;
-        }
-
         let ask = |seed| fetch(&self.transport, seed, None, &self.seeds, &self.config);
         let answers = join_all(self.seeds.iter().map(|seed| ask(seed))).await;
         let found = Vec::from_iter(answers.into_iter().flatten().flatten());
@@ -311,6 +339,9 @@ async fn fetch<T: Transport>(
         .topology
         .map(|topology| Topology::received(response.version, topology, seeds)))
 }
+
+const STRANGER: &str = "its cluster has no member at any other of the given addresses, and may be a \
+                        foreign one; if it is the right one, give only its addresses";
 
 /// Time for which only another cluster must answer. A seed may be a load balancer, with one foreign
 /// server among many.

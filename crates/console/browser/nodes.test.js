@@ -153,6 +153,7 @@ test("each role sees and does what it may", async (t) => {
   const node = await world.node("n1", "--single", "--tls-cert", `${dir}/n1.crt`);
   const admin = ["--node", node.address, "--tls-cert", `${dir}/admin.crt`];
   const token = async (...args) => JSON.parse(await run("token", "create", ...args, ...admin, "-o", "json")).token;
+  for (const keyspace of ["shop", "pay"]) await run("keyspace", "create", keyspace, ...admin);
   await run("put", "-k", "shop", "cart", "tea", ...admin);
   await run("put", "-k", "pay", "salary", "much", ...admin);
   const { page, inspect } = await world.open(node.url, { ignoreHTTPSErrors: true });

@@ -3,11 +3,12 @@
 use std::fmt;
 
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use dynamokv_api::Store;
+use dynamokv_api::cluster_id::{MEMBERS_HEADER, is_same_address};
 use dynamokv_security::Access;
 
 use crate::metrics::{self, Page};
@@ -23,6 +24,11 @@ pub trait AdminTarget: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn next_may_go(&self) -> impl Future<Output = Result<(), String>> + Send {
         self.ready()
+    }
+
+    /// The addresses at which the members serve HTTP; none unless it knows that of every member.
+    fn member_addresses(&self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Problems that do not prevent serving, one line each.
@@ -69,7 +75,23 @@ async fn rolloutz<W: AdminTarget>(State(target): State<W>) -> (StatusCode, Strin
     }
 }
 
-async fn readyz<W: AdminTarget>(State(target): State<W>) -> (StatusCode, String) {
+async fn readyz<W: AdminTarget>(State(target): State<W>, headers: HeaderMap) -> Response {
+    // Any caller may ask, so the answer has only addresses that the caller knows.
+    let members = headers.get(MEMBERS_HEADER).map(|asked| {
+        let known = target.member_addresses();
+        let is_member = |asked: &&str| known.iter().any(|known| is_same_address(asked, known));
+        let asked = asked.to_str().unwrap_or_default().split(',').map(str::trim);
+        [(
+            MEMBERS_HEADER,
+            Vec::from_iter(asked.filter(is_member)).join(","),
+        )]
+    });
+
+    let (status, text) = readiness(&target).await;
+    (status, members, text).into_response()
+}
+
+async fn readiness(target: &impl AdminTarget) -> (StatusCode, String) {
     match target.ready().await {
         Ok(()) => {
             let warnings = target.warnings().into_iter();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use axum::{Extension, Router, middleware};
 
 use dynamokv_api::Store;
@@ -19,6 +19,7 @@ use crate::crdt;
 use crate::items::{delete_range, range};
 use crate::key::{delete_key, get_key, put_key, touch_key};
 use crate::keys::{list_keys, list_partition_keys};
+use crate::keyspace::create_keyspace;
 use crate::post::post_key;
 use crate::problem::Problem;
 use crate::request_ids;
@@ -68,6 +69,7 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
         .with_state(Arc::clone(&shared));
 
     Router::new()
+        .route("/v1/keyspaces/{keyspace}", put(create_keyspace))
         .route("/v1/keyspaces/{keyspace}/keys", get(list_keys))
         .route("/v1/keyspaces/{keyspace}/batch", post(batch))
         .route("/v1/keyspaces/{keyspace}/items", get(list_partition_keys))

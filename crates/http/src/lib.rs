@@ -19,6 +19,7 @@ mod hosts;
 mod items;
 mod key;
 mod keys;
+mod keyspace;
 mod listed;
 mod metrics;
 mod notes;

@@ -6,7 +6,7 @@ use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use serde_json::{Map, Value as Json, json};
 
-use crate::{batch, crdt, items, key, keys, post, problem, siblings, watch};
+use crate::{batch, crdt, items, key, keys, keyspace, post, problem, siblings, watch};
 
 /// Optional fields that were released as nullable, which is part of their type in generated clients.
 const NULLABLE: [(&str, &str); 4] = [
@@ -43,6 +43,7 @@ fn generate() -> Json {
     let mut requests = settings.clone().for_deserialize().into_generator();
     requests.subschema_for::<batch::operation::Batch>();
     requests.subschema_for::<crdt::json::CrdtRequest>();
+    requests.subschema_for::<keyspace::NewKeyspace>();
     requests.subschema_for::<watch::json::WatchRequest>();
 
     let mut responses = settings.for_serialize().into_generator();
@@ -51,6 +52,7 @@ fn generate() -> Json {
     responses.subschema_for::<items::DeletedItems>();
     responses.subschema_for::<items::ItemPage>();
     responses.subschema_for::<keys::Page>();
+    responses.subschema_for::<keyspace::CreatedKeyspace>();
     responses.subschema_for::<post::Settled>();
     responses.subschema_for::<problem::Problem>();
     responses.subschema_for::<siblings::Siblings>();

@@ -87,7 +87,7 @@ pub struct PutRequest {
     #[prost(string, optional, tag = "4")]
     pub content_type: ::core::option::Option<::prost::alloc::string::String>,
     /// The context of the last read or write of the key. If empty, the write is concurrent with every
-    /// other.
+    /// other. In `Kv`, the context of a linearizable key is a condition, like `if_version`.
     #[prost(bytes = "bytes", tag = "5")]
     pub context: ::prost::bytes::Bytes,
     /// Number of replicas that must have stored it, as durably as `durability` of the nodes demands, 1
@@ -136,9 +136,9 @@ pub struct PutRequest {
     /// unless `ttl_ms` is set: it is then created with that.
     #[prost(bool, tag = "16")]
     pub keep_ttl: bool,
-    /// Changes the TTL alone: all values of this key get `ttl_ms`, or the TTL of the keyspace. `key`,
+    /// Changes the TTL alone: the value of this key gets `ttl_ms`, or the TTL of the keyspace. `key`,
     /// `item`, `value`, `content_type` and `context` are then empty. For a key without a value the
-    /// error is NOT_FOUND.
+    /// error is NOT_FOUND. A keyspace with siblings refuses it.
     #[prost(message, optional, tag = "17")]
     pub touch: ::core::option::Option<TouchKey>,
     /// Adds to the number in a linearizable key. The other fields are empty as for `touch`. Only a new
@@ -5185,10 +5185,10 @@ pub struct Call {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// For a write: when the sender gives this attempt up, by the clock of the cluster. That is
-    /// the last `Reply.clock_ms`, plus the time since it arrived, plus the timeout of the attempt; 0 if
-    /// none has arrived. A last-writer keyspace refuses to begin the write later, with the reason
-    /// `too_late` and its clock. Other keyspaces do so for `delete_range`, `delete_key`, and each write
-    /// of `crdt` but `add`.
+    /// the last `Reply.clock_ms`, plus the time since it arrived, plus the timeout of the attempt; 1 if
+    /// none has arrived. A node refuses to begin the write later, with the reason `too_late` and its
+    /// clock. The deadline 0 holds only in a last-writer keyspace, and for `delete_range`,
+    /// `delete_key`, and each write of `crdt` but `add`.
     #[prost(uint64, optional, tag = "2")]
     pub deadline_ms: ::core::option::Option<u64>,
     /// A node refuses an operation that it does not know, with `ERROR_KIND_INVALID`.
@@ -5306,7 +5306,7 @@ pub struct Reply {
     /// after the deadlines of its earlier attempts with an unknown outcome.
     #[prost(bool, tag = "3")]
     pub last_writer: bool,
-    /// The clock of the cluster in milliseconds since the Unix epoch: with `last_writer`, for a removal
+    /// The clock of the cluster in milliseconds since the Unix epoch: with `last_writer`, for a write
     /// with a deadline, for `kinds`, for a CRDT that expires, and if the deadline of a write had passed.
     #[prost(uint64, optional, tag = "4")]
     pub clock_ms: ::core::option::Option<u64>,

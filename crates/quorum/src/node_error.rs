@@ -158,7 +158,7 @@ pub enum Error {
     KeyspacePending,
     /// The cluster serves only keyspaces that were created. Nothing was done; correct the name.
     #[error(
-        "keyspace: it was not created, and `require-keyspaces` is on; correct the name, or run `dynamokv keyspace create`"
+        "keyspace: it was not created, or was dropped; correct the name, or run `dynamokv keyspace create NAME`"
     )]
     KeyspaceUnknown,
     /// This node does not know the keyspaces of the cluster yet. Nothing was done; ask another node.

@@ -3,31 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The keyspace of database 0, unless a setting names another. Its first write creates it.
-pub const DEFAULT_KEYSPACE: &str = "redis";
-
-/// The number of databases that exist without a setting, as in Redis.
-const DATABASES: u32 = 16;
-const DATABASE_PREFIX: &str = "redis-db-";
-
-/// Returns the keyspace of a database from 0 to 15, unless a setting names another: `redis`, and
-/// `redis-db-1` to `redis-db-15`. Its first write creates it.
-pub fn database_keyspace(number: u32) -> Option<String> {
-    match number {
-        0 => Some(DEFAULT_KEYSPACE.to_owned()),
-        1..DATABASES => Some(format!("{DATABASE_PREFIX}{number}")),
-        _ => None,
-    }
-}
-
-/// Returns the number for which [`database_keyspace`] returns this name.
-pub fn database_number(keyspace: &str) -> Option<u32> {
-    let number = match keyspace.strip_prefix(DATABASE_PREFIX) {
-        Some(digits) => digits.parse().ok()?,
-        None => 0,
-    };
-    (database_keyspace(number)? == keyspace).then_some(number)
-}
+use dynamokv_api::databases::DATABASES;
+pub use dynamokv_api::databases::{
+    FIRST_DATABASE as DEFAULT_KEYSPACE, database_keyspace, database_number,
+};
 
 /// The settings of a [`FrontEnd`](crate::FrontEnd).
 #[derive(Debug, Clone)]

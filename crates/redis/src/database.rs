@@ -14,8 +14,6 @@ use crate::inquiry::{Facts, Inquiry, Size};
 use crate::keyspace::Keyspace;
 use crate::{Config, DEFAULT_KEYSPACE, FrontEnd, database_keyspace, database_number};
 
-/// Uncreated keyspaces of which a port warns.
-const WARNINGS_MAX: usize = 64;
 /// How long a connection relies on the settings of its keyspace. They take as long to spread.
 const FACTS_HOLD: Duration = Duration::from_secs(1);
 
@@ -158,7 +156,7 @@ impl Keyspace<'_> {
         let asked = Instant::now();
         let facts = self.admit(0).await?;
         // The first write may create the keyspace at any moment.
-        *self.database.recent.lock() = facts.is_created.then(|| (asked, facts.clone()));
+        *self.database.recent.lock() = (!facts.is_unused).then(|| (asked, facts.clone()));
         Ok(facts)
     }
 
@@ -193,9 +191,6 @@ impl Keyspace<'_> {
                 )
             }
             Ok(facts) => {
-                if facts.keeps_siblings && !facts.is_created {
-                    self.warn_of_uncreated();
-                }
                 self.database.confirm(facts.keeps_siblings);
                 return Ok(None);
             }
@@ -220,18 +215,6 @@ impl Keyspace<'_> {
             self.report("select").await;
         }
         Ok(Some(obstacle))
-    }
-
-    /// Logs a name once that may be mistyped. It is not refused, since a keyspace need not be
-    /// created.
-    fn warn_of_uncreated(&self) {
-        let mut warned = self.front.uncreated.lock();
-        if self.name != "default" && warned.len() < WARNINGS_MAX && warned.insert(self.name.into())
-        {
-            let help = "it keeps siblings, so two INCRs can return one number; check the name, and \
-                        refuse such names by `dynamokv settings require-keyspaces=on`";
-            tracing::warn!(keyspace = self.name, help, "uncreated keyspace selected");
-        }
     }
 
     /// Returns the numbered databases that were created, and in which the caller has a role.

@@ -87,6 +87,9 @@ pub struct Facts {
     /// Whether its keys are linearizable.
     #[prost(bool, tag = "18")]
     pub is_linearizable: bool,
+    /// Whether it keeps siblings, and lacks the setting that lets Redis clients write.
+    #[prost(bool, tag = "19")]
+    pub refuses_writes: bool,
 }
 
 /// A keyspace that exists.
@@ -126,6 +129,9 @@ pub const FIRST_WRITE: &str = "write";
 /// Stands for any command that a keyspace with siblings does not serve.
 pub const NEEDS_AGREEMENT: &str = "command";
 
+/// Stands for any write to a keyspace with siblings that lacks the setting `redis-siblings`.
+pub const SIBLING_WRITE: &str = "sibling_write";
+
 /// Returns the command by which an operator gives a keyspace that setting.
 fn non_atomic_command(keyspace: &str, is_unused: bool) -> String {
     match is_unused {
@@ -153,6 +159,9 @@ pub fn explain(command: &str, keyspace: &str, is_unused: bool) -> String {
             "the first write creates the keyspace, for which too many members are down; start them"
                 .to_owned()
         }
+        SIBLING_WRITE => format!(
+            "the keyspace {keyspace} keeps siblings, where two INCRs can return one number; use a keyspace of `--kind linearizable`, or accept that by `dynamokv keyspace update {keyspace} --redis-siblings`"
+        ),
         NEEDS_AGREEMENT => format!(
             "the keyspace {keyspace} keeps siblings, and so refuses commands such as EVAL, SPOP, MULTI and SET with NX; give these clients a linearizable keyspace by `redis-databases`, or allow the last two by `--non-atomic` and `--non-exclusive-nx`"
         ),

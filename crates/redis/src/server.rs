@@ -1,6 +1,5 @@
 //! The front end, and a port that serves it.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -11,7 +10,6 @@ use dynamokv_security::Guard;
 use dynamokv_serve::ports::{Port, Ports, Tcp};
 use dynamokv_serve::time_slices::TimeSlices;
 use dynamokv_serve::{Codec, Connection, Limit, Listener, PauseDetector, Running, Session};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -36,8 +34,6 @@ pub struct FrontEnd {
     /// `None` behind a server of the caller.
     pub(crate) connection_limit: Option<Limit>,
     pub(crate) reports: Reports,
-    /// The uncreated keyspaces of which the log has warned.
-    pub(crate) uncreated: Mutex<BTreeSet<String>>,
     /// Whether a new connection takes the keyspace `redis` for one that runs programs, and so saves
     /// an inquiry. A [`Server`] waits until a node has said so; the store of a caller may answer none.
     pub(crate) presumes_programs: AtomicBool,
@@ -60,7 +56,6 @@ impl FrontEnd {
             connections: Connections::default(),
             connection_limit: None,
             reports: Reports::default(),
-            uncreated: Mutex::default(),
             presumes_programs: true.into(),
             cursors: Cursors::default(),
             passes: Passes::default(),

@@ -33,7 +33,7 @@ pub struct Config {
     /// Greatest number of answered writes that still wait for their last replicas. Beyond it,
     /// missing copies become hints at once, which is durable but costs a delivery. Default: 4,096.
     pub background_max: NonZeroUsize,
-    /// Greatest number of hints that a [started](crate::Coordinator::start) node holds for each
+    /// Greatest number of hints that a node holds for each
     /// other node, one for a key. Beyond it that node misses writes, until reads repair them.
     /// Default: 100,000.
     pub hints_max: usize,

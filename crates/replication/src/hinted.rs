@@ -9,11 +9,11 @@ use crate::{
     Found, Hints, Merge, NodeId, Page, Read, SetupError, Store, StoreError, Transfer, outbox,
 };
 
-/// A store, and an outbox with the hints of its node. [`Coordinator::start`] makes one.
+/// A store, and an outbox with the hints of its node. [`Coordinator::open`] makes one.
 ///
 /// A copy of the hints is kept in memory, so that reads find them.
 ///
-/// [`Coordinator::start`]: crate::Coordinator::start
+/// [`Coordinator::open`]: crate::Coordinator::open
 pub struct Hinted<S: Store> {
     store: S,
     pub(crate) hints: Arc<HintQueue<S::Key, S::Value>>,

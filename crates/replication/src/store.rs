@@ -36,7 +36,7 @@ pub trait Store: Send + Sync + 'static {
         &self,
         _request: Transfer<Self::Key>,
     ) -> impl Future<Output = Result<Page<Self::Key, Self::Value>, StoreError>> + Send {
-        async { Err("this node was started by `Coordinator::start` instead of `open`".into()) }
+        async { Err("this node was not started by `Coordinator::open`".into()) }
     }
 }
 

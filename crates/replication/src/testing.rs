@@ -14,9 +14,24 @@ use futures_util::{Stream, StreamExt};
 use tokio::time::Instant;
 
 use crate::{
-    Fence, Found, Hints, Listing, Membership, Merge, NodeId, Read, Refusal, Replica, ReplicaError,
-    Store, Transport, Write,
+    Config, Coordinator, Fence, Found, Hinted, Hints, Listing, Membership, Merge, NodeId, Read,
+    Refusal, Replica, ReplicaError, SetupError, Store, Transport, Write, outbox,
 };
+
+/// Starts a node for a test, on any store. It is never refilled, so after the loss of its store it
+/// would report keys as missing: a program uses [`Coordinator::open`].
+///
+/// # Errors
+/// [`SetupError::Hints`] or [`SetupError::ForeignMessages`].
+pub fn start<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
+    config: Config,
+    membership: M,
+    transport: T,
+    store: S,
+    hints: impl outbox::Store<(S::Key, S::Value)> + 'static,
+) -> Result<Coordinator<Hinted<S>, M, T>, SetupError> {
+    Coordinator::start(config, membership, transport, store, hints)
+}
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The time within which a hint must be found although its future was dropped.

@@ -4,9 +4,9 @@ use std::future::Future;
 use std::sync::Arc;
 
 use dynamokv_api::announcement::Announcement;
-use dynamokv_api::{Credential, ErrorKind, Failure, Reason, Request, RequestId, Store};
+use dynamokv_api::{Creation, Credential, ErrorKind, Failure, Reason, Request, RequestId, Store};
 
-use crate::{Caller, Identity, Role, audit};
+use crate::{Caller, Identity, Role, audit, audit_order};
 
 /// The caller of a request, as [`Guard::check`](crate::Guard::check) has identified it. A front end
 /// passes it to [`Store::call`](dynamokv_api::Store::call).
@@ -27,6 +27,9 @@ tokio::task_local! {
 
 impl dynamokv_api::Caller for Access {
     fn authorize(&self, request: &Request) -> Result<(), Failure> {
+        if let Some(creation) = Creation::of(request) {
+            return self.authorize_creation(request.keyspace(), &creation);
+        }
         let Some(identity) = self.identity() else {
             return Ok(());
         };
@@ -67,6 +70,31 @@ impl dynamokv_api::Caller for Access {
 }
 
 impl Access {
+    /// A creation is an admin command, so the audit log has it even if it is allowed.
+    #[cold]
+    fn authorize_creation(&self, keyspace: &str, creation: &Creation) -> Result<(), Failure> {
+        let lacking = self.identity().filter(|of| !of.has(Role::Maintain));
+        let refusal = lacking.map(|identity| {
+            let name = identity.name();
+            format!("{name} does not have the role `maintain`, which creating a keyspace needs")
+        });
+
+        let id = RequestId::current();
+        audit_order(
+            &self.caller,
+            self.identity().map(Identity::name),
+            id.as_ref().map(RequestId::as_str),
+            "create keyspace",
+            Some((keyspace, creation.words())),
+            refusal.as_deref().unwrap_or("proposed"),
+        );
+
+        match refusal {
+            Some(reason) => Err(Failure::new(ErrorKind::Denied, Reason::Denied, reason)),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the access within whose [`scope`](Self::scope) a client names a caller by its
     /// [credential](dynamokv_api::Caller::credential).
     pub fn forwarding(credential: Credential) -> Self {

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::admin::{Admin, keyspace_in};
 use crate::dice::Dice;
 use crate::kv::{Kv, Unanswered};
+use crate::limits::Limit;
 use crate::phone::Phone;
 use crate::plan::Fault;
 use crate::run::FURTHER_KEYS;
@@ -28,6 +29,8 @@ pub(crate) struct Incarnations {
     written: Vec<(Bytes, u64)>,
     /// The incarnation that the last confirmed clear began.
     confirmed: u64,
+    /// When that clear was ordered.
+    confirmed_at: Duration,
     /// The last acknowledged version of the one key of [`LINEARIZABLE`].
     version: u64,
     /// That version at the last confirmed clear.
@@ -42,6 +45,7 @@ impl Incarnations {
             kv: Phone::new(Arc::clone(world), CLIENT),
             written: Vec::new(),
             confirmed: 0,
+            confirmed_at: Duration::ZERO,
             version: 0,
             cleared_version: 0,
         }
@@ -67,7 +71,7 @@ impl Incarnations {
 
     async fn ordinary(&mut self, admin: &Admin, step: u64) {
         let Some(before) = admin.keyspace(ORDINARY).await else {
-            let _ = admin.order(&self.world, ORDINARY, "create").await;
+            let _ = admin.order(&self.world, ORDINARY, CREATE).await;
             return;
         };
         if self.dice.chance(850) {
@@ -78,6 +82,7 @@ impl Incarnations {
                 .await
                 .map(|setting| setting.incarnation);
             if is_acknowledged && admin.lasts(&self.world) && after == Some(before.incarnation) {
+                self.check_not_outdated(admin, &key, before.incarnation);
                 self.written.push((key, before.incarnation));
             }
             return;
@@ -88,6 +93,7 @@ impl Incarnations {
         } else {
             "drop"
         };
+        let began = self.world.now();
         let Ok(answer) = admin.order(&self.world, ORDINARY, order).await else {
             return;
         };
@@ -100,6 +106,7 @@ impl Incarnations {
                 ));
             }
             self.confirmed = now.incarnation;
+            self.confirmed_at = began;
         }
 
         if let Some((key, _)) = self.written.last()
@@ -109,6 +116,18 @@ impl Incarnations {
         {
             self.broken(format!(
                 "{key:?} is read after a {order} through the same node"
+            ));
+        }
+    }
+
+    /// Checks that a write was not acknowledged in an incarnation that a confirmed clear has ended.
+    fn check_not_outdated(&self, admin: &Admin, key: &Bytes, incarnation: u64) {
+        // Such a disk has forgotten the clear.
+        let excuse = Limit::OldDisk.when(!self.world.has_all_disks_since(self.confirmed_at));
+        if incarnation < self.confirmed && self.world.judges(NAME, excuse) {
+            self.broken(format!(
+                "n{} acknowledges {key:?} in incarnation {incarnation}, after the clear that began {}",
+                admin.place, self.confirmed
             ));
         }
     }
@@ -190,7 +209,7 @@ impl Incarnations {
         };
 
         // After a drop, the next incarnation is shown once the keyspace is created again.
-        let _ = first.order(&self.world, ORDINARY, "create").await;
+        let _ = first.order(&self.world, ORDINARY, CREATE).await;
         let present = first
             .keyspace(ORDINARY)
             .await
@@ -253,6 +272,7 @@ fn has_record(admin: &Admin, is_wanted: impl Fn(&Keyspace) -> bool) -> bool {
 const NAME: &str = "ended_incarnations_stay_ended";
 const CLIENT: u32 = 986;
 const ORDINARY: &str = "cleared";
+const CREATE: &str = "create write-quorum=2";
 const LINEARIZABLE: &str = "cleared-locks";
 const THINK_MAX: Duration = Duration::from_millis(500);
 /// The second pass of a node comes at most 70 s after its first.

@@ -2,7 +2,8 @@
 //! records of settings and no catalog, as formats 1 to 4 leave them, and starts again under faults.
 //!
 //! One member alone has the newest record, and starts last. That record has taken a TTL away, and
-//! has begun a drop and a creation. A membership change may be open, too.
+//! has begun a drop and a creation. A membership change may be open, too. One name has keys, but is
+//! in no record: it must stay readable while the cluster begins to refuse unknown names.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{GetRequest, PutRequest, QuorumMode, SetPlaceRequest};
 use tokio::time::sleep;
 
-use crate::admin::Admin;
+use crate::admin::{self, Admin, CREATION_MAX};
 use crate::dice::Dice;
 use crate::earlier_release::without_catalog;
 use crate::kv::Kv;
@@ -27,6 +28,7 @@ const CLIENT: u32 = 996;
 const KEPT: &str = "kept";
 const DROPPED: &str = "dropped";
 const CREATED: &str = "created";
+const UNCREATED: &str = "uncreated";
 const KEYS: usize = 4;
 
 const OLDER: &str = "5 0000000000000001\nkeyspace/dropped=strict\nkeyspace/kept=ttl-s=60";
@@ -44,7 +46,11 @@ pub(crate) async fn play(world: &Arc<World>) -> Result<(), String> {
     let kv = Phone::new(Arc::clone(world), CLIENT);
     let mut places = world.occupied();
 
-    for keyspace in [KEPT, DROPPED] {
+    for keyspace in [KEPT, DROPPED, UNCREATED] {
+        // The records of the earlier release take the place of these creations.
+        if !admin::create(world, keyspace, "").await {
+            return Err(format!("{keyspace} is not created"));
+        }
         fill(world, &kv, keyspace).await?;
     }
     if world.plan().sites.is_none() && !world.plan().has(Fault::SmallDisks) && dice.chance(500) {
@@ -85,7 +91,37 @@ pub(crate) async fn play(world: &Arc<World>) -> Result<(), String> {
     rested.map_err(|reasons| format!("no rest after the migration: {}", reasons.join(", ")))?;
     sleep(SILENCE).await;
     world.count("migrations", 1);
-    check(world, &kv).await
+    check(world, &kv).await?;
+
+    // Otherwise the rest of the run has a cluster in which any name can be used.
+    if dice.chance(500) {
+        adopt(world, &kv).await?;
+    }
+    Ok(())
+}
+
+/// Turns `format-11` on, and reads until an unknown name is refused.
+async fn adopt(world: &World, kv: &Phone) -> Result<(), String> {
+    let admin = Admin::at(world, 0).ok_or("no node runs")?;
+    let switched = admin.set(world, "format-11", "on").await;
+    switched.map_err(|error| format!("format-11 stays off: {error}"))?;
+
+    let deadline = world.now() + CREATION_MAX;
+    let misspelt = GetRequest {
+        keyspace: "misspelt".to_owned(),
+        key: "key".into(),
+        ..GetRequest::default()
+    };
+    while world.now() < deadline {
+        let is_refused = kv.get(0, misspelt.clone()).await.is_err();
+        check_keys(world, kv, UNCREATED, true).await?;
+        if is_refused {
+            world.count("adoptions", 1);
+            return Ok(());
+        }
+        sleep(MOMENT).await;
+    }
+    Err("an unknown keyspace is still served".to_owned())
 }
 
 /// Ends the node at a place, and leaves its disk with this record of settings and no catalog.
@@ -140,19 +176,29 @@ async fn check(world: &World, kv: &Phone) -> Result<(), String> {
         }
     }
 
-    for (keyspace, must_exist) in [(KEPT, true), (DROPPED, false)] {
-        for key in keys() {
-            let request = GetRequest {
-                keyspace: keyspace.to_owned(),
-                key: key.clone(),
-                r: Some(world.plan().replicas as u32),
-                mode: QuorumMode::Strict.into(),
-                ..GetRequest::default()
-            };
-            match kv.get(0, request).await {
-                Ok(found) if found.values.is_empty() != must_exist => {}
-                found => return Err(format!("{key:?} of {keyspace} reads as {found:?}")),
-            }
+    for (keyspace, must_exist) in [(KEPT, true), (DROPPED, false), (UNCREATED, true)] {
+        check_keys(world, kv, keyspace, must_exist).await?;
+    }
+    Ok(())
+}
+
+async fn check_keys(
+    world: &World,
+    kv: &Phone,
+    keyspace: &str,
+    must_exist: bool,
+) -> Result<(), String> {
+    for key in keys() {
+        let request = GetRequest {
+            keyspace: keyspace.to_owned(),
+            key: key.clone(),
+            r: Some(world.plan().replicas as u32),
+            mode: QuorumMode::Strict.into(),
+            ..GetRequest::default()
+        };
+        match kv.get(0, request).await {
+            Ok(found) if found.values.is_empty() != must_exist => {}
+            found => return Err(format!("{key:?} of {keyspace} reads as {found:?}")),
         }
     }
     Ok(())

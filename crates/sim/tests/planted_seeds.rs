@@ -57,6 +57,8 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::OrderNotAwaited, [1, 2, 3]),
     (Bug::MajorityMigrates, [1, 2, 3]),
     (Bug::UnfinishedDropForgotten, [1, 2, 3]),
+    (Bug::KeyspacesNotSearched, [1, 2, 3]),
+    (Bug::ClearNotAwaited, [1, 2, 3]),
     (Bug::OldIncarnationTaken, [2, 1, 3]),
     (Bug::CutLeftOut, [1, 3, 6]),
     (Bug::ClockTrusted, [1, 2, 3]),
@@ -228,7 +230,10 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         ],
         Bug::OrderConfirmedAlone => &[Fault::Orders, Fault::Partition],
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
-        Bug::MajorityMigrates | Bug::UnfinishedDropForgotten => &[Fault::Upgrade],
+        Bug::MajorityMigrates | Bug::UnfinishedDropForgotten | Bug::KeyspacesNotSearched => {
+            &[Fault::Upgrade]
+        }
+        Bug::ClearNotAwaited => &[Fault::KeyspaceDrop, Fault::Partition],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],

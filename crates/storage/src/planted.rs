@@ -226,6 +226,10 @@ bugs! {
     OrderNotAwaited = "order-not-awaited",
     /// The migration makes the catalog once a majority has the same record of settings.
     MajorityMigrates = "majority-migrates",
+    /// An upgraded cluster refuses unknown keyspaces without having searched for their data.
+    KeyspacesNotSearched = "keyspaces-not-searched",
+    /// A clear or drop ends although the members that lack it can still acknowledge a write.
+    ClearNotAwaited = "clear-not-awaited",
     /// The migration leaves an unfinished drop in the incarnation that has the data.
     UnfinishedDropForgotten = "unfinished-drop-forgotten",
     /// Records of an earlier incarnation of a keyspace are taken from other nodes.

@@ -90,6 +90,7 @@ fn a_write_to_the_log_calls_the_hook_only_if_the_buffer_is_full() {
     let folder = tempfile::tempdir().unwrap();
     let options = LogOptions {
         upkeep: Upkeep::Manual,
+        buffers_writes: true,
         ..LogOptions::default()
     };
     let engine = LogEngine::open(folder.path(), Family::RAW, &options).unwrap();

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use dynamokv::NodeConfig;
+use dynamokv::rpc::AdminService;
 use dynamokv::storage::Engine;
 
-use crate::{TestNode, config, eventually, memory};
+use crate::{TestNode, config, eventually, memory, setting_changes, without_catalog};
 
 /// Starts a cluster of `size` members.
 pub async fn cluster(size: usize) -> Vec<TestNode> {
@@ -87,5 +88,32 @@ pub async fn set_keyspace(nodes: &[TestNode], name: &str, value: &str) {
     .await;
     for node in nodes {
         node.client().await_keyspace(name, Some(value)).await;
+    }
+}
+
+/// Restarts the members as after an upgrade from an earlier release: `format-11` is off, no keyspace
+/// is created, and any name can be used.
+pub async fn from_earlier_release(nodes: impl IntoIterator<Item = &mut TestNode>) {
+    let mut nodes = Vec::from_iter(nodes);
+    for node in &mut nodes {
+        node.stop().await;
+        without_catalog(node.disk().as_ref(), "1 0000000000000001").unwrap();
+    }
+    for node in &mut nodes {
+        node.restart().await.unwrap();
+    }
+
+    // A command is refused until the members have made the catalog.
+    for node in nodes {
+        eventually("it is migrated", async || {
+            let reset = setting_changes(&[("keyspace/unused", None)]);
+            node.running()
+                .parts()
+                .service()
+                .change_settings(reset)
+                .await
+                .is_ok()
+        })
+        .await;
     }
 }

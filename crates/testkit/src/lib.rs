@@ -22,7 +22,9 @@ mod wait;
 mod world;
 
 pub use client::{Client, bodies, on_all_replicas, read_as, setting_changes};
-pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
+pub use cluster::{
+    cluster, cluster_with, forgetful, from_earlier_release, grow, set_keyspace, settle,
+};
 pub use earlier_release::without_catalog;
 pub use gateway::{gateway_config, start_gateway};
 pub use node::{TestNode, config, is_recovering, loopback, memory};

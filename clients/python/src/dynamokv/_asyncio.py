@@ -235,6 +235,7 @@ class AsyncClient(Cluster):
     # That these two were not sent would say nothing of the write.
     repeat = _method(_plans.repeat, may_give_up=False)
     settle = _method(_plans.settle, may_give_up=False)
+    create_keyspace = _method(_plans.create_keyspace)
     keys = _iterator(_plans.keys)
     keys_with_types = _iterator(_plans.keys_with_types)
     partition_keys = _iterator(_plans.partition_keys)

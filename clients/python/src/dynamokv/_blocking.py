@@ -199,6 +199,7 @@ class Client(Cluster):
     batch = _method(_plans.batch)
     repeat = _method(_plans.repeat)
     settle = _method(_plans.settle)
+    create_keyspace = _method(_plans.create_keyspace)
     keys = _iterator(_plans.keys)
     keys_with_types = _iterator(_plans.keys_with_types)
     partition_keys = _iterator(_plans.partition_keys)

@@ -20,7 +20,7 @@ from ._call import NOT_SENT, Call
 from ._cancelled import Cancelled
 from ._clock import later_ms
 from ._connection import Address, Exchange
-from ._http import CLUSTER_HEADER, Reply, Request, encode
+from ._http import CLUSTER_HEADER, MEMBERS_HEADER, Reply, Request, encode
 from ._identity import Identity
 from ._tls import Cert, File, own_context, system_context
 from ._values import Entry, Resolver, Seconds, as_value, seconds
@@ -35,6 +35,7 @@ Plan = Generator["Exchange | float | Background", None, T]
 MODES = {True: "strict", False: "sloppy", None: None}
 SMALL_BYTES = 64 << 10
 SURVEY_POLL_S = 0.002
+SURVEY_PAUSE_S = 0.1
 # Of one attempt, while its deadline is refused.
 SENDS_MAX = 3
 # Longest time until the deadline of an attempt, for which a later write may have to wait.
@@ -231,7 +232,13 @@ class Cluster:
         if not self._identity.needs_survey:
             return
 
-        if self._identity.claim_survey():
+        yield from self._survey_once(deadline)
+        while self._identity.refusal() and monotonic() + self._timeout / 5 < deadline:
+            yield SURVEY_PAUSE_S
+            yield from self._survey_once(deadline)
+
+    def _survey_once(self, deadline: float) -> Plan[None]:
+        if self._identity.needs_survey and self._identity.claim_survey():
             for address in self._addresses:
                 # It counts as silent until it answers, so that no call waits for it twice.
                 self._addresses.note_request(address, [NOT_SENT])
@@ -245,6 +252,8 @@ class Cluster:
     def _probe(self, address: Address) -> Background:
         # The connection must not join the pool of a client that was closed meanwhile.
         headers = self._headers_for(self._identity.id) | {"connection": "close"}
+        if self._identity.needs_survey:
+            headers[MEMBERS_HEADER] = ",".join(each.authority for each in self._addresses)
         request = Request("probe", "GET", "/readyz", headers, b"")
         exchange = Exchange(address, request, PROBE_TIMEOUT_S)
 
@@ -260,6 +269,10 @@ class Cluster:
         misdirected = set()
         for attempt, address in enumerate(cycle(order)):
             if self._identity.has_left(calls[0].cluster_id):
+                return
+            if refusal := self._identity.refusal():
+                for call in calls:
+                    call.reply = Reply.failed(0, refusal, False)
                 return
 
             # A third, so that a node that hangs leaves time for others; at first less.

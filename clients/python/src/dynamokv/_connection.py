@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import h11
 
-from ._http import CLUSTER_HEADER, MISDIRECTED, Reply, Request, decode
+from ._http import CLUSTER_HEADER, MEMBERS_HEADER, MISDIRECTED, Reply, Request, decode
 
 # Room for the largest context.
 HEAD_BYTES_MAX = 1 << 20
@@ -45,6 +45,8 @@ class Exchange:
         # The ids in the request and in the response; empty if that names none.
         self.asked_cluster = request.headers.get(CLUSTER_HEADER, "")
         self.cluster = ""
+        # Of the addresses that a probe has listed, those at which that cluster has members.
+        self.members: list[str] = []
         self.replies: list[Reply] = []
         self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._head: h11.Response | None = None
@@ -89,6 +91,7 @@ class Exchange:
                 headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
                 if re.fullmatch("[0-9a-f]{16}", named := headers.get(CLUSTER_HEADER, "")):
                     self.cluster = named
+                self.members = re.findall("[^,]+", headers.get(MEMBERS_HEADER, ""))
                 self.replies = decode(self._op, head.status_code, headers, b"".join(self._chunks))
                 return
 

@@ -53,12 +53,14 @@ class Handle(Generic[C_co]):
     def __init__(self, client: C_co, key: Key) -> None:
         self.degraded = False
         self._client = client
-        self._key = _base64(key, "key")
+        self._key = key_bytes(key)
+        self._key_base64 = _base64(key, "key")
 
     def _send(self, op: str, pinned: Cluster | None = None, /, **more: object) -> Plan[Fields]:
-        request = {"op": op, "type": self._type, "key_base64": self._key, **more}
+        request = {"op": op, "type": self._type, "key_base64": self._key_base64, **more}
         fields = {
             "op": WRITES.get(op, "crdt_read"),
+            "key": self._key,
             "value": json.dumps(request).encode(),
             "content_type": "application/json",
         }
@@ -76,7 +78,8 @@ class Handle(Generic[C_co]):
             self.degraded |= reply.is_degraded
             return read(reply.body)
 
-        return Watcher(self._client, {"type": self._type, "key_base64": self._key, **more}, state)
+        watched = {"type": self._type, "key_base64": self._key_base64, **more}
+        return Watcher(self._client, watched, state)
 
 
 def types(cluster: Cluster, key: Key) -> Plan[list[str]]:

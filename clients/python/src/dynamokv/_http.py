@@ -14,6 +14,7 @@ Fields = dict[str, Any]
 
 # Without the second type, a node of 0.1.1 withholds degraded reads.
 ACCEPT = "application/json, application/problem+json"
+JSON_HEADERS = {"accept": ACCEPT, "content-type": "application/json"}
 ROUTES = {
     "get": ("GET", "keys/"),
     "put": ("PUT", "keys/"),
@@ -30,6 +31,7 @@ ROUTES = {
     "crdt_write": ("POST", "crdts"),
     "crdt_add": ("POST", "crdts"),
     "watch": ("POST", "watch"),
+    "create_keyspace": ("PUT", ""),
 }
 HEADERS = {
     "after": "dynamokv-after",
@@ -49,11 +51,12 @@ IN_BASE64 = {
     "to": "to_base64",
     "value": "base64",
 }
-ANSWERS = {"values", "keys", "items", "deleted", "applied"}
+ANSWERS = {"values", "keys", "items", "deleted", "applied", "keyspace"}
 CRDT_ANSWERS = {"number", "elements", "count", "types"}
 WRONG_SERVER = "wrong_server"
 WRONG_CLUSTER = "wrong_cluster"
 CLUSTER_HEADER = "dynamokv-cluster"
+MEMBERS_HEADER = "dynamokv-members"
 # The status of a reply after which only another address can help.
 MISDIRECTED = 421
 # Of target and headers; nginx takes lines of 8 KiB. A longer request goes as a batch of one.
@@ -150,11 +153,17 @@ def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
     if op == "watch":
         return _posted(op, base, options | {"w": None}, _as_json(first))
 
+    if op == "create_keyspace":
+        target = f"{base}?timeout_ms={options['timeout_ms']}"
+        return Request(op, "PUT", target, dict(JSON_HEADERS), first["value"])
+
     (method, route), body = ROUTES[op], first.pop("value", b"")
     headers = {header: first.pop(name) for name, header in HEADERS.items() if name in first}
     query = {PARAMETERS.get(name, name): value for name, value in first.items()}
     usable = {"timeout_ms", "r" if method == "GET" else "w", "mode" if route == "keys/" else ""}
     if route == "crdts":
+        # The body names the key.
+        del query["key"]
         usable = set(options)
     elif op == "delete_range":
         usable.add("r")
@@ -172,8 +181,7 @@ def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
 
 def _posted(route: str, base: str, options: Fields, body: Fields) -> Request:
     target = f"{base}/{route}?{_query(_given(options))}"
-    headers = {"accept": ACCEPT, "content-type": "application/json"}
-    return Request(route, "POST", target, headers, json.dumps(body).encode())
+    return Request(route, "POST", target, dict(JSON_HEADERS), json.dumps(body).encode())
 
 
 def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[Reply]:

@@ -2,7 +2,9 @@
 
 Answers name their cluster, and a node refuses a request that names another one. A client with one
 address takes the first id. With several it surveys them, and takes the id that most of them name.
-It changes cluster only when all addresses keep naming the same new one.
+If only a minority answers, it passes over a cluster that has a member at just one address, and
+takes another one until a majority names its own. Otherwise it changes cluster only when all
+addresses keep naming the same new one.
 
 A call keeps the id under which it began, so no write is applied in two clusters.
 """
@@ -50,6 +52,10 @@ class Identity:
         self._named: dict[Address, str | None] = dict.fromkeys(addresses)
         self._reported: set[tuple[Address, str]] = set()
         self._streak: Streak | None = None
+        # The clusters that have a member at only one of the addresses, which has told so itself.
+        self._strangers: set[str] = set()
+        # Whether the id is only that of a minority of the addresses.
+        self._is_doubtful = False
 
         self.needs_survey = len(self._named) > 1
         self._awaited: set[Address] = set()
@@ -82,13 +88,12 @@ class Identity:
     def is_surveying(self) -> bool:
         # A forked child lacks the threads of the probes.
         is_running = self._survey_process == os.getpid() and monotonic() < self._survey_ends
-        has_majority = 2 * max(self._votes().values(), default=0) > len(self._named)
-        return self.needs_survey and is_running and bool(self._awaited) and not has_majority
+        return self.needs_survey and is_running and bool(self._awaited) and not self._majority()
 
     def end_survey(self) -> None:
         """Chooses the cluster. Without any answer, the next attempt needs another survey."""
         self._is_survey_open = False
-        if self._votes():
+        if self._candidates():
             self._choose()
             self.needs_survey = False
 
@@ -102,6 +107,11 @@ class Identity:
         reply = Reply(exchange.replies[0].status) if exchange.is_probe else exchange.replies[0]
         is_nameless = not exchange.cluster and Health.of(reply) is Health.GOOD
         named = self._named[address] = "" if is_nameless else exchange.cluster or None
+        if exchange.members == [address.authority]:
+            self._strangers.add(exchange.cluster)
+        elif exchange.members:
+            self._strangers.discard(exchange.cluster)
+
         if self.id:
             self._follow(address, named)
         elif not self.needs_survey or (is_nameless and not exchange.is_probe):
@@ -117,18 +127,39 @@ class Identity:
         if not self.id or self.id in votes or not any(votes):
             return None
 
-        answers = ", ".join(
-            f"{address.authority} {_said(named)}" for address, named in self._named.items()
-        )
         rule = f"until all its addresses have named the same new one for {CHANGE_S:g} s"
-        return f"the client stays with the cluster {self.id} {rule}: {answers}"
+        return f"the client stays with the cluster {self.id} {rule}: {self._answers()}"
+
+    def refusal(self) -> str | None:
+        """Returns why no call may be sent, if only clusters answer that may be foreign."""
+        if not self.needs_survey or not self._votes() or self._candidates():
+            return None
+        return (
+            "not sent: the cluster that answers has no member at any other of the client's "
+            f"addresses, and may be a foreign one; if not, give only its addresses: {self._answers()}"
+        )
+
+    def _answers(self) -> str:
+        said = (f"{address.authority} {_said(named)}" for address, named in self._named.items())
+        return ", ".join(said)
+
+    def _majority(self) -> list[str]:
+        """Returns the id that most addresses name, if there is one."""
+        return [named for named, count in self._votes().items() if 2 * count > len(self._named)]
+
+    def _candidates(self) -> Counter[str]:
+        """Returns the votes for the clusters that the client may take."""
+        votes = self._votes()
+        for stranger in self._strangers.difference(self._majority()):
+            del votes[stranger]
+        return votes
 
     def _votes(self) -> Counter[str]:
         """Counts the ids, in the order of the addresses."""
         return Counter(named for named in self._named.values() if named is not None)
 
     def _choose(self) -> None:
-        votes = self._votes()
+        votes = self._candidates()
         nameless = votes.pop("", 0)
         if not votes:
             return
@@ -137,11 +168,17 @@ class Identity:
         # such a survey, the choice waits until most addresses name an id.
         [(chosen, count)] = votes.most_common(1)
         if 2 * count > len(self._named) or (self.needs_survey and votes.total() >= nameless):
+            self._is_doubtful |= not self.id and 2 * count <= len(self._named)
             self._first_id = self._first_id or chosen
             self.id = self.id or self._first_id
 
     def _follow(self, address: Address, named: str | None) -> None:
         """Reports a foreign address, and changes cluster at the end of a streak."""
+        if self._is_doubtful and named and named in self._majority():
+            self._is_doubtful = False
+            if named != self.id:
+                self._change(named)
+
         if not named or named == self.id:
             self._streak = None
             return
@@ -172,9 +209,8 @@ class Identity:
         self._streak = None
         self._reported.clear()
         if old_id != new_id:
-            log.warning(
-                "changed from the cluster %s to %s, which all addresses name", old_id, new_id
-            )
+            text = "changed from the cluster %s to %s, which the addresses now name"
+            log.warning(text, old_id, new_id)
 
 
 def _said(named: str | None) -> str:

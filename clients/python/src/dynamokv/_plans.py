@@ -1,17 +1,19 @@
 """The calls that take more than one operation."""
 
+import json
+import math
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import wraps
 from inspect import Parameter, Signature, signature
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar
 
 from . import ops
 from ._call import Call
 from ._cluster import Cluster, Plan
 from ._errors import BatchError, Error, UnknownOutcomeError
 from ._http import Fields, Reply, key_bytes, listed_key
-from ._values import Item
+from ._values import Item, Seconds, seconds
 from .ops import Key, Operation
 
 P = ParamSpec("P")
@@ -123,6 +125,35 @@ def _call_of(error: UnknownOutcomeError) -> Call:
             "error: not the unknown outcome of a write of one value; make the call again"
         )
     return call
+
+
+def create_keyspace(
+    cluster: Cluster,
+    name: str,
+    *,
+    kind: Literal["siblings", "last-writer", "linearizable"] = "siblings",
+    ttl: Seconds | None = None,
+    ttl_max: Seconds | None = None,
+    crdt_ttl: Seconds | None = None,
+    keys_max: int | None = None,
+    bytes_max: int | None = None,
+    requests_per_second: int | None = None,
+) -> Plan[None]:
+    """Creates a keyspace, which needs the role `maintain`. Succeeds if it exists with these
+    settings, and raises `RefusedError` with the difference if it has others.
+    """
+    settings: Fields = {
+        "kind": kind,
+        "keys_max": keys_max,
+        "bytes_max": bytes_max,
+        "requests_per_second": requests_per_second,
+    }
+    for option, time in (("ttl", ttl), ("ttl_max", ttl_max), ("crdt_ttl", crdt_ttl)):
+        if time is not None:
+            settings[f"{option}_s"] = math.ceil(seconds(option, time, 1))
+
+    fields = {"op": "create_keyspace", "key": b"", "value": json.dumps(settings).encode()}
+    yield from cluster._one(Call(name, fields))
 
 
 def keys(cluster: Cluster, prefix: Key = "") -> Pages[str]:

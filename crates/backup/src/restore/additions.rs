@@ -55,15 +55,13 @@ fn settings(all: &[&Manifest], backup: &Manifest) -> BTreeMap<String, String> {
     let denials = since
         .flat_map(|other| &other.catalog.settings)
         .filter(|(name, _)| name.starts_with(CERTIFICATE));
-    let chosen = [
-        ClusterSettings::FEATURE_DELAY,
-        ClusterSettings::REQUIRE_KEYSPACES,
-    ]
-    .into_iter()
-    .filter_map(|name| backup.catalog.settings.get_key_value(name));
+    let delay = backup
+        .catalog
+        .settings
+        .get_key_value(ClusterSettings::FEATURE_DELAY);
 
     denials
-        .chain(chosen)
+        .chain(delay)
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }

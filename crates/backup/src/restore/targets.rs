@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use dynamokv_api::{KeyspaceQuorum, KeyspaceSettings};
-use dynamokv_gossip_core::ClusterSettings;
 use dynamokv_proto::pb::ReadRecordsRequest;
 use dynamokv_storage::crdt::LIFETIME_SORT;
 
@@ -100,8 +99,6 @@ pub(super) fn of(
     }
 
     let catalog = &present.catalog;
-    let required = catalog.settings.get(ClusterSettings::REQUIRE_KEYSPACES);
-    let needs_creation = required.is_some_and(|value| value == "on");
 
     let mut targets = Targets::new();
     let mut taken = BTreeSet::new();
@@ -127,8 +124,17 @@ pub(super) fn of(
             return Err(Error::refused(reason, OTHER_NAME));
         }
 
-        let needed = (needs_creation && name != "default").then(KeyspaceSettings::default);
-        let creation = saved.or(needed).filter(|_| !exists);
+        let needed =
+            (catalog.requires_keyspaces() && name != "default").then(KeyspaceSettings::default);
+        let creation = saved.or(needed).filter(|_| !exists).map(|mut settings| {
+            if !backup.catalog.has_adopted_keyspaces() {
+                settings = settings.upgraded(&old);
+            }
+
+            // Before that switch no node takes the setting, and the upgrade adds it later.
+            settings.redis_siblings &= catalog.has_format_11();
+            settings
+        });
         let must_be_empty = creation.is_some_and(|settings| settings.needs_new_keyspace());
         let was_dropped =
             saved.is_some() && !exists && old == name && backup.cluster_id == present.id;

@@ -13,7 +13,7 @@ use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
-    /// Creates a keyspace; fails if it already exists
+    /// Creates a keyspace; succeeds if it exists with these settings
     Create(KeyspaceArgs),
     /// Changes the given settings, and keeps the others
     Update(UpdateKeyspaceArgs),
@@ -29,8 +29,6 @@ pub(crate) enum KeyspaceCommand {
     /// Shows the settings and the size of one keyspace
     Show(ShowKeyspaceArgs),
     /// Lists the keyspaces
-    ///
-    /// In a large cluster, keyspaces that have data but were never created appear only with --all.
     List(ListKeyspacesArgs),
 }
 
@@ -60,9 +58,9 @@ enum Setting {
     ReadQuorum,
     WriteQuorum,
     Strict,
-    LastWriter,
     NonAtomic,
     NonExclusiveNx,
+    RedisSiblings,
     ValueBytesMax,
     KeysMax,
     BytesMax,
@@ -86,7 +84,7 @@ impl UpdateKeyspaceArgs {
         }
 
         if self.keyspace.kind == Some(KeyspaceKind::Siblings) {
-            changes.push("-last-writer".to_owned());
+            changes.push("-last-writer -linearizable".to_owned());
         }
         Ok(changes)
     }
@@ -98,7 +96,7 @@ pub(crate) struct KeyspaceArgs {
     pub(crate) connect: Connect,
     /// Name of the keyspace: a-z, 0-9, `_` and `-`
     pub(crate) name: String,
-    /// What happens to concurrent writes [default for a new keyspace: siblings]
+    /// What happens to concurrent writes; fixed at the creation [default: siblings]
     #[arg(long)]
     pub(crate) kind: Option<KeyspaceKind>,
     /// Default TTL of values, such as `30m`; a write can override it. Counters need --crdt-ttl
@@ -133,6 +131,10 @@ pub(crate) struct KeyspaceArgs {
     /// can both succeed, so these are no locks
     #[arg(long)]
     non_exclusive_nx: bool,
+    /// Let Redis clients write to a keyspace with siblings, where two INCRs can return one number.
+    /// --non-exclusive-nx and a quorum by name imply it
+    #[arg(long)]
+    redis_siblings: bool,
     /// Maximum size of a value in bytes
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u64>,
@@ -161,8 +163,7 @@ pub(crate) enum KeyspaceKind {
     Siblings,
     /// Eventually consistent, and only the latest of concurrent values is kept
     LastWriter,
-    /// Supports compare-and-set and locks; needs a majority of each key's replicas. Only a new,
-    /// empty keyspace can get this kind, and keeps it
+    /// Supports compare-and-set and locks; needs a majority of each key's replicas
     Linearizable,
 }
 
@@ -175,6 +176,7 @@ impl KeyspaceArgs {
         settings.write_quorum = self.write_quorum;
         settings.crdt_ttl_s = self.crdt_ttl.map(|ttl| ttl.as_secs());
         settings.non_exclusive_nx = self.non_exclusive_nx;
+        settings.redis_siblings = self.redis_siblings;
         settings.strict = self.strict;
         settings.last_writer = self.last_writer || self.kind == Some(KeyspaceKind::LastWriter);
         settings.non_atomic = self.non_atomic;

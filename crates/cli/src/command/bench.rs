@@ -81,15 +81,13 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
     printed(screen.show(&Load { results, compared }))
 }
 
-/// Creates the default keyspace if the cluster requires that. Another name may be misspelt.
+/// Creates the default keyspace of this command if it is missing. Another name may be misspelt.
 async fn prepare_keyspace(args: &BenchArgs, store: &Store) -> Result<()> {
     if args.quorum.keyspace.name != BENCH_KEYSPACE || !store.lacks_keyspace().await {
         return Ok(());
     }
 
-    note(&format!(
-        "creating the keyspace {BENCH_KEYSPACE:?}, since `require-keyspaces` is on"
-    ));
+    note(&format!("creating the keyspace {BENCH_KEYSPACE:?}"));
     let admin = args.connect.admin().await?;
     let name = KeyspaceSettings::name_of(BENCH_KEYSPACE);
     order::change_setting(&admin, name, Some("create".to_owned()), CHECK).await?;

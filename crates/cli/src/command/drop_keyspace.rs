@@ -66,8 +66,8 @@ pub(super) async fn drop_keyspace(
     let answer = order::change_setting(&admin, name, Some(value.to_owned()), hint).await?;
     if !answer.lacking.is_empty() {
         note(
-            "warning: writes to this keyspace that those members accept before they reconnect \
-            will be discarded",
+            "warning: those members can still accept writes with a smaller quorum than that of \
+             the keyspace, and discard them when they reconnect",
         );
     }
 

@@ -30,6 +30,9 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
         {
             Error::Refused(message).with_hint(OVER_QUOTA)
         }
+        Cause::Precondition(details) if details.reason == Reason::KeyspaceUnknown => {
+            Error::Refused(message).with_hint("`dynamokv keyspace list` shows the names")
+        }
         Cause::Precondition(details) if details.reason == Reason::FeatureOff => {
             Error::Refused(message).with_hint(hint_for_refusal(details.reason))
         }

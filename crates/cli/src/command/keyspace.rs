@@ -7,7 +7,9 @@ use dynamokv::api::{KeyspaceSettings, ZoneQuorum};
 use dynamokv::storage::Keyspace;
 use dynamokv_rpc::pb::{Member, SettingChange, SettingsResponse};
 
-use super::keyspace_state::{CHECK, COUNT_MAX, count_within, settings_of, size, value_of};
+use super::keyspace_state::{
+    CHECK, COUNT_MAX, count_within, is_refused, settings_of, size, value_of,
+};
 use super::order;
 use super::transfers::POLL;
 use super::{drop_keyspace, late_keys, printed};
@@ -51,7 +53,9 @@ async fn list(args: &ListKeyspacesArgs, screen: &Screen) -> Result<Keyspaces> {
         // Programs get a list that does not depend on the time.
         match count_within(&admin, COUNT_MAX).await {
             Some(sizes) => shown.add_sizes(sizes, false),
-            None => screen.remark("keyspaces that were not created are left out; --all lists them"),
+            None => {
+                screen.remark("sizes are left out, since counting takes long; --all waits for them")
+            }
         }
     }
     Ok(shown)
@@ -112,8 +116,7 @@ async fn change(args: &KeyspaceArgs, command: String, screen: &Screen) -> Result
 
     // Fetch the members first: their failure must not look like a failure of the change.
     let members = admin.members().await?;
-    let known = admin.settings(args.kind.is_some()).await?;
-    check_kind(args, &known)?;
+    let known = admin.settings(true).await?;
     let changes = vec![SettingChange {
         name: KeyspaceSettings::name_of(&args.name),
         value: Some(command),
@@ -136,7 +139,8 @@ async fn change(args: &KeyspaceArgs, command: String, screen: &Screen) -> Result
         );
     }
 
-    if before.is_some() && args.crdt_ttl.is_some() {
+    if before.is_some_and(|before| before.crdt_ttl_s != after.crdt_ttl_s) && args.crdt_ttl.is_some()
+    {
         note("existing counters, sets and maps get this TTL with their next write, or by `expire`");
     }
 
@@ -149,7 +153,8 @@ async fn change(args: &KeyspaceArgs, command: String, screen: &Screen) -> Result
     if after.pending {
         answer = created(&admin, &args.name, args.connect.timeout(), began).await?;
     }
-    if before.is_none() && after.needs_new_keyspace() && !unreached.is_empty() {
+    let may_have_keys = !is_refused(&known, &args.name);
+    if before.is_none() && may_have_keys && after.needs_new_keyspace() && !unreached.is_empty() {
         if late_keys::of(&answer, &args.name).is_some() {
             note(&format!(
                 "warning: if this keyspace already has keys on {unreached}, `dynamokv status` \
@@ -160,19 +165,6 @@ async fn change(args: &KeyspaceArgs, command: String, screen: &Screen) -> Result
         }
     }
     Ok(Keyspaces::new(answer, &members))
-}
-
-/// Fails if the keyspace cannot get the kind that is asked for. The node would keep its kind in
-/// silence.
-fn check_kind(args: &KeyspaceArgs, known: &SettingsResponse) -> Result<()> {
-    let before = created_with(known, &args.name);
-    if args.kind.is_some()
-        && before.is_some_and(|before| before.linearizable != args.settings().linearizable)
-    {
-        let message = format!("--kind: keyspace {:?} has another kind", args.name);
-        return Err(Error::Refused(message).with_hint(NEW_NAME));
-    }
-    Ok(())
 }
 
 /// Returns why the quorums by name that a command sets gain nothing with the present zones.
@@ -233,8 +225,8 @@ async fn created(
     loop {
         let answer = only(admin.settings(true).await?, keyspace);
         if !settings_of(&answer, keyspace).is_some_and(|settings| settings.pending) {
-            if settings_of(&answer, keyspace).is_some_and(|settings| settings.needs_new_keyspace())
-            {
+            let now = settings_of(&answer, keyspace);
+            if now.is_some_and(|now| now.needs_new_keyspace() || now.last_writer) {
                 return Ok(answer);
             }
             let message = format!(

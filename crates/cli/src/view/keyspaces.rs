@@ -42,6 +42,7 @@ struct Keyspace {
     linearizable: bool,
     non_atomic: bool,
     non_exclusive_nx: bool,
+    redis_siblings: bool,
     /// Whether the keyspace is being created.
     pending: bool,
     value_bytes_max: Option<u64>,
@@ -95,6 +96,7 @@ impl Keyspaces {
                 linearizable: settings.linearizable,
                 non_atomic: settings.non_atomic,
                 non_exclusive_nx: settings.non_exclusive_nx,
+                redis_siblings: settings.redis_siblings,
                 pending: settings.pending,
                 value_bytes_max: settings.value_bytes_max,
                 dropped: settings.dropped,
@@ -164,6 +166,8 @@ impl Keyspace {
                 let ttl = exact_span(ttl_s);
                 format!("counters, sets and maps expire {ttl} after their last write")
             }),
+            self.redis_siblings
+                .then(|| "Redis clients may write".to_owned()),
             self.non_atomic
                 .then(|| "Redis transactions may be non-atomic".to_owned()),
             self.non_exclusive_nx

@@ -37,8 +37,7 @@ struct Setting {
 impl Setting {
     /// Returns whether it turns on a feature after an upgrade.
     fn is_switch(&self) -> bool {
-        ["on", "off"].contains(&self.value.as_str())
-            && !["require-keyspaces", "withhold-degraded"].contains(&self.name.as_str())
+        ["on", "off"].contains(&self.value.as_str()) && self.name != "withhold-degraded"
     }
 }
 

@@ -106,6 +106,8 @@ async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
     let ahead = single_ahead(24).await;
     let old = Dynamokv::through([ahead.address()]);
     run(&old, "keyspace create locks --kind linearizable").await;
+    old.create(&["typo"]).await;
+
     for line in [
         "put gone 1",
         "put -k locks gone 1",
@@ -354,6 +356,8 @@ async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
     let (folder, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
+    shell.create(&["carts"]).await;
+
     run(&shell, "put -k carts cart tea").await;
     for line in [
         "backup create --to s3:/bucket",
@@ -435,6 +439,7 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
             file.display().to_string()
         })
     };
+    run(&old, &format!("keyspace create shop {admin}")).await;
     let reader = token("reader --role read").await;
     let shop = token("shop --role write --keyspace shop").await;
     run(&old, &format!("put -k shop cart tea {shop}")).await;
@@ -520,6 +525,8 @@ async fn events_say_who_has_restored_which_keyspace() {
     let (_folder, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
+    shell.create(&["carts"]).await;
+
     run(&shell, "put cart tea -k carts").await;
     run(&shell, &format!("backup create --to {place}")).await;
     for consent in ["--dry-run", "--yes"] {

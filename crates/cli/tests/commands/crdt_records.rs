@@ -34,6 +34,8 @@ async fn import(shell: &Dynamokv, keyspace: &str, rows: &str) -> (i32, String) {
 async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
     let (_folder, place) = place();
     let (_node, shell) = start().await;
+    shell.create(&["app"]).await;
+
     let member = |name| format!("{{\"key\":\"tags\",\"type\":\"set\",\"member\":\"{name}\"}}\n");
     import(
         &shell,
@@ -103,6 +105,8 @@ async fn a_backup_has_expiries_and_the_ttl_of_its_keyspace() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_writes_nothing_that_has_expired_or_would_be_unreadable() {
     let (_node, shell) = start().await;
+    shell.create(&["copy"]).await;
+
     import(&shell, "default", CART).await;
     let csv = shell.text(&["export", "--format", "csv"]).await;
     assert_eq!(import(&shell, "copy", &csv).await.0, 0);

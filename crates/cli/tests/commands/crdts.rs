@@ -107,6 +107,8 @@ async fn an_import_sets_counters_and_an_export_returns_its_rows() {
 {"key":"tags","type":"set","member_base64":"/w==","expires_ms":null}
 "#;
     let (_node, shell) = start().await;
+    shell.create(&["copy"]).await;
+
     let check = async |keyspace| {
         let file = export(&shell, keyspace).await;
         let mut lines = Vec::from_iter(file.lines());
@@ -145,6 +147,8 @@ async fn an_import_sets_counters_and_an_export_returns_its_rows() {
 async fn a_counter_that_was_deleted_and_added_to_is_restored_in_each_mode() {
     let (_folder, place) = place();
     let (_node, shell) = start().await;
+    shell.create(&["app"]).await;
+
     let restored = async |shell: &Dynamokv, mode: &str| {
         run(
             shell,

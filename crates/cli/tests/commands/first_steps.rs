@@ -14,9 +14,10 @@ async fn failure(shell: &Dynamokv, args: &[&str]) -> (i32, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn common_forms_of_node_addresses_are_accepted() {
-    let node = single().await;
-    let dead = reserved_address();
-    let live = node.address();
+    let mut members = cluster(3).await;
+    let dead = members[0].address().to_owned();
+    members[0].kill().await;
+    let live = members[1].address();
     for nodes in [
         format!("{dead}, {live}"),
         format!("\"{dead},{live}\"\r"),
@@ -41,6 +42,8 @@ async fn common_forms_of_node_addresses_are_accepted() {
 async fn empty_variables_and_quotes_are_ignored() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
+    shell.create(&["orders"]).await;
+
     shell.text(&["put", "cart", "tea", "-k", "orders"]).await;
     let mut command = shell.command(&["get", "cart"]);
     let variables = [
@@ -111,17 +114,20 @@ async fn common_mistakes_get_the_command_that_helps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mistyped_keyspace_can_be_found() {
+async fn a_mistyped_keyspace_is_named_in_the_refusal() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
-    shell.text(&["put", "-k", "sesions", "a", "b"]).await;
-    let missing = shell.run(&["get", "-k", "sessions", "a"]).await;
-    let message = String::from_utf8(missing.stderr).unwrap();
+    shell.create(&["sessions"]).await;
+
+    let (code, message) = failure(&shell, &["put", "-k", "sesions", "a", "b"]).await;
+    assert_eq!(code, 6, "{message}");
+    assert!(
+        message.contains("\"sesions\" was not created") && message.contains("keyspace list"),
+        "{message}"
+    );
+
+    let (_, message) = failure(&shell, &["get", "-k", "sessions", "a"]).await;
     assert!(message.contains("in keyspace \"sessions\""), "{message}");
-    eventually("the list has it", async || {
-        shell.text(&["keyspace", "list"]).await.contains("sesions")
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

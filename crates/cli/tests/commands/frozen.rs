@@ -16,8 +16,8 @@ async fn frozen() -> (TcpListener, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_first_address_stops_no_command() {
     let (_listener, first) = frozen().await;
-    let node = single().await;
-    let shell = Dynamokv::through([first.as_str(), node.address()]);
+    let nodes = cluster(3).await;
+    let shell = Dynamokv::through([first.as_str(), nodes[0].address(), nodes[1].address()]);
     let folder = tempfile::tempdir().unwrap();
 
     for args in [

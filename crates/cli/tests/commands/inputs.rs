@@ -14,6 +14,8 @@ async fn run(shell: &Dynamokv, variable: &str, line: &str) -> (i32, String) {
 async fn a_near_miss_stops_only_a_command_that_would_harm_the_default() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
+    shell.create(&["other"]).await;
+
     shell.text(&["put", "key", "kept"]).await;
 
     for (variable, line, code, is_named) in [

@@ -1,5 +1,6 @@
 //! Keyspaces as operators handle them.
 
+use dynamokv_testkit::from_earlier_release;
 use dynamokv_testkit::{cluster, eventually};
 
 use crate::program::{Dynamokv, exit, single, without_waits};
@@ -23,15 +24,21 @@ async fn update_changes_what_it_names_and_set_warns_of_what_it_takes_away() {
     )
     .await;
     assert!(
-        stderr(&shell, "keyspace create s", 6)
+        stderr(&shell, "keyspace create s --last-writer", 6)
             .await
-            .contains("keyspace update")
+            .contains("`strict` is on, not unset")
     );
+    stderr(
+        &shell,
+        "keyspace create s --ttl 30m --last-writer --strict",
+        0,
+    )
+    .await;
     stderr(&shell, "keyspace update s", 2).await;
     stderr(&shell, "keyspace update s --ttl 1h --unset ttl", 2).await;
     let mistyped = stderr(&shell, "keyspace drop t --yes", 0).await;
     assert!(mistyped.contains("was not created"), "{mistyped}");
-    stderr(&shell, "keyspace update s --kind linearizable --strict", 6).await;
+    stderr(&shell, "keyspace update s --kind linearizable --strict", 2).await;
     let said = stderr(&shell, "keyspace update s --keys-max 9 --unset strict", 0).await;
     assert!(without_waits(&said).is_empty(), "{said}");
     let updated = shown().await;
@@ -42,7 +49,8 @@ async fn update_changes_what_it_names_and_set_warns_of_what_it_takes_away() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_keyspaces_with_data_are_found_whichever_nodes_have_it() {
-    let nodes = cluster(5).await;
+    let mut nodes = cluster(5).await;
+    from_earlier_release(&mut nodes).await;
     let shell = Dynamokv::through([nodes[0].address()]);
     stderr(&shell, "keyspace create locks --kind linearizable", 0).await;
     for keyspace in ["a", "b", "c", "d", "e", "gone", "locks"] {
@@ -76,10 +84,11 @@ async fn all_keyspaces_with_data_are_found_whichever_nodes_have_it() {
 async fn an_order_names_the_members_that_lack_it_and_those_that_it_waits_for() {
     let mut nodes = cluster(3).await;
     let shell = Dynamokv::through([nodes[0].address()]);
+    shell.create(&["carts"]).await;
     nodes[2].kill().await;
     let warnings = stderr(&shell, "keyspace drop carts --yes", 0).await;
     assert!(
-        warnings.contains("not yet applied on n3") && warnings.contains("discarded"),
+        warnings.contains("not yet applied on n3") && warnings.contains("discard them"),
         "{warnings}"
     );
     nodes[1].kill().await;
@@ -93,6 +102,7 @@ async fn an_order_names_the_members_that_lack_it_and_those_that_it_waits_for() {
 #[tokio::test(flavor = "multi_thread")]
 async fn late_keys_are_reported_exported_and_discarded() {
     let mut nodes = cluster(3).await;
+    from_earlier_release(&mut nodes).await;
     nodes[0].kill().await;
     nodes[1].kill().await;
     let alone = Dynamokv::through([nodes[2].address()]);
@@ -152,16 +162,16 @@ async fn a_crdt_ttl_is_set_shown_and_removed_like_other_settings() {
 async fn a_setting_that_strands_data_needs_consent_whichever_nodes_have_it() {
     let nodes = cluster(5).await;
     let shell = Dynamokv::through([nodes[0].address()]);
+    shell.create(&["shop"]).await;
     stderr(&shell, "counter add -k shop likes --quorum 3", 0).await;
     for node in &nodes {
         let shell = Dynamokv::through([node.address()]);
-        stderr(&shell, "keyspace create shop --ttl 1h", 7).await;
+        stderr(&shell, "keyspace update shop --ttl 1h", 7).await;
     }
 
     for (command, warning) in [
-        ("keyspace create shop --ttl 1h", "use --crdt-ttl"),
-        ("settings keyspace/shop=last-writer", "has counters"),
-        ("settings require-keyspaces=on", "\"shop\" has keys"),
+        ("keyspace update shop --ttl 1h", "use --crdt-ttl"),
+        ("settings keyspace/shop=ttl-s=60", "has counters"),
     ] {
         let said = stderr(&shell, command, 7).await;
         assert!(said.contains(warning) && said.contains("--yes"), "{said}");
@@ -173,7 +183,7 @@ async fn a_setting_that_strands_data_needs_consent_whichever_nodes_have_it() {
 
     for (command, code) in [
         ("settings require-keyspaces=on keyspace/shop=strict", 0),
-        ("settings keyspace/shop=", 7),
+        ("settings keyspace/shop=", 0),
         ("keyspace create other --last-writer --ttl 1h", 0),
         ("keyspace update shop --crdt-ttl 1h", 0),
         ("keyspace update shop --unset crdt-ttl", 7),
@@ -181,33 +191,34 @@ async fn a_setting_that_strands_data_needs_consent_whichever_nodes_have_it() {
         ("keyspace update shop --ttl 1h --yes", 0),
         // Only a new obstacle needs consent, and only for data that is not deleted.
         ("keyspace update shop --ttl 2h", 0),
+        ("keyspace update shop --unset ttl", 0),
         ("counter delete -k shop likes --quorum 3", 0),
-        ("keyspace update shop --last-writer", 0),
+        ("keyspace update shop --ttl 1h", 0),
     ] {
         stderr(&shell, command, code).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kind_takes_all_three_kinds() {
+async fn a_keyspace_keeps_its_kind() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
+    let kinds = ["siblings", "last-writer", "linearizable"];
 
-    for (command, code, last_writer) in [
-        ("create s --kind last-writer", 0, true),
-        ("update s --strict", 0, true),
-        ("update s --kind siblings", 0, false),
-        ("update s --kind siblings --last-writer", 2, false),
-        ("update s --kind linearizable", 6, false),
-        ("update s --kind last-writer", 0, true),
-        ("update s --kind siblings --unset last-writer", 0, false),
-    ] {
-        stderr(&shell, &format!("keyspace {command}"), code).await;
-
-        let shown = shell.json(&["keyspace", "show", "s"]).await;
-        assert_eq!(
-            shown["keyspaces"][0]["last_writer"], last_writer,
-            "{command}"
-        );
+    for own in kinds {
+        stderr(&shell, &format!("keyspace create {own} --kind {own}"), 0).await;
+        for asked in kinds {
+            for (verb, refused) in [("create", 6), ("update", 2)] {
+                let code = if asked == own { 0 } else { refused };
+                let said = stderr(
+                    &shell,
+                    &format!("keyspace {verb} {own} --kind {asked}"),
+                    code,
+                )
+                .await;
+                assert_eq!(said.contains("keeps its kind"), asked != own, "{said}");
+            }
+        }
     }
+    stderr(&shell, "keyspace create s --kind siblings --last-writer", 2).await;
 }

@@ -306,6 +306,7 @@ async fn a_join_waits_until_no_lost_key_would_move() {
 async fn a_drop_deletes_lost_records() {
     let mut single = Patient::single().await;
     single.create_exact().await;
+    single.expect("keyspace create old", 0, &[]).await;
     for put in ["-k exact a", "-k old a", "-k old a --sort 1"] {
         single.until(&format!("put {put} DOOMED"), 0).await;
     }
@@ -436,6 +437,7 @@ async fn a_standalone_node_with_unknown_losses_starts_only_once_they_are_accepte
 async fn only_a_caller_that_may_read_a_lost_key_learns_its_name() {
     let mut single = Patient::single().await;
     single.create_exact().await;
+    single.expect("keyspace create shop", 0, &[]).await;
     for key in ["secret-1 -k shop", "secret-2 -k exact", "eu-3 -k shop"] {
         single.until(&format!("put {key} DOOMED"), 0).await;
     }

@@ -147,10 +147,15 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
         setting.unwrap()["value"].as_str().unwrap().to_owned()
     };
     let before = first.json(&["settings"]).await;
-    assert_eq!(value(&before, "require-keyspaces"), "off");
+    assert_eq!(value(&before, "require-keyspaces"), "on");
     assert_eq!(value(&before, "catalog"), "on");
     let changed = first
-        .json(&["settings", "feature-delay-s=0", "require-keyspaces=on"])
+        .json(&[
+            "settings",
+            "feature-delay-s=0",
+            "require-keyspaces=on",
+            "replicas=3",
+        ])
         .await;
     assert_eq!(changed["version"], 3, "each change counts: {changed}");
     for node in &mut nodes {
@@ -173,7 +178,7 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
     );
     for (wrong, code) in [
         ("colour=red", 2),
-        ("require-keyspaces=maybe", 2),
+        ("require-keyspaces=off", 2),
         ("require-keyspaces", 2),
     ] {
         let answer = last.run(&["settings", wrong]).await;
@@ -185,6 +190,7 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
 async fn a_keyspace_is_dropped_after_a_confirmation() {
     let nodes = cluster(3).await;
     let shell = shell(&nodes);
+    shell.create(&["old"]).await;
     let put = ["put", "-k", "old", "cart", "tea"];
     shell.text(&put).await;
     let asked = shell.run(&["keyspace", "drop", "old"]).await;
@@ -194,6 +200,8 @@ async fn a_keyspace_is_dropped_after_a_confirmation() {
 
     let drop = ["keyspace", "drop", "old", "--yes", "--wait"];
     shell.text(&drop).await;
+    assert_eq!(exit(&shell.run(&["get", "-k", "old", "cart"]).await), 6);
+    shell.create(&["old"]).await;
     assert_eq!(exit(&shell.run(&["get", "-k", "old", "cart"]).await), 3);
     shell.text(&put).await;
 }

@@ -83,7 +83,7 @@ async fn settings_shows_a_switch_only_while_it_is_off() {
     };
 
     let mut node = single().await;
-    assert_eq!(switches(&node).await, ["require-keyspaces"]);
+    assert!(switches(&node).await.is_empty());
 
     node.stop().await;
     without_catalog(node.disk().as_ref(), "0 0000000000000000").unwrap();
@@ -97,7 +97,7 @@ async fn only_the_json_of_settings_lists_switches_that_are_on() {
     let shell = Dynamokv::through([node.address()]);
 
     let table = shell.text(&["settings"]).await;
-    assert!(table.contains("\nrequire-keyspaces "), "{table}");
+    assert!(table.contains("\nfeature-delay-s  "), "{table}");
     assert!(!table.contains("\ncatalog "), "{table}");
 
     let json = shell.json(&["settings"]).await;

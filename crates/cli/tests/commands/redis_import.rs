@@ -326,7 +326,7 @@ async fn each_database_goes_into_its_own_or_is_named() {
 async fn a_named_keyspace_takes_one_database() {
     let mut scene = Scene::new(1, "").await;
     scene.fill("SET k 0; SELECT 3; SETEX k 900 3").await;
-    let output = scene.import("redis://SOURCE/3 -k cache", 2).await;
+    let output = scene.import("redis://SOURCE/3 -k cache", 6).await;
     assert_says(&output, "dynamokv keyspace create");
 
     set_keyspace(&scene.nodes, "cache", "last-writer").await;
@@ -449,6 +449,8 @@ async fn a_keyspace_with_siblings_gets_counters_sets_and_maps() {
 
     let output = scene.import("redis://SOURCE -k default", 2).await;
     assert_says(&output, "key \"l\": lists and sorted sets need");
+    let allow = ["keyspace", "update", "default", "--redis-siblings"];
+    scene.shell.text(&allow).await;
     scene.assert_same(commands).await;
     for command in ["TTL n", "TTL h"] {
         assert!((800..=900).contains(&number(&mut scene.target, command).await));
@@ -457,7 +459,10 @@ async fn a_keyspace_with_siblings_gets_counters_sets_and_maps() {
     scene
         .fill("DEL l; SET m word; HDEL h b; PERSIST h; SREM s 1 500")
         .await;
+    let forbid = ["keyspace", "update", "default", "--unset", "redis-siblings"];
+    scene.shell.text(&forbid).await;
     scene.import("redis://SOURCE -k default", 0).await;
+    scene.shell.text(&allow).await;
     scene.assert_same(commands).await;
     scene.assert_same("TTL h").await;
     assert!(scene.shell.text(&["get", "text"]).await.contains("007"));

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use dynamokv_testkit::from_earlier_release;
 use serde_json::json;
 
 use crate::backups::{export, fails, fill, place, run, through};
@@ -100,6 +101,8 @@ async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
 async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node_is_down() {
     let (_folder, place) = place();
     let mut nodes = cluster(3).await;
+    // Only there clients can write to a dropped name.
+    from_earlier_release(&mut nodes).await;
     let shell = through(&nodes[..2]);
     let kinds = [
         ("carts", "--strict"),

@@ -20,6 +20,7 @@ const EXPORT: &str = r#"{"key":"007","values":[{"value":"=1+1","expires_ms":null
 async fn every_kind_of_value_comes_back_from_both_formats() {
     let nodes = cluster(4).await;
     let shell = Dynamokv::through(nodes.iter().map(TestNode::address));
+    shell.create(&["first", "second", "third"]).await;
     let expected = EXPORT.replace(
         "EXPIRY",
         &(crate::support::now_ms() + 3_600_000).to_string(),
@@ -198,6 +199,8 @@ async fn the_rows_of_a_key_share_the_text_of_its_expiry() {
 async fn an_export_fits_the_name_of_its_file_or_warns() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
+    shell.create(&["copy"]).await;
+
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     shell.text(&["put", "cart", "tea"]).await;

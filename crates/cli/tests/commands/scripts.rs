@@ -110,6 +110,7 @@ async fn options_may_precede_the_command() {
     let node = single().await;
     let live = node.address();
     let dead = reserved_address();
+    Dynamokv::through([live]).create(&["shop"]).await;
     let shell = Dynamokv::through([dead.as_str()]);
     shell
         .text(&["-n", live, "-k", "shop", "--wait-ms=30000", "put", "k", "v"])
@@ -136,6 +137,8 @@ async fn options_may_precede_the_command() {
 async fn the_profile_has_defaults_and_its_errors_have_lines() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
+    shell.create(&["shop", "other"]).await;
+
     shell.text(&["put", "k", "v", "-k", "shop"]).await;
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir(home.path().join("dynamokv")).unwrap();
@@ -149,7 +152,7 @@ async fn the_profile_has_defaults_and_its_errors_have_lines() {
         )
         .await
     };
-    let nodes = [&reserved_address(), node.address()];
+    let nodes = [&reserved_address(), node.address(), node.address()];
     let profile = format!("\u{feff}node = {nodes:?}\r\nkeyspace = 'shop'\r\nwait-ms = 9000");
     let read = run(profile.as_bytes(), &["get", "k"]).await;
     assert_eq!(read.stdout, b"v\n", "{read:?}");

@@ -96,6 +96,7 @@ async fn values_come_from_arguments_files_and_pipes_unchanged() {
         .await;
     assert_eq!(read.stdout, bytes);
 
+    shell.create(&["docs"]).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("value");
     std::fs::write(&file, "from a file").unwrap();

@@ -54,6 +54,13 @@ impl Dynamokv {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Creates keyspaces with the default settings.
+    pub async fn create(&self, keyspaces: &[&str]) {
+        for keyspace in keyspaces {
+            self.text(&["keyspace", "create", keyspace]).await;
+        }
+    }
+
     pub async fn json(&self, args: &[&str]) -> serde_json::Value {
         let args = [&["--output", "json"], args].concat();
         serde_json::from_str(&self.text(&args).await).unwrap()

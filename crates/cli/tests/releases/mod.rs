@@ -93,6 +93,17 @@ async fn check_cluster(data: &Data) {
         }
     }
 
+    // No data is hidden once the names that were never created are refused.
+    n1.ask("settings format-11=on").await;
+    eventually("it is adopted", async || {
+        n2.is_on("require-keyspaces").await
+    })
+    .await;
+    for (line, before) in &expected.before {
+        let latest = expected.after.get(line).unwrap_or(before);
+        n2.check(line, latest, &[]).await;
+    }
+
     // A new write supersedes the stored siblings.
     n2.ask("put -k carts cart merged").await;
     let cart = n1.ask("get -k carts cart").await;
@@ -182,6 +193,9 @@ impl Node {
             match exit(&output) {
                 0 => answer = Some(serde_json::from_slice(&output.stdout).unwrap()),
                 NOT_FOUND => answer = Some(Value::Null),
+                _ if String::from_utf8_lossy(&output.stderr).contains("was not created") => {
+                    answer = Some(Value::Null);
+                }
                 _ => println!("{line}: {output:?}"),
             }
             answer.is_some()
@@ -191,7 +205,13 @@ impl Node {
     }
 
     async fn check(&self, line: &str, released: &Value, ignored: &[&str]) {
-        let answer = self.ask(line).await;
+        let mut answer = self.ask(line).await;
+
+        // A release that has used `carts` without creating it has not listed it.
+        let listed = answer.get_mut("keyspaces").and_then(Value::as_array_mut);
+        if let Some(listed) = listed.filter(|_| !released.to_string().contains("\"carts\"")) {
+            listed.retain(|keyspace| keyspace["name"] != "carts");
+        }
         assert!(
             contains(&answer, released, ignored),
             "{line}\n     now: {answer}\nreleased: {released}"

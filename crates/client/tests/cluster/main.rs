@@ -54,6 +54,10 @@ async fn next_millisecond() {
 async fn values_are_written_read_merged_and_deleted() {
     let nodes = cluster(5).await;
     let client = network::connect([nodes[3].address()]).await.unwrap();
+    client
+        .create_keyspace("carts", Default::default())
+        .await
+        .unwrap();
     let carts = client.in_keyspace("carts");
     assert!(carts.get("ann").await.unwrap().is_empty());
     assert_eq!(carts.delete("ann").await.unwrap(), None);
@@ -250,6 +254,10 @@ async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
         done.unwrap();
     }
     // As many keys of another keyspace lie among them.
+    client
+        .create_keyspace("other", Default::default())
+        .await
+        .unwrap();
     let other = client.in_keyspace("other");
     for done in other.batch(names.iter().map(put)).await {
         done.unwrap();

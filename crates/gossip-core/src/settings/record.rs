@@ -35,7 +35,8 @@ impl ClusterSettings {
     /// Name of the setting that is `on` while a keyspace of the cluster is linearizable. No operator sets it.
     pub const HAS_LINEARIZABLE: &str = "has-linearizable-keyspaces";
 
-    /// Name of the setting that, when `on`, refuses requests for keyspaces that were not created.
+    /// Name of the setting that is `on` once requests for keyspaces that were not created are
+    /// refused.
     pub const REQUIRE_KEYSPACES: &str = "require-keyspaces";
 
     /// Name of the setting for the seconds after which a feature is switched on automatically.

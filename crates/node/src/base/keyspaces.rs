@@ -1,26 +1,35 @@
 //! The settings and incarnations of keyspaces, as requests look them up.
 
 use std::cmp::Ordering;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dynamokv_api::KeyspaceSettings;
+use dynamokv_api::databases::database_number;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::zone_quorums::ZoneQuorums;
 use dynamokv_coordinator::{Error, PutRequest, Terms};
 use dynamokv_storage::{DEFAULT_KEYSPACE, Error as StorageError, Keyspace, State, keep_last_write};
 use dynamokv_vclock::CausalContext;
 use foldhash::fast::FixedState;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// A map whose keys operators choose, so its hash needs no random seed.
 pub(crate) type Map<K, V> = HashMap<K, V, FixedState>;
 
 /// The keyspaces that were created, dropped or cleared. A look-up takes no lock.
 #[derive(Debug, Default)]
-pub(crate) struct Keyspaces(ArcSwap<Table>);
+pub(crate) struct Keyspaces {
+    table: ArcSwap<Table>,
+    /// The names that have data on this node, but were not created.
+    pub(crate) unknown: Mutex<BTreeSet<Keyspace>>,
+    /// Wakes the worker that creates them.
+    pub(crate) adopt_now: Notify,
+}
 
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Table {
@@ -29,6 +38,8 @@ pub(crate) struct Table {
     pub(crate) is_known: bool,
     /// Whether keyspaces that were not created are refused.
     pub(crate) requires_creation: bool,
+    /// Whether the cluster has adopted the keyspaces of earlier releases, or has never had any.
+    pub(crate) is_adopted: bool,
     has_linearizable: bool,
     serves_linearizable: bool,
     has_pending: bool,
@@ -93,7 +104,7 @@ impl Table {
 impl Keyspaces {
     /// Changes a copy of the table, and publishes it. O(keyspaces); calls must not overlap.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Table)) {
-        let mut table = Table::clone(&self.0.load());
+        let mut table = Table::clone(&self.table.load());
         change(&mut table);
 
         let any = |has: fn(&KeyspaceSettings) -> bool| table.created().any(|(_, it)| has(it));
@@ -108,46 +119,65 @@ impl Keyspaces {
             any(|it| it.pending),
             any(|it| it.read_zones().or(it.write_zones()).is_some()),
         ];
-        self.0.store(Arc::new(table));
+        self.table.store(Arc::new(table));
     }
 
     pub(crate) fn table(&self) -> Arc<Table> {
-        self.0.load_full()
+        self.table.load_full()
     }
 
     pub(crate) fn is_known(&self) -> bool {
-        self.0.load().is_known
+        self.table.load().is_known
     }
 
     pub(crate) fn is_created(&self, name: &str) -> bool {
-        let table = self.0.load();
+        let table = self.table.load();
         let defined = table.by_name.get(name);
         defined.is_some_and(|defined| defined.settings.is_some())
     }
 
+    /// Returns whether a keyspace has to be created, and is not.
+    pub(crate) fn is_unknown(&self, name: &str) -> bool {
+        name != DEFAULT_KEYSPACE && !self.is_created(name)
+    }
+
+    /// Returns whether clients can write to a name without creating it.
+    pub(crate) fn is_usable_uncreated(&self, name: &str) -> bool {
+        name == DEFAULT_KEYSPACE || !self.table.load().is_adopted
+    }
+
+    /// Notes that this node has data of a keyspace, so that it is created if it is unknown.
+    pub(crate) fn note_data(&self, keyspace: &Keyspace) {
+        if self.is_unknown(keyspace.as_str()) && self.unknown.lock().insert(keyspace.clone()) {
+            self.adopt_now.notify_one();
+        }
+    }
+
     pub(crate) fn has_linearizable(&self) -> bool {
-        self.0.load().has_linearizable
+        self.table.load().has_linearizable
     }
 
     /// As [`has_linearizable`](Self::has_linearizable), without those that are being created.
     pub(crate) fn serves_linearizable(&self) -> bool {
-        self.0.load().serves_linearizable
+        self.table.load().serves_linearizable
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.0.load().has_pending
+        self.table.load().has_pending
     }
 
     /// Returns the settings for a request of a client, and the present incarnation if it is not the
-    /// first.
+    /// first. The keyspace of a Redis database counts as empty until a Redis client creates it, and
+    /// refuses only a plain write.
     ///
     /// # Errors
     /// Why clients may not use the keyspace now.
     pub(crate) fn admit(
         &self,
         named: &Keyspace,
+        is_plain_write: bool,
     ) -> Result<(KeyspaceSettings, Option<Keyspace>), Error> {
-        let table = self.0.load();
+        let table = self.table.load();
         let defined = table.by_name.get(named.as_str());
         let later = defined
             .map(|defined| &defined.keyspace)
@@ -156,9 +186,12 @@ impl Keyspaces {
             .and_then(|defined| defined.settings)
             .filter(|_| table.is_known)
         else {
+            let name = named.as_str();
+            let exists =
+                name == DEFAULT_KEYSPACE || !is_plain_write && database_number(name).is_some();
             return match (table.is_known, table.requires_creation) {
                 (false, _) => Err(Error::NoCatalog),
-                (_, true) if named.as_str() != DEFAULT_KEYSPACE => Err(Error::KeyspaceUnknown),
+                (_, true) if !exists => Err(Error::KeyspaceUnknown),
                 _ => Ok((KeyspaceSettings::default(), later.cloned())),
             };
         };
@@ -174,7 +207,7 @@ impl Keyspaces {
 
     /// Returns the present incarnation of a keyspace.
     pub(crate) fn present(&self, keyspace: &Keyspace) -> Keyspace {
-        let table = self.0.load();
+        let table = self.table.load();
         let defined = table.by_name.get(keyspace.as_str());
         defined.map_or_else(
             || keyspace.in_incarnation(0),
@@ -185,7 +218,7 @@ impl Keyspaces {
     /// Compares an incarnation with the present one, and returns its settings. Any other one has
     /// the defaults.
     pub(crate) fn find(&self, keyspace: &Keyspace) -> (Ordering, KeyspaceSettings) {
-        let table = self.0.load();
+        let table = self.table.load();
         let defined = table.by_name.get(keyspace.as_str());
         let present = defined.map_or(0, |defined| defined.keyspace.incarnation());
         let age = keyspace.incarnation().cmp(&present);
@@ -201,7 +234,7 @@ impl Keyspaces {
 
     /// Returns the settings of a name, in any incarnation; the defaults if it is not created.
     pub(crate) fn by_name(&self, name: &str) -> KeyspaceSettings {
-        self.0.load().settings(name)
+        self.table.load().settings(name)
     }
 
     /// Returns whether R of a keyspace is `local`.
@@ -211,13 +244,13 @@ impl Keyspaces {
 
     /// Returns whether R or W of any keyspace is `local`. O(keyspaces).
     pub(crate) fn has_local(&self) -> bool {
-        let table = self.0.load();
+        let table = self.table.load();
         table.created().any(|(_, it)| it.has_local_quorum())
     }
 
     /// See [`Table::has_ended`].
     pub(crate) fn has_ended(&self, keyspace: &Keyspace) -> bool {
-        self.0.load().has_ended(keyspace)
+        self.table.load().has_ended(keyspace)
     }
 
     /// Returns whether clients use a later incarnation: this one has ended, or has late keys.
@@ -229,14 +262,14 @@ impl Keyspaces {
 // Every request asks, and most clusters have no such quorum, so those are spared the look-up.
 impl ZoneQuorums for Keyspaces {
     fn of_reads(&self, keyspace: &str) -> Option<ZoneQuorum> {
-        let table = self.0.load();
+        let table = self.table.load();
         table
             .has_zone_quorums
             .then(|| table.settings(keyspace).read_zones())?
     }
 
     fn of_writes(&self, keyspace: &str) -> Option<ZoneQuorum> {
-        let table = self.0.load();
+        let table = self.table.load();
         table
             .has_zone_quorums
             .then(|| table.settings(keyspace).write_zones())?

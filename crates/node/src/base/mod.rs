@@ -15,6 +15,7 @@ mod shared; // the struct `Base`, which holds the modules above
 pub(crate) mod workers; // paces, restarts and reports the background loops
 
 pub(crate) mod joiner_copies; // whether a former joiner may still send its copies
+pub(crate) mod own_records; // a walk over all records of this node
 pub(crate) mod question; // the node's own call between peers
 mod thin_links; // timeouts that last while bytes move
 

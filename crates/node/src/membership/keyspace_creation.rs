@@ -1,4 +1,5 @@
-//! Creates keyspaces that must be empty at first: linearizable ones, and those with a longest ttl.
+//! Creates keyspaces that must be empty at first: linearizable ones, those with a longest ttl, and
+//! last-writer ones under a name that clients can use already.
 //!
 //! 1. The catalog has the keyspace as pending, so each member that knows it refuses requests.
 //! 2. Each member searches its store at once, so that a keyspace in use is not blocked for long.
@@ -20,23 +21,21 @@ use std::time::Duration;
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::Membership;
 use dynamokv_handoff::Backoff;
-use dynamokv_ring::{NodeId, TokenRange};
+use dynamokv_ring::NodeId;
 use dynamokv_storage::{Keyspace, visible_values};
 use futures_util::future::join_all;
 
 use crate::Error;
-use crate::base::Base;
 use crate::base::keyspaces::Defined;
 use crate::base::question::{Question, question};
 use crate::base::workers::{Ended, Worker};
+use crate::base::{Base, own_records};
 use crate::cluster::catalog::{Entry, Next, Proposer, reachable};
 use crate::cluster::settings::attendance::{Attendance, Missing};
 use crate::cluster::settings::keyspace_entry::KeyspaceEntry;
 use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Creations, Metadata};
 use crate::registers::{Registers, catch_up, founding};
 
-/// Records read in one step.
-const STEP_RECORDS: usize = 512;
 /// The first pause between two looks at the other members. It doubles up to the gossip interval.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The number of looks after which a creation counts as slow: about a second.
@@ -272,6 +271,7 @@ async fn search(
         if used.contains(&defined.keyspace) {
             tracing::warn!(keyspace = %defined.keyspace, "keyspace not created: it has keys");
             finish(base, metadata, defined, Outcome::Withdrawn, worker).await;
+            base.keyspaces.note_data(&defined.keyspace);
         } else {
             empty.insert(defined.keyspace.to_string(), defined.version);
         }
@@ -329,7 +329,8 @@ async fn finish(
 }
 
 /// Returns those of the keyspaces of which this node has a value, once earlier operations have
-/// ended. With a longest ttl a tombstone counts too: it may cover a value that never expires.
+/// ended. Unless the keyspace is linearizable, a tombstone counts too: it may cover a value that
+/// does not fit the new settings.
 /// O(data).
 async fn in_use(base: &Base, keyspaces: BTreeSet<Keyspace>) -> Result<BTreeSet<Keyspace>, Error> {
     let mut found = BTreeSet::new();
@@ -343,28 +344,20 @@ async fn in_use(base: &Base, keyspaces: BTreeSet<Keyspace>) -> Result<BTreeSet<K
         .ended_before(base.cluster.refresh())
         .await;
 
-    // Walk in steps, which end between two tokens, so that other tasks run meanwhile.
-    let mut rest = Some(TokenRange::ALL);
-    while let Some(range) = rest.take().filter(|_| found != keyspaces) {
-        let mut read = 0;
-        base.store.snapshot().walk(range, |record| {
-            let first = record.key.token();
-            let keyspace = record.key.keyspace();
-            read += 1;
-            if read > STEP_RECORDS && first > range.first {
-                rest = Some(TokenRange { first, ..range });
-                return ControlFlow::Break(());
-            }
+    own_records::walk(base, |record| {
+        let keyspace = record.key.keyspace();
+        if keyspaces.contains(keyspace)
+            && (!base.keyspaces.get(keyspace).linearizable
+                || !visible_values(&record.state).is_empty())
+        {
+            found.insert(keyspace.clone());
+        }
 
-            if keyspaces.contains(keyspace)
-                && (!base.keyspaces.get(keyspace).linearizable
-                    || !visible_values(&record.state).is_empty())
-            {
-                found.insert(keyspace.clone());
-            }
-            ControlFlow::Continue(())
-        })?;
-        tokio::task::yield_now().await;
-    }
+        match found == keyspaces {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    })
+    .await?;
     Ok(found)
 }

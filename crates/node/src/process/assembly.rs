@@ -60,6 +60,7 @@ pub(super) fn assemble(
         liveness,
     } = loaded;
     let Observers {
+        keyspaces,
         trees,
         quotas,
         agenda,
@@ -95,7 +96,6 @@ pub(super) fn assemble(
         Some(Arc::clone(&pauses)),
     );
     coordinator.set_ttl_clock(clock.hand(|time| time.latest_ms));
-    let keyspaces = Arc::new(Keyspaces::default());
     coordinator.set_zone_quorums(Arc::<Keyspaces>::clone(&keyspaces));
 
     // What the higher parts share.

@@ -1,15 +1,13 @@
 //! Serves the console, and tells the other nodes where.
 
-use std::net::SocketAddr;
-
 use dynamokv_console::{Cluster, Console};
 use dynamokv_http::{AllowedHosts, Server};
 use dynamokv_rpc::Peers;
 use dynamokv_security::ClientSecurity;
 use dynamokv_serve::ports::Tcp;
 
-use super::open;
 use super::parts::Parts;
+use super::{as_reached, open};
 use crate::{ConfigError, Error, NodeConfig};
 
 /// The key in gossip of the address of a node's console.
@@ -27,10 +25,7 @@ pub(super) async fn serve(
     let host = advertised
         .rsplit_once(':')
         .map_or(advertised, |(host, _)| host);
-    let reached = match port.address.parse::<SocketAddr>() {
-        Ok(local) if local.ip().is_unspecified() => format!("{host}:{}", local.port()),
-        _ => port.address,
-    };
+    let reached = as_reached(&port.address, advertised);
     let gossip = parts.gossip().clone();
     gossip.with(|gossip| gossip.set_kv(KEY_CONSOLE, reached))?;
     let mut hosts = config.allowed_hosts.clone();

@@ -1,12 +1,12 @@
-//! What a program does with the node in its own process: it calls the node, waits for it, creates a
-//! keyspace for locks, lets it leave, and starts it again after a failure of its store.
+//! What a program does with the node in its own process: it calls the node, waits for it, creates
+//! keyspaces, lets it leave, and starts it again after a failure of its store.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_api::{Failure, KeyspaceSettings};
+use dynamokv_api::{ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_client::{Client, Local, LocalNode};
-use dynamokv_rpc::{AdminError, AdminService, LocalChannel, LocalServer, pb};
+use dynamokv_rpc::{AdminService, LocalChannel, LocalServer, pb};
 use dynamokv_storage::Error as StorageError;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -92,63 +92,56 @@ impl Node {
         }
     }
 
-    /// Creates a keyspace for locks and exact updates, and waits until it is open, for at most
-    /// `within`. Succeeds if it exists, so each copy of a program can call this at its start.
+    /// Creates a keyspace, and waits until it is open, for at most `within`. Succeeds if it exists
+    /// with these settings, so each copy of a program can call this at its start.
     ///
     /// # Errors
-    /// [`Error::CannotCreateKeyspace`] for an invalid name, for a keyspace that has another kind or
-    /// keys, or after `within`.
+    /// [`Error::CannotCreateKeyspace`] for an invalid name, for a keyspace that has other settings,
+    /// or after `within`.
+    pub async fn create_keyspace(
+        &self,
+        name: &str,
+        settings: KeyspaceSettings,
+        within: Duration,
+    ) -> Result<(), Arc<Error>> {
+        let mut reason = "the other members have not confirmed it; check that they run".to_owned();
+        let attempts = async {
+            loop {
+                let Err(error) = self.local.client.create_keyspace(name, settings).await else {
+                    return true;
+                };
+
+                let is_starting = error
+                    .details()
+                    .is_some_and(|it| it.reason == Reason::NotMember);
+                reason = error.to_string();
+                if error.kind() != ErrorKind::Unknown && !is_starting {
+                    return false;
+                }
+                sleep(ORDER_EVERY).await;
+            }
+        };
+
+        if timeout(within, attempts).await == Ok(true) {
+            return Ok(());
+        }
+        let name = name.to_owned();
+        Err(Arc::new(Error::CannotCreateKeyspace { name, reason }))
+    }
+
+    /// Creates a keyspace for locks and exact updates, as [`create_keyspace`](Self::create_keyspace)
+    /// does. Also succeeds if it exists with further settings, such as a quota.
+    ///
+    /// # Errors
+    /// As for [`create_keyspace`](Self::create_keyspace).
     pub async fn create_linearizable_keyspace(
         &self,
         name: &str,
         within: Duration,
     ) -> Result<(), Arc<Error>> {
-        let mut refusal = None;
-        let opened = timeout(within, self.open_keyspace(name, &mut refusal)).await;
-
-        let unconfirmed = "the other members have not confirmed it; check that they run";
-        let late = |_| Err(refusal.unwrap_or_else(|| unconfirmed.to_owned()));
-        opened.unwrap_or_else(late).map_err(|reason| {
-            let name = name.to_owned();
-            Arc::new(Error::CannotCreateKeyspace { name, reason })
-        })
-    }
-
-    /// Repeats the command until it is accepted, and keeps the last `refusal` until then.
-    async fn open_keyspace(&self, name: &str, refusal: &mut Option<String>) -> Result<(), String> {
-        let request = pb::ChangeSettingsRequest {
-            changes: vec![pb::SettingChange {
-                name: KeyspaceSettings::name_of(name),
-                value: Some("create linearizable".to_owned()),
-            }],
-            without_other_keyspaces: true,
-            wait_ms: 0,
-        };
-        let mut is_ordered = false;
-
-        loop {
-            let table = self.parts.services().core.keyspaces.table();
-            match table.by_name.get(name).and_then(|defined| defined.settings) {
-                Some(settings) if !settings.linearizable => {
-                    return Err("it exists with another kind; choose another name".to_owned());
-                }
-                Some(settings) if settings.pending => sleep(PROBE_EVERY).await,
-                Some(_) => return Ok(()),
-                // A member that finds a key withdraws the creation.
-                None if is_ordered => return Err("it has keys; choose another name".to_owned()),
-                None => match self.parts.service().change_settings(request.clone()).await {
-                    Ok(_) => {
-                        *refusal = None;
-                        is_ordered = true;
-                    }
-                    Err(AdminError::InvalidArgument(reason)) => return Err(reason),
-                    Err(error) => {
-                        *refusal = Some(error.to_string());
-                        sleep(ORDER_EVERY).await;
-                    }
-                },
-            }
-        }
+        let mut settings = self.parts.services().core.keyspaces.by_name(name);
+        settings.linearizable = true;
+        self.create_keyspace(name, settings, within).await
     }
 
     /// Leaves the cluster for good, and waits until the other members have the data of this node,

@@ -45,6 +45,7 @@ use crate::membership::first_seed;
 use crate::process::embedded::LocalPort;
 use crate::process::parts::{Addresses, Parts};
 use crate::process::startup::Surroundings;
+use crate::services::http_addresses;
 use crate::services::scrape::Scrape;
 use crate::{EngineKind, Error, Network, NodeConfig};
 
@@ -185,6 +186,11 @@ impl NodeBuilder {
 
         node.serve_redis(&config, &Tcp).await?;
         node.serve_http(&config, &Tcp).await?;
+        let http = node
+            .http_address()
+            .map(|port| as_reached(port, &node.address));
+        http_addresses::announce(&node.parts.services().core, http.as_deref())?;
+
         if let Some(address) = &config.console_listen {
             node.console =
                 Some(console::serve(address, &config, &node.parts, &node.address, security).await?);
@@ -512,6 +518,16 @@ fn wall_clock_ms() -> u64 {
 const ADMIN_CONNECTIONS_MAX: usize = 64;
 /// Longest wait at a stop for HTTP requests and Redis commands in progress.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// Returns the address of a port as other machines reach it, for a node with this `advertised` one.
+fn as_reached(port: &str, advertised: &str) -> String {
+    match (port.parse::<SocketAddr>(), advertised.rsplit_once(':')) {
+        (Ok(local), Some((host, _))) if local.ip().is_unspecified() => {
+            format!("{host}:{}", local.port())
+        }
+        _ => port.to_owned(),
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -15,7 +15,7 @@ use crate::Error;
 use crate::base::Base;
 use crate::base::saved_state::SavedMembership;
 use crate::base::workers::{Ended, Rules, Worker};
-use crate::cluster::{catalog, probes, quotas, settings};
+use crate::cluster::{catalog, migration, probes, quotas, settings};
 use crate::local::blocking::Duty;
 use crate::membership::change_executor::ChangeExecutor;
 use crate::membership::rebalance::{self, StreamInStatus, Streaming};
@@ -144,6 +144,7 @@ pub(super) fn spawn(
         "tombstone collection", MEMBER: tombstone_gc::run(&n.tombstone_gc, &w);
         "keyspace creation", MEMBER:
             keyspace_creation::run(&n.core, &n.core.metadata, &n.core.registers, &w);
+        "keyspace adoption", MEMBER: migration::keyspaces::run(&n.core, &n.core.metadata, &w);
         "register catch-up", MEMBER: catch_up::run(&n.core.registers, &w);
         "register sweep", MEMBER: sweep::run(&n.core.registers, &w);
         "activity", LOCAL: activity::run(

@@ -6,6 +6,7 @@ use dynamokv_coordinator::repair::Trees;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
 
+use crate::base::keyspaces::Keyspaces;
 use crate::base::subscribers::Subscribers;
 use crate::cluster::quotas::Quotas;
 use crate::repair::agenda::Agenda;
@@ -13,6 +14,7 @@ use crate::repair::agenda::Agenda;
 #[derive(Clone)]
 pub(crate) struct Observers {
     pub(crate) trees: Trees,
+    pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) subscribers: Arc<Subscribers>,
@@ -22,6 +24,7 @@ impl Observers {
     pub(crate) fn new(trees: Trees, agenda: Agenda) -> Self {
         Self {
             trees,
+            keyspaces: Arc::default(),
             quotas: Arc::default(),
             agenda: Arc::new(agenda),
             subscribers: Arc::default(),
@@ -49,6 +52,9 @@ impl Observer for Observers {
 
     fn resized_from(&self, key: &ObjectKey, before: Usage, after: Usage) {
         self.quotas.resized(key, before, after);
+        if after.keys > before.keys {
+            self.keyspaces.note_data(key.keyspace());
+        }
     }
 
     fn deleted(&self, key: &ObjectKey, hash: StateHash) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use dynamokv_api::announcement::Announcement;
-use dynamokv_api::{Caller, Outcome, Outcomes, Probe, Request, concurrently};
+use dynamokv_api::{Caller, Creation, Outcome, Outcomes, Probe, Request, concurrently};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_objects::{Call, Reply, Responder, parse};
@@ -83,6 +83,13 @@ impl<'a> Dispatcher<'a> {
         {
             let answered = gate.answer_probe(request, probe);
             self.others.push(Progress::alone(index, answered));
+            return;
+        }
+        if authorized.is_ok()
+            && let Some(creation) = Creation::of(&request)
+        {
+            let created = gate.create_keyspace(request, creation);
+            self.others.push(Progress::alone(index, created));
             return;
         }
         if authorized.is_ok()

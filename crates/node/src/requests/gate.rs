@@ -9,7 +9,7 @@ use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms, View};
 use dynamokv_objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
-use dynamokv_storage::{Error as StorageError, ObjectKey, State};
+use dynamokv_storage::{Error as StorageError, Keyspace, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
 
 use super::items::{Filling, OnLoss, Scope};
@@ -59,7 +59,9 @@ impl Gate {
         }
 
         let doubted = |refusal| self.unless_outdated(refusal);
-        let (mut keyspace, later) = core.keyspaces.admit(call.keyspace()).map_err(doubted)?;
+        let is_plain_write = matches!(call, Call::Write(_));
+        let admitted = core.keyspaces.admit(call.keyspace(), is_plain_write);
+        let (mut keyspace, later) = admitted.map_err(|it| self.refusal_of(call.keyspace(), it))?;
         adjust(&mut keyspace);
         if let Some(incarnation) = later {
             call.move_to(incarnation);
@@ -103,6 +105,22 @@ impl Gate {
             call,
             asked_quorum,
         })
+    }
+
+    /// Words the refusal of a keyspace for its client.
+    #[cold]
+    pub(super) fn refusal_of(&self, keyspace: &Keyspace, refusal: Error) -> Error {
+        if !matches!(refusal, Error::KeyspaceUnknown) {
+            return refusal;
+        }
+
+        let name = keyspace.as_str();
+        let mut failure = Failure::from(refusal);
+        failure.message = format!(
+            "keyspace {name:?} was not created, or was dropped; correct the name, or run `dynamokv \
+             keyspace create {name}`"
+        );
+        self.unless_outdated(reported(self.core.me, failure))
     }
 
     /// Returns the refusal, unless it rests on a keyspace that may have been created without this

@@ -57,7 +57,8 @@ impl Gate {
         self.refusals.note(&keyspace, &inquiry.refused);
 
         let doubted = |refusal| self.unless_outdated(refusal);
-        let (settings, _) = core.keyspaces.admit(&keyspace).map_err(doubted)?;
+        let admitted = core.keyspaces.admit(&keyspace, false);
+        let (settings, _) = admitted.map_err(|refusal| self.refusal_of(&keyspace, refusal))?;
         let is_intended = first_use::may_keep_siblings(name, &settings);
         let keeps_siblings = settings.keeps_siblings() && is_intended;
         if !(keeps_siblings && inquiry.accepts_siblings) {
@@ -86,13 +87,15 @@ impl Gate {
             }
         }
 
+        let is_allowed = settings.allows_redis_siblings();
         Ok(Facts {
             is_foreign: is_foreign(name),
             is_unused: first_use::is_due(&core.keyspaces, &keyspace),
             copies: self.copies_before_reply(&settings, keeps_siblings),
             keyspaces,
             keeps_siblings,
-            is_for_strings: keeps_siblings && first_use::shows_intent(&settings),
+            is_for_strings: keeps_siblings && is_allowed,
+            refuses_writes: keeps_siblings && !is_allowed && core.keyspaces.table().is_adopted,
             is_linearizable: settings.linearizable,
             is_non_atomic: settings.non_atomic,
             is_created: core.keyspaces.is_created(name),

@@ -19,13 +19,15 @@
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes the data of a key.
 //! [`records`] in bulk pass the same rules where they are new writes, and [`programs`] those of ttl
 //! and quota once their result is known. An [`inquiry`] has no key, and passes those up to the quota.
-//! A [`watch`] passes them for each of its reads, and counts once against the quota.
+//! A [`watch`] passes them for each of its reads, and counts once against the quota. A [`creation`]
+//! is an admin command, and passes only the role and the start.
 //!
 //! [`parse`]: dynamokv_objects::parse
 
 mod amend;
 mod batch;
 pub(crate) mod crdt;
+mod creation;
 pub(crate) mod data_path;
 mod data_types;
 mod delete_key;

@@ -33,7 +33,7 @@ pub(super) fn admit(
     } else {
         let name = name.as_str();
         let message = format!(
-            "keyspace {name} keeps siblings, or was not created; this use of Redis needs one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--kind last-writer`"
+            "keyspace {name} keeps siblings; this use of Redis needs one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--kind last-writer`"
         );
         let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
         Err(reported(core.me, failure))

@@ -7,6 +7,7 @@ use dynamokv::rpc::pb::{
     kv_client::KvClient,
 };
 use dynamokv::storage::{Batch, Family};
+use dynamokv_testkit::from_earlier_release;
 use futures_util::future::join_all;
 use tonic::{Code, Status};
 
@@ -78,9 +79,7 @@ async fn orders_at_the_same_time_all_hold_or_say_that_they_do_not() {
         refused.map(Status::code).collect::<Vec<_>>(),
         [Code::FailedPrecondition; 2]
     );
-    let updates = ["last-writer", "strict", "ttl-s=60"]
-        .into_iter()
-        .enumerate();
+    let updates = ["non-atomic", "strict", "ttl-s=60"].into_iter().enumerate();
     let updates = updates.map(async |(n, word)| {
         set(through(n), "keyspace/k", &format!("update {word}"))
             .await
@@ -88,7 +87,7 @@ async fn orders_at_the_same_time_all_hold_or_say_that_they_do_not() {
     });
     join_all(updates).await;
     for node in &nodes {
-        let all = format!("keys-max={} last-writer strict ttl-s=60", winner + 1);
+        let all = format!("keys-max={} non-atomic strict ttl-s=60", winner + 1);
         assert_eq!(value(node, "keyspace/k").await, Some(all));
         for n in 0..30 {
             assert_eq!(
@@ -209,6 +208,7 @@ async fn a_cleared_keyspace_is_empty_and_usable_at_once_with_a_member_down() {
 #[tokio::test(start_paused = true)]
 async fn versions_keep_rising_and_a_dropped_name_takes_another_kind() {
     let mut nodes = cluster(3).await;
+    from_earlier_release(&mut nodes).await;
     let client = nodes[1].client();
     client.put_request(request("locks", "key")).await.unwrap();
     let refused = set(&nodes[0], "keyspace/locks", "create linearizable")
@@ -242,27 +242,6 @@ async fn versions_keep_rising_and_a_dropped_name_takes_another_kind() {
             .unwrap()
             .version
             > last
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_keyspace_that_was_not_created_can_be_refused() {
-    let nodes = cluster(3).await;
-    set(&nodes[0], "require-keyspaces", "on").await.unwrap();
-    let client = nodes[2].client();
-    let refused = client
-        .put_request(request("sesions", "a"))
-        .await
-        .unwrap_err();
-    assert!(refused.message().contains("was not created"), "{refused}");
-    set(&nodes[0], "keyspace/sessions", "create").await.unwrap();
-    for keyspace in ["sessions", "default"] {
-        client.put_request(request(keyspace, "a")).await.unwrap();
-    }
-    set(&nodes[0], "keyspace/sessions", "drop").await.unwrap();
-    assert_eq!(
-        get(&client, "sessions", "a").await.unwrap_err().code(),
-        Code::FailedPrecondition
     );
 }
 
@@ -503,7 +482,7 @@ async fn a_crdt_ttl_stays_until_a_command_names_it_or_drops_the_keyspace() {
     for (name, command, reason) in [
         ("keyspace/l", "crdt-ttl-s=1 ttl-max-s=9", "one by one"),
         ("keyspace/k", "update crdt-ttl-s=0", "must be 1 to"),
-        ("keyspace/k", "update last-writer", "has no counters"),
+        ("keyspace/l", "last-writer crdt-ttl-s=1", "has no counters"),
         ("keyspace/l", "linearizable crdt-ttl-s=1", "has no counters"),
         ("keyspace/k", "drop -crdt-ttl-s", "no such setting"),
         ("keyspace/k", "-crdt-ttl-s clear", "no such setting"),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dynamokv::rpc::pb::workers_client::WorkersClient;
 use dynamokv::rpc::pb::{DeleteRequest, GetRequest, ListWorkersRequest, PutRequest, PutResponse};
 use dynamokv::storage::{Family, ObjectKey};
+use dynamokv_testkit::from_earlier_release;
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -206,7 +207,8 @@ async fn with_a_longest_ttl_tombstones_go_early_and_an_old_disk_brings_nothing_b
 
 #[tokio::test(start_paused = true)]
 async fn a_keyspace_that_has_had_a_lasting_value_gets_no_longest_ttl() {
-    let nodes = cluster(3).await;
+    let mut nodes = cluster(3).await;
+    from_earlier_release(&mut nodes).await;
     let client = nodes[0].client();
     let delete = DeleteRequest {
         keyspace: "sessions".to_owned(),

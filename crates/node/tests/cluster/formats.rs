@@ -103,7 +103,8 @@ fn redis_inquiries() {
            78 01       = is_non_atomic: true
            8001 01     = is_created: true
            8801 01     = is_for_strings: true
-           9001 01     = is_linearizable: true"#,
+           9001 01     = is_linearizable: true
+           9801 01     = refuses_writes: true"#,
     );
 
     check_fields::<Description>(

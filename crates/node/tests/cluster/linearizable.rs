@@ -8,6 +8,7 @@ use dynamokv::rpc::pb::ReadLocalRequest;
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv::storage::{Engine, Family, FaultEngine};
 use dynamokv_client::{Change, Client, Error, NewValue, Value};
+use dynamokv_testkit::from_earlier_release;
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use tonic::Status;
@@ -114,7 +115,8 @@ async fn each_owner_shows_its_own_copy() {
 
 #[tokio::test(start_paused = true)]
 async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_drop() {
-    let nodes = forgetful(3).await;
+    let mut nodes = forgetful(3).await;
+    from_earlier_release(&mut nodes).await;
     let address = nodes[0].address();
     let client = network::connect([address])
         .await
@@ -141,7 +143,8 @@ async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_dro
         assert!(created.version > version);
         version = created.version;
     }
-    assert!(order(address, None).await.is_err());
+    order(address, None).await.unwrap();
+    await_settings(address, Some("linearizable")).await;
     assert!(order(address, Some("write-quorum=1")).await.is_err());
     order(address, Some("ttl-s=60")).await.unwrap();
     await_settings(address, Some("linearizable ttl-s=60")).await;

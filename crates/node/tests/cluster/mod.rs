@@ -13,6 +13,7 @@ mod gateway;
 mod hinted_handoff;
 mod items;
 mod joining_and_leaving;
+mod keyspaces;
 mod linearizable;
 mod migration;
 mod other_clusters;

@@ -166,10 +166,26 @@ async fn a_client_changes_its_cluster_only_when_no_member_answers_and_all_seeds_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_met_only_a_foreign_node_returns_when_most_seeds_answer() {
+async fn a_client_that_meets_only_a_foreign_node_waits_for_its_own() {
     let mut nodes = cluster(3).await;
     let seeds = Vec::from_iter(nodes.iter().map(|node| node.address().to_owned()));
+    for node in &mut nodes[1..] {
+        node.stop().await;
+    }
+    network::connect(&seeds).await.unwrap();
+
+    let _foreign = take_over(&mut nodes[0]).await;
+    let refusal = network::connect(&seeds).await.err().unwrap().to_string();
+    assert!(refusal.contains("may be a foreign one"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_met_only_a_foreign_gateway_returns_when_most_seeds_answer() {
+    let mut nodes = cluster(3).await;
+    let mut seeds = Vec::from_iter(nodes.iter().map(|node| node.address().to_owned()));
     let foreign = take_over(&mut nodes[0]).await;
+    let gateway = gateway(std::slice::from_ref(&foreign)).await;
+    seeds[0] = gateway.grpc_address().unwrap().to_owned();
     for node in &mut nodes[1..] {
         node.stop().await;
     }

@@ -140,6 +140,7 @@ async fn a_full_keyspace_takes_writes_that_do_not_grow_and_deletes_make_room() {
 #[tokio::test(start_paused = true)]
 async fn keys_count_that_are_older_than_the_quota_a_start_or_a_member() {
     let mut nodes = cluster(3).await;
+    set_keyspace(&nodes, KEYSPACE, "").await;
     let client = nodes[0].client();
     for number in 100..300 {
         let request = put(&number.to_string(), 10_000);
@@ -204,6 +205,7 @@ async fn the_nodes_share_one_limit_of_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_listing_of_several_pages_counts_as_one_request() {
     let nodes = cluster(3).await;
+    set_keyspace(&nodes, KEYSPACE, "").await;
     let client = network::connect([nodes[0].address()]).await;
     let client = client.unwrap().in_keyspace(KEYSPACE);
     let puts = (0..1_500).map(|number| Operation::put(number.to_string(), "v", Context::new()));

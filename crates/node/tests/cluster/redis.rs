@@ -10,6 +10,7 @@ use dynamokv::storage::ObjectKey;
 use dynamokv_client::{AnswerKind, Options, QuorumMode};
 use dynamokv_redis_core::{Command, Program, Protocol};
 use dynamokv_serve::Lanes;
+use dynamokv_testkit::from_earlier_release;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -82,7 +83,8 @@ async fn first_writes_at_all_nodes_create_one_keyspace_and_count_exactly() {
 
 #[tokio::test(start_paused = true)]
 async fn a_usual_database_with_siblings_is_refused_and_keeps_its_keys() {
-    let nodes = cluster().await;
+    let mut nodes = cluster().await;
+    from_earlier_release(&mut nodes).await;
     let client = network::connect([nodes[0].address()])
         .await
         .unwrap()

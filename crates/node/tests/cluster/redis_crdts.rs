@@ -34,10 +34,12 @@ async fn cluster() -> Vec<TestNode> {
     })
     .await;
 
-    for node in &nodes {
-        let is_on = async || at(node).await.say("SCARD k").await == [":0"];
-        eventually("the switch is on", is_on).await;
-    }
+    set_keyspace(&nodes, "carts", "").await;
+    let allow = nodes[0]
+        .client()
+        .order_keyspace("carts", Some("update redis-siblings"))
+        .await;
+    allow.unwrap();
     nodes
 }
 
@@ -281,12 +283,12 @@ async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     }
 
     redis
-        .check("SET k 1 XX", "-SIBLINGS…create carts --non-exclusive-nx")
+        .check("SET k 1 XX", "-SIBLINGS…update carts --non-exclusive-nx")
         .await;
 
     let transaction = "UNWATCH; MULTI; INCR k; SADD s m; EXEC";
     let expected =
-        "+OK; +OK; -SIBLINGS…transaction=False; -SIBLINGS…create carts --non-atomic; -EXECABORT…";
+        "+OK; +OK; -SIBLINGS…transaction=False; -SIBLINGS…update carts --non-atomic; -EXECABORT…";
     redis.check(transaction, expected).await;
 
     set_keyspace(&nodes, "carts", "non-atomic").await;
@@ -304,9 +306,15 @@ async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     })
     .await;
 
+    set_keyspace(&nodes, "locks", "").await;
     let mut other = at(&nodes[0]).await;
     redis.check("SELECT locks", "+OK").await;
     other.check("SELECT locks", "+OK").await;
+    nodes[0]
+        .client()
+        .order_keyspace("locks", Some("drop"))
+        .await
+        .unwrap();
     set_keyspace(&nodes, "locks", "linearizable").await;
     redis.check("SETNX k 5", ":1").await;
     other.check("INCR k", ":6").await;
@@ -390,5 +398,45 @@ async fn database_0_keeps_siblings_if_its_settings_say_so() {
         ] {
             Redis::connect(address).await.check(sent, expected).await;
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyspace_with_siblings_takes_writes_only_with_a_flag() {
+    let nodes = cluster().await;
+    let mut redis = at(&nodes[0]).await;
+    redis.check("SELECT misspelt", "-…was not created").await;
+
+    for (keyspace, flag) in [
+        ("default", "redis-siblings"),
+        ("nx", "non-exclusive-nx"),
+        ("local", "read-quorum=local"),
+    ] {
+        set_keyspace(&nodes, keyspace, "").await;
+        redis
+            .check(&format!("SELECT {keyspace}; GET n"), "+OK; $-1")
+            .await;
+        for write in [
+            "INCR n",
+            "SET n 1",
+            "SADD s m",
+            "HSET h f v",
+            "DEL n",
+            "EXPIRE n 9",
+        ] {
+            redis.check(write, "-SIBLINGS…--redis-siblings").await;
+        }
+        eventually("it is reported", async || {
+            nodes[1].client().has_problem("redis-refused").await
+        })
+        .await;
+
+        let update = format!("update {flag}");
+        nodes[0]
+            .client()
+            .order_keyspace(keyspace, Some(&update))
+            .await
+            .unwrap();
+        redis.check("INCR n", ":1").await;
     }
 }

@@ -47,11 +47,15 @@ async fn locks(nodes: &[TestNode]) -> Client<Local> {
 async fn a_keyspace_for_locks_is_refused_with_the_cause() {
     let nodes = cluster(3).await;
     set_keyspace(&nodes, "carts", "strict").await;
-    let used = local(&nodes[0]).in_keyspace("used");
+    let used = local(&nodes[0]);
     used.put("key", "value").await.unwrap();
 
     let node = nodes[1].running();
-    for (name, cause) in [("carts", "another kind"), ("used", "keys"), ("A B", "a-z")] {
+    for (name, cause) in [
+        ("carts", "keeps its kind"),
+        ("default", "keys"),
+        ("A B", "a-z"),
+    ] {
         let created = node.create_linearizable_keyspace(name, TTL).await;
         let message = created.unwrap_err().to_string();
         assert!(

@@ -43,6 +43,7 @@ pub(super) async fn through(gateway: &Gateway, security: &ClientSecurity) -> Cli
 async fn callers_keep_their_own_roles_behind_a_gateway() {
     let certificates = Certificates::new();
     let nodes = cluster(&certificates).await;
+    super::create_carts(&nodes[0]).await;
     let gateway = gateway(&certificates, &nodes).await;
     let writer = through(&gateway, &certificates.client("writer write")).await;
     let reader = through(&gateway, &certificates.client("reader read")).await;

@@ -177,6 +177,14 @@ async fn single(certificate: PathBuf, change: impl FnOnce(&mut NodeConfig)) -> T
     node
 }
 
+async fn create_carts(node: &TestNode) {
+    let settings = dynamokv::api::KeyspaceSettings::default();
+    let created = node
+        .running()
+        .create_keyspace("carts", settings, Duration::from_secs(60));
+    created.await.unwrap();
+}
+
 fn members(node: &TestNode) -> usize {
     node.running().parts().view().current.members().len()
 }

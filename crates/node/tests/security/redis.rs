@@ -1,6 +1,7 @@
 //! Redis clients identify themselves by a token, at a node as at a gateway.
 
 use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest};
+use dynamokv_testkit::setting_changes;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::net::TcpStream;
@@ -54,6 +55,9 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
     })
     .await;
     let mut admin = raw(&certificates.client("operator operate"), node.address()).admin();
+    let allow = setting_changes(&[("keyspace/default", Some("update redis-siblings"))]);
+    admin.change_settings(allow).await.unwrap();
+
     for address in [node.running().redis_address(), gateway.redis_address()] {
         let mut create = async |role: &str| {
             let request = CreateTokenRequest {

@@ -31,6 +31,16 @@ async fn each_role_opens_only_its_own_requests() {
     let shop = connect(&ours.client("shop write/carts/eu-"), address)
         .await
         .unwrap();
+    super::create_carts(&nodes[0]).await;
+    let refusal = shop
+        .create_keyspace("carts", Default::default())
+        .await
+        .unwrap_err();
+    assert!(
+        refusal.to_string().contains("the role `maintain`"),
+        "{refusal}"
+    );
+
     let carts = shop.in_keyspace("carts");
     carts.put("eu-1", "tea").await.unwrap();
     for (client, key) in [(&carts, "us-1"), (&shop, "eu-1")] {

@@ -21,6 +21,7 @@ fn request(roles: &[&str]) -> CreateTokenRequest {
 async fn a_token_works_on_all_nodes_until_it_is_revoked() {
     let certificates = Certificates::new();
     let mut nodes = cluster(&certificates).await;
+    super::create_carts(&nodes[0]).await;
     let operator = certificates.client("operator operate");
     let mut admin = raw(&operator, nodes[0].address()).admin();
     let created = admin

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv::api::Failure;
+use dynamokv::api::{Failure, Store, Trusted, Values, Write};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest, SettingsRequest, TokensRequest};
 use dynamokv::rpc::{AdminError, AdminService};
@@ -10,7 +10,9 @@ use dynamokv::storage::ObjectKey;
 use dynamokv_testkit::setting_changes;
 use tokio::time::sleep;
 
-use super::cluster::{Network, Node, get, keyspace, members, order, put, until};
+use super::cluster::{
+    Network, Node, get, keyspace, members, order, put, request_for, until, upgraded_members,
+};
 
 async fn values(through: &Node, key: &ObjectKey) -> Result<usize, Failure> {
     Ok(get(through, key).await?.values.len())
@@ -78,10 +80,15 @@ async fn what_a_member_takes_while_it_lacks_a_clear_is_discarded() {
     let nodes: [_; 3] = members(3, &network).await;
     let [old, meanwhile, new] =
         ["old", "meanwhile", "new"].map(|key| ObjectKey::new("carts", key).unwrap());
+    order(&nodes[0], "carts", "create write-quorum=2")
+        .await
+        .unwrap();
     put(&nodes[0], &old, "v").await;
     network.apart.lock().insert(NodeId(3));
     order(&nodes[0], "carts", "clear").await.unwrap();
-    put(&nodes[2], &meanwhile, "v").await;
+    let mut alone = request_for(&meanwhile, Write::put("v"));
+    alone.quorum = Some(1);
+    let _: Values = nodes[2].service().send(&Trusted, alone).await.unwrap();
     put(&nodes[1], &new, "v").await;
     network.apart.lock().clear();
     for node in &nodes {
@@ -216,7 +223,7 @@ async fn change_all(through: &Node, changes: &[(&str, &str)]) -> Result<(), Admi
 #[tokio::test(start_paused = true)]
 async fn a_command_with_a_refused_change_has_no_effect() {
     let network = Network::default();
-    let nodes: [_; 3] = members(2, &network).await;
+    let nodes: [_; 3] = upgraded_members(2, &network).await;
     order(&nodes[0], "carts", "create").await.unwrap();
     let key = ObjectKey::new("used", "key").unwrap();
     let item = ObjectKey::new("feeds", "key").unwrap();
@@ -231,7 +238,7 @@ async fn a_command_with_a_refused_change_has_no_effect() {
     for refused in [
         ("keyspace/used", "linearizable"),
         ("keyspace/feeds", "ttl-max-s=60"),
-        ("keyspace/carts", "create"),
+        ("keyspace/carts", "create strict"),
         ("keyspace/first", "create"),
         ("keyspace/first", "update read-quorum=1"),
         ("keyspace/missing", "update strict"),

@@ -209,6 +209,17 @@ pub(crate) async fn members<const COUNT: usize>(
     nodes.try_into().ok().unwrap()
 }
 
+/// As [`members`], in a cluster that still serves any name, as after an upgrade.
+pub(crate) async fn upgraded_members<const COUNT: usize>(
+    replicas: usize,
+    network: &Network,
+) -> [Node; COUNT] {
+    let mut nodes: [Node; COUNT] = members(replicas, network).await;
+    dynamokv_testkit::from_earlier_release(nodes.iter_mut().map(|node| &mut node.0)).await;
+    until(async || nodes.iter().all(|node| node.0.sees_members(COUNT))).await;
+    nodes
+}
+
 /// Returns a request for a key or an item.
 pub(crate) fn request_for(key: &ObjectKey, operation: impl Into<Operation>) -> Request {
     let mut request = Request::new(key.keyspace().as_str(), key.key().clone(), operation);

@@ -10,7 +10,9 @@ use dynamokv_api::{ErrorKind, Failure, Outcome, Reason, Request, Store, Trusted,
 use dynamokv_testkit::by_tier;
 use tokio::time::sleep;
 
-use super::cluster::{Network, Node, keyspace, members, order, put, request_for, start, until};
+use super::cluster::{
+    Network, Node, keyspace, members, order, put, request_for, start, until, upgraded_members,
+};
 
 /// Longer than both passes that delete an ended incarnation.
 const PURGE: Duration = Duration::from_secs(90);
@@ -202,7 +204,7 @@ async fn late_keys_outlast_their_member_until_an_operator_deletes_them() {
     let cases = [("linearizable", "discard"), ("ttl-max-s=60", "clear")];
     for &(settings, deletion) in &cases[..by_tier(1, 2)] {
         let network = Network::with_majorities();
-        let nodes: [_; 4] = members(3, &network).await;
+        let nodes: [_; 4] = upgraded_members(3, &network).await;
         let [first, .., away] = &nodes;
         cut_off(&network, &nodes, away.id()).await;
         create(first, "k", settings).await;
@@ -235,7 +237,7 @@ async fn late_keys_outlast_their_member_until_an_operator_deletes_them() {
 #[tokio::test(start_paused = true)]
 async fn a_name_with_keys_is_refused_without_a_member_too() {
     let network = Network::with_majorities();
-    let nodes: [_; 3] = members(3, &network).await;
+    let nodes: [_; 3] = upgraded_members(3, &network).await;
     let key = ObjectKey::new("locks", "key").unwrap();
     put(&nodes[2], &key, "v").await;
     cut_off(&network, &nodes, NodeId(3)).await;
@@ -274,11 +276,11 @@ async fn a_member_that_is_cut_off_calls_no_condition_invalid() {
     let network = Network::with_majorities();
     let nodes: [_; 3] = members(3, &network).await;
     let refusal = async || take_lock(&nodes[2], 0).await.unwrap_err().kind;
-    assert_eq!(refusal().await, ErrorKind::Invalid);
+    assert_eq!(refusal().await, ErrorKind::Precondition);
 
     cut_off(&network, &nodes, NodeId(3)).await;
     assert_eq!(refusal().await, ErrorKind::NotApplied);
 
     network.apart.lock().clear();
-    until(async || refusal().await == ErrorKind::Invalid).await;
+    until(async || refusal().await == ErrorKind::Precondition).await;
 }

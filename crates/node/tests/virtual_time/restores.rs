@@ -37,8 +37,19 @@ impl<'a> Space<'a> {
         Self { node, name }
     }
 
-    async fn send(&self, kind: Kind, action: Action) -> Elements {
+    /// Creates the keyspace at its first use, and lets the clock move on.
+    async fn prepare(&self) {
+        if super::cluster::keyspace(self.node, &self.name)
+            .await
+            .is_none()
+        {
+            order(self.node, &self.name, "create").await.unwrap();
+        }
         sleep(Duration::from_millis(2)).await;
+    }
+
+    async fn send(&self, kind: Kind, action: Action) -> Elements {
+        self.prepare().await;
         let request = Request::new(&self.name, kind.name(), Crdt::new(kind, action));
         self.node.service().send(&Trusted, request).await.unwrap()
     }
@@ -96,7 +107,7 @@ impl<'a> Space<'a> {
     }
 
     async fn receive(&self, records: &[Record]) -> Vec<Record> {
-        sleep(Duration::from_millis(2)).await;
+        self.prepare().await;
         let moved = |record: &Record| Record {
             keyspace: self.name.clone(),
             ..record.clone()

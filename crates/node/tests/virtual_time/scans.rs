@@ -123,6 +123,7 @@ async fn a_failed_range_names_the_node_that_failed_whenever_its_time_ends() {
 async fn a_listing_names_the_absent_owners_within_its_timeout() {
     let network = Network::with_majorities();
     let nodes: [_; 5] = members(3, &network).await;
+    set_keyspace(&nodes, "shop", "").await;
     let killed = nodes[3].id();
     let frozen = nodes[4].id();
     network.apart.lock().insert(killed);

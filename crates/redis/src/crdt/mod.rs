@@ -22,7 +22,7 @@ use tokio::time::Instant;
 pub(crate) use self::cursors::Cursors;
 use self::read::Shown;
 use crate::fault::Fault;
-use crate::inquiry::NEEDS_AGREEMENT;
+use crate::inquiry::{NEEDS_AGREEMENT, SIBLING_WRITE, explain};
 use crate::keyspace::Keyspace;
 
 /// The commands on keys that such a keyspace serves.
@@ -70,6 +70,9 @@ impl Keyspace<'_> {
         if !self.keeps_siblings().await? {
             return Ok(None);
         }
+        if spec.is_write {
+            self.check_writable().await?;
+        }
 
         let mut run = CrdtCommand {
             keyspace: *self,
@@ -108,6 +111,17 @@ impl Keyspace<'_> {
         })
     }
 
+    /// Refuses a write unless an operator has accepted what commands mean with siblings.
+    async fn check_writable(&self) -> Result<(), Fault> {
+        // A refusal rests on new facts, since the setting may just have been made.
+        if !self.recent_facts().await?.refuses_writes || !self.admit(0).await?.refuses_writes {
+            return Ok(());
+        }
+
+        self.report(SIBLING_WRITE).await;
+        Err(refusal(explain(SIBLING_WRITE, self.name, false)))
+    }
+
     /// Refuses a command if the keyspace keeps siblings.
     pub(crate) async fn require_agreement(&self, command: &str) -> Result<(), Fault> {
         if !self.keeps_siblings_now().await? {
@@ -142,11 +156,10 @@ impl Keyspace<'_> {
 
         self.report(NEEDS_AGREEMENT).await;
         let name = self.name;
-        let verb = if facts.is_created { "update" } else { "create" };
         Err(refusal(format!(
             "MULTI needs agreement between the replicas, but the keyspace {name} keeps siblings; \
              send a pipeline without MULTI, such as `pipeline(transaction=False)` of redis-py, or \
-             let it go step by step by `dynamokv keyspace {verb} {name} --non-atomic`"
+             let it go step by step by `dynamokv keyspace update {name} --non-atomic`"
         )))
     }
 }

@@ -208,7 +208,7 @@ async fn an_unknown_write_is_repeated_under_its_idempotency_key() {
 #[tokio::test(start_paused = true)]
 async fn an_addition_is_sent_again_only_if_it_was_not_applied() {
     let (mut redis, store) = connect();
-    redis.check("SELECT siblings", "+OK").await;
+    redis.check("SELECT siblings; INCR b", "+OK; :1").await;
 
     for doubt in [UNKNOWN, Some(ErrorKind::Internal)] {
         store.requests.lock().clear();

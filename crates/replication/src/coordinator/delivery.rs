@@ -33,15 +33,8 @@ struct Answered<S: Store> {
 }
 
 impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted<S>, M, T> {
-    /// Starts a node with its values in `store`, and its hints for other nodes in `hints`. A task
-    /// delivers them until the node is [stopped](Self::stop), or its last clone is dropped.
-    ///
-    /// # Errors
-    /// [`SetupError::Hints`] or [`SetupError::ForeignMessages`].
-    ///
-    /// # Panics
-    /// Outside of a tokio runtime.
-    pub fn start(
+    /// Starts a node that takes its store for complete, and the task that delivers its hints.
+    pub(crate) fn start(
         config: Config,
         membership: M,
         transport: T,

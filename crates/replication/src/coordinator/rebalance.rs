@@ -20,10 +20,13 @@ const RETRY_WAIT: Duration = Duration::from_millis(200);
 impl<S: Listing, T: Transport<S::Key, S::Value>>
     Coordinator<Hinted<Tracked<S>>, FixedMembership, T>
 {
-    /// As [`start`](Self::start), for a cluster whose members may change between starts. Make the
-    /// node reachable, and then call [`rebalance`](Self::rebalance).
+    /// Starts a node with its values in `store`, and its hints for other nodes in `hints`. A task
+    /// delivers them until the node is [stopped](Self::stop), or its last clone is dropped.
     ///
-    /// The transport must implement `transfer`. To change the members:
+    /// Make the node reachable, and then call [`rebalance`](Self::rebalance): a new or emptied store
+    /// answers no read until it has its keys. The transport must implement `transfer`.
+    ///
+    /// To change the members:
     ///
     /// 1. Restart all nodes with the new list, and start the new nodes. Restart leaving nodes too,
     ///    and list them on every node with `FixedMembership::with_leavers`. Nodes with different
@@ -35,8 +38,11 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
     ///    its store, and remove its name from the leavers.
     ///
     /// # Errors
-    /// As those of [`start`](Self::start), and [`SetupError::Store`] or
+    /// [`SetupError::Hints`], [`SetupError::ForeignMessages`], [`SetupError::Store`] or
     /// [`SetupError::UnreadableRing`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
     pub async fn open(
         config: Config,
         members: FixedMembership,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dynamokv_replication::testing::*;
 use dynamokv_replication::{
-    Config, Coordinator, Found, Hinted, Hints, MemoryStore, NodeId, Read, ReplicaError, Store,
-    StoreError, Transport, Write, outbox,
+    Config, Found, Hinted, Hints, MemoryStore, NodeId, Read, ReplicaError, Store, StoreError,
+    Transport, Write, outbox,
 };
 use parking_lot::Mutex;
 
@@ -131,7 +131,14 @@ async fn a_read_finds_a_hint_that_moves_into_the_store_meanwhile() {
     let config = Config::default();
     let store = Racing::default();
     let hints = outbox::MemoryStore::new();
-    let node = Coordinator::start(config, members(0, 1), Network::default(), store, hints).unwrap();
+    let node = dynamokv_replication::testing::start(
+        config,
+        members(0, 1),
+        Network::default(),
+        store,
+        hints,
+    )
+    .unwrap();
     let replica = node.replica();
     replica.store().hold(STRANGER, 1, [7].into()).await.unwrap();
 

@@ -2,7 +2,7 @@
 
 use dynamokv_replication::outbox::FileStore;
 use dynamokv_replication::{
-    Config, Coordinator, Found, MemoryStore, Options, QuorumError, Read, Store, StoreError, outbox,
+    Config, Found, MemoryStore, Options, QuorumError, Read, Store, StoreError, outbox,
 };
 
 use crate::support::*;
@@ -129,7 +129,14 @@ async fn a_slow_store_gets_the_write_of_its_own_node_which_has_no_hint() {
     let values = MemoryStore::new();
     let hints = outbox::MemoryStore::new();
     let slow = Slow(values.clone());
-    let node = Coordinator::start(Config::default(), members(0, 3), network, slow, hints).unwrap();
+    let node = dynamokv_replication::testing::start(
+        Config::default(),
+        members(0, 3),
+        network,
+        slow,
+        hints,
+    )
+    .unwrap();
     node.put(1_u64, [1].into()).await.unwrap();
     node.stop().await;
     assert_eq!(values.to_map().len(), 1);

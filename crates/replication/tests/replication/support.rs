@@ -120,7 +120,8 @@ pub(crate) fn start(
     store: MemoryStore<u64, Set>,
     hints: impl outbox::Store<(u64, Set)> + 'static,
 ) -> Node {
-    let node = Coordinator::start(config, members, network.clone(), store, hints).unwrap();
+    let node = dynamokv_replication::testing::start(config, members, network.clone(), store, hints)
+        .unwrap();
     network.nodes.attach(&node);
     node
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dynamokv_replication::outbox::FileStore;
-use dynamokv_replication::{Config, Coordinator, FixedMembership, Hinted, Merge, NodeId, Options};
+use dynamokv_replication::{Config, Coordinator, FixedMembership, Hinted, Merge, NodeId, Options, Tracked};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
 
@@ -16,7 +16,7 @@ use crate::folder_store::FolderStore;
 use crate::tcp::Tcp;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
-type Node = Coordinator<Hinted<FolderStore>, FixedMembership, Tcp>;
+type Node = Coordinator<Hinted<Tracked<FolderStore>>, FixedMembership, Tcp>;
 
 const NAMES: [&str; 3] = ["oslo", "lima", "pune"];
 
@@ -31,17 +31,11 @@ impl Merge for Bid {
     }
 }
 
-fn start(name: &str, root: &Path, tcp: &Tcp) -> Result<Node, Error> {
+async fn start(name: &str, root: &Path, tcp: &Tcp) -> Result<Node, Error> {
     let members = FixedMembership::new(name, NAMES, 3)?;
     let store = FolderStore::open(root.join(name).join("bids"))?;
     let hints = FileStore::open(root.join(name).join("hints"))?;
-    Ok(Coordinator::start(
-        Config::default(),
-        members,
-        tcp.clone(),
-        store,
-        hints,
-    )?)
+    Ok(Coordinator::open(Config::default(), members, tcp.clone(), store, hints).await?)
 }
 
 #[tokio::main]
@@ -56,28 +50,37 @@ async fn main() -> Result<(), Error> {
             .insert(NodeId::from_name(name), socket.local_addr()?);
         Ok(socket)
     };
-    let _at_oslo = bind("oslo")?;
+    let at_oslo = bind("oslo")?;
     let at_lima = bind("lima")?;
     let at_pune = bind("pune")?;
 
-    let lima = start("lima", &root, &tcp)?;
-    tokio::spawn(tcp::serve(at_lima.listen(128)?, lima));
-    let oslo = start("oslo", &root, &tcp)?;
+    let lima = start("lima", &root, &tcp).await?;
+    tokio::spawn(tcp::serve(at_lima.listen(128)?, lima.clone()));
+    let oslo = start("oslo", &root, &tcp).await?;
+    let serving = tokio::spawn(tcp::serve(at_oslo.listen(128)?, oslo.clone()));
+
+    // A node with a new store first copies its keys. It can do without one of three members.
+    lima.rebalance_without(&["pune"]).await?;
+    oslo.rebalance_without(&["pune"]).await?;
+
     let bid = Bid(120, "Ada".to_owned());
     let sloppy = Options::default().sloppy();
     oslo.put_with(7_u64, bid, sloppy).await?;
     println!("the bid is accepted, although pune is down");
 
+    serving.abort();
+    let _ = serving.await;
     oslo.stop().await;
-    let oslo = start("oslo", &root, &tcp)?;
+    let oslo = start("oslo", &root, &tcp).await?;
     println!("oslo has restarted; it holds {} hint", oslo.hints_waiting());
 
-    let pune = start("pune", &root, &tcp)?;
+    let pune = start("pune", &root, &tcp).await?;
     tokio::spawn(tcp::serve(at_pune.listen(128)?, pune.clone()));
+    pune.rebalance_without(&["oslo"]).await?;
     while oslo.hints_waiting() > 0 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    println!("pune is back, and has {:?}", pune.store().load(7)?);
+    println!("pune is back, and has {:?}", pune.store().store().load(7)?);
     oslo.stop().await;
     Ok(std::fs::remove_dir_all(root)?)
 }

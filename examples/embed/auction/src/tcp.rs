@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use dynamokv_replication::{Found, NodeId, Read, ReplicaError, Transport, Write};
+use dynamokv_replication::{Found, NodeId, Page, Read, ReplicaError, Transfer, Transport, Write};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,6 +19,7 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 enum Request {
     Write(Write<u64, Bid>),
     Read(Read<u64>),
+    Transfer(Transfer<u64>),
 }
 
 #[derive(Clone, Default)]
@@ -60,6 +61,15 @@ impl Transport<u64, Bid> for Tcp {
     ) -> Result<Found<Bid>, ReplicaError> {
         self.call(to, Request::Read(read)).await
     }
+
+    async fn transfer(
+        &self,
+        to: NodeId,
+        transfer: Transfer<u64>,
+        _: Duration,
+    ) -> Result<Page<u64, Bid>, ReplicaError> {
+        self.call(to, Request::Transfer(transfer)).await
+    }
 }
 
 pub async fn serve(listener: TcpListener, node: Node) -> io::Result<()> {
@@ -70,6 +80,7 @@ pub async fn serve(listener: TcpListener, node: Node) -> io::Result<()> {
             match receive(&mut stream).await? {
                 Request::Write(write) => send(&mut stream, replica.write(write).await).await,
                 Request::Read(read) => send(&mut stream, replica.read(read.as_ref())).await,
+                Request::Transfer(page) => send(&mut stream, replica.transfer(page).await).await,
             }
         });
     }

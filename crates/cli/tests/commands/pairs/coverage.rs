@@ -13,7 +13,9 @@ use crate::program::Dynamokv;
 /// The operations of `store.proto` and `crdt.proto`, and the flags, that an event uses.
 fn features_of(event: Event) -> &'static str {
     match event {
-        Event::Write => "Call.put Call.crdt CrdtRequest.add CrdtRequest.put CrdtRequest.set --kind",
+        Event::Write => {
+            "Call.put Call.crdt CrdtRequest.add CrdtRequest.put CrdtRequest.set --kind --redis-siblings"
+        }
         Event::Read => "Call.get Call.range CrdtRequest.get CrdtRequest.list CrdtRequest.size",
         Event::DeleteKey => "Call.delete_key",
         Event::Remove => "Call.delete_range CrdtRequest.remove CrdtRequest.delete",
@@ -29,12 +31,12 @@ fn features_of(event: Event) -> &'static str {
         Event::Quota => "--keys-max --bytes-max",
         Event::SetTtl => "--ttl",
         Event::SetCrdtTtl => "--crdt-ttl",
-        Event::SetLastWriter => "--last-writer --unset",
+        Event::SetLastWriter => "--last-writer",
         Event::SetQuorumNames => "--read-quorum --write-quorum",
         Event::SetNonExclusiveNx => "--non-exclusive-nx",
         Event::SetOthers => {
             "--strict --non-atomic --value-bytes-max --requests-per-second --read-quorum \
-             --write-quorum"
+             --write-quorum --unset"
         }
         Event::Retry | Event::ExportAndImport | Event::Clear => "",
     }

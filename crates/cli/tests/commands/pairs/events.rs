@@ -44,7 +44,7 @@ axis! {
         /// The keyspace gets `--crdt-ttl`. After its next write, a counter, set or map expires as a
         /// whole. Other data stays.
         SetCrdtTtl = "Set `--crdt-ttl`" in "keyspaces.md#settings",
-        /// The keyspace gets `--last-writer`, and loses it again. The data stays readable.
+        /// A command asks for `--kind last-writer`. The data stays readable.
         SetLastWriter = "Set `--kind last-writer`" in "keyspaces.md#settings",
         /// The keyspace gets `local` and `each-zone`. The data can still be read, written and deleted.
         SetQuorumNames = "Quorums by name" in "keyspaces.md#quorums-by-name",
@@ -236,10 +236,8 @@ async fn set_crdt_ttl(keys: &Trial<'_>) {
 }
 
 async fn set_last_writer(keys: &Trial<'_>) {
-    for change in ["--last-writer", "--unset last-writer"] {
-        keys.update(change).await;
-        keys.hold(&[1, 2]).await;
-    }
+    keys.update("--last-writer").await;
+    keys.hold(&[1, 2]).await;
 }
 
 async fn set_quorum_names(keys: &Trial<'_>) {
@@ -263,6 +261,7 @@ async fn set_others(keys: &Trial<'_>) {
     if keys.data.settings() != "linearizable" {
         keys.update("--read-quorum 1 --write-quorum 3").await;
     }
+    keys.update("--unset ttl").await;
     go_on(keys).await;
 }
 

@@ -70,13 +70,7 @@ pub(crate) fn of(data: Data, event: Event, door: Door) -> Option<Refusal> {
             LastWriter | Linearizable | Increments | Collection => Some(NO_CRDTS),
             Siblings | Items | Counter | Set | MapOfBytes | MapOfNumbers | RedisString => None,
         },
-        Event::SetLastWriter => match data {
-            Siblings | Counter | Set | MapOfBytes | MapOfNumbers | RedisString => {
-                Some(LAST_WRITER_STRANDS)
-            }
-            Linearizable | Increments | Collection => Some(KIND_IS_FIXED),
-            LastWriter | Items => None,
-        },
+        Event::SetLastWriter => (data != LastWriter).then_some(KIND_IS_FIXED),
         Event::SetQuorumNames => (data.settings() == "linearizable").then_some(ALWAYS_MAJORITY),
         Event::SetNonExclusiveNx => (!data.settings().is_empty()).then_some(NEEDS_SIBLINGS),
         Event::ExportAndImport
@@ -136,10 +130,6 @@ const NO_CRDTS: Refusal = Refusal {
     words: &["has no counters, sets or maps"],
     reason: "This kind of keyspace has no counters, sets or maps. Use `--ttl`.",
 };
-const LAST_WRITER_STRANDS: Refusal = Refusal {
-    words: &["with --kind last-writer"],
-    reason: "`--kind last-writer` would hide this data, so the command asks first.",
-};
 const ALWAYS_MAJORITY: Refusal = Refusal {
     words: &["always needs a majority"],
     reason: "A linearizable key always needs a majority of all its replicas.",
@@ -149,6 +139,6 @@ const NEEDS_SIBLINGS: Refusal = Refusal {
     reason: "The setting is for keyspaces with siblings. A linearizable one has an exclusive `NX`.",
 };
 const KIND_IS_FIXED: Refusal = Refusal {
-    words: &["a linearizable keyspace has one value"],
-    reason: "A keyspace stays linearizable until it is dropped.",
+    words: &["keeps its kind"],
+    reason: "A keyspace keeps its kind until it is dropped.",
 };

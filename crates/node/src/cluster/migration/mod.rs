@@ -9,11 +9,13 @@
 //!    [`tokens`]. The node serves by these until every member has the same record, and then makes
 //!    the catalog of them.
 //! 3. It turns on the [`switches`] in the catalog, which nodes of 0.1.1 still read.
+//! 4. Once `format-11` is on, the members create the [`keyspaces`] that were used without that.
 //!
 //! A new node takes the same steps, and learns in the second one that its cluster has a catalog.
 //!
 //! Invariant: until the first step has ended, the earlier release can still use the directory.
 
+pub(crate) mod keyspaces;
 mod record;
 mod releases;
 pub(crate) mod switches;

@@ -265,6 +265,7 @@ fn apply(base: &Base, metadata: &Metadata, record: &ClusterSettings) -> Result<(
         is_all: true,
         is_known: true,
         requires_creation: false,
+        is_adopted: false,
     });
 
     let gossip = base.cluster.gossip();

@@ -1,6 +1,8 @@
 //! The switches of formats 1 to 10. This release behaves as if all were on, but the nodes and tools
 //! of 0.1.1 read them, and its guides set them.
 
+use dynamokv_gossip::ClusterSettings;
+
 use crate::base::Base;
 use crate::cluster::catalog::Proposer;
 use crate::cluster::settings::definitions::FORMAT_11;
@@ -37,8 +39,11 @@ pub(crate) fn features() -> impl Iterator<Item = &'static str> {
 
 /// Returns the value that a setting of an earlier release has for good; `None` for any other name.
 pub(crate) fn fixed_value(name: &str) -> Option<&'static str> {
-    let of_switch = SWITCHES.contains(&name).then_some(ON);
-    of_switch.or((name == WITHHOLD_DEGRADED).then_some(OFF))
+    match name {
+        WITHHOLD_DEGRADED => Some(OFF),
+        ClusterSettings::REQUIRE_KEYSPACES => Some(ON),
+        _ => SWITCHES.contains(&name).then_some(ON),
+    }
 }
 
 /// Turns on those that are not, on all members that can be reached. The others fetch the entries.

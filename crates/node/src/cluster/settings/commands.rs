@@ -17,6 +17,7 @@ use dynamokv_coordinator::View;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
 
+use super::deletion::Deletion;
 use super::dry_run::DryRun;
 use super::error::CommandError;
 use super::keyspace_command::KeyspaceCommand;
@@ -131,12 +132,12 @@ async fn change_keyspace(
     let before = proposer.decide(change.name, next).await?;
     let was = settings_in(&before);
 
-    // The end of linearizable keys must reach a majority of the owners of each, or these could go
-    // on deciding the old keys. That includes an earlier drop, which may never have been confirmed.
-    let ends_incarnation = KeyspaceCommand::of(change.value).ends_incarnation();
-    let ends_registers =
-        was.is_some_and(|was| was.linearizable && (ends_incarnation || was.dropped.is_some()));
-    let suffice = |view: &View, reached: &_| !ends_registers || has_most_owners(view, reached);
+    // An earlier drop of linearizable keys may never have been confirmed.
+    let ends_keys = KeyspaceCommand::of(change.value).ends_incarnation()
+        || was.is_some_and(|was| was.linearizable && was.dropped.is_some());
+    let deletion = Deletion::of(base, keyspace, &before);
+    let suffice =
+        |view: &View, reached: &_| !ends_keys || deletion.is_confirmed(base, view, reached);
     proposer.confirm(change.name, suffice).await?;
 
     let after = proposed.map_or(was, |next| {
@@ -224,22 +225,11 @@ async fn await_creation(
     }
 
     proposer.confirm(&name, |_, _| true).await?;
-    if now().is_some_and(|now| now.dropped.is_none() && now.needs_new_keyspace()) {
+    if now()
+        .is_some_and(|now| now.dropped.is_none() && (now.needs_new_keyspace() || now.last_writer))
+    {
         return Ok(());
     }
     let keyspace = keyspace.to_owned();
     Err(CommandError::CreationWithdrawn { keyspace })
-}
-
-/// Returns whether the nodes are a majority of the owners of each partition, in both rings.
-pub(crate) fn has_most_owners(view: &View, nodes: &BTreeSet<NodeId>) -> bool {
-    [Some(&view.current), view.next.as_ref()]
-        .into_iter()
-        .flatten()
-        .all(|ring| {
-            let mut lists = ring.partition_ids().map(|id| ring.owners_of(id));
-            lists.all(|owners| {
-                owners.iter().filter(|owner| nodes.contains(owner)).count() * 2 > owners.len()
-            })
-        })
 }

@@ -7,6 +7,10 @@ use super::names::{OFF, ON};
 /// The switch for all that release 0.1.1 would misread.
 pub(crate) const FORMAT_11: &str = "format-11";
 
+/// The rank of the entry `require-keyspaces` once the keyspaces of earlier releases are adopted.
+/// With a lower one, an operator of 0.1.1 has set it.
+pub(crate) const ADOPTED_RANK: u64 = 1;
+
 /// The same limit as that of a ring.
 pub(crate) const REPLICAS_MAX: usize = 16;
 const YEAR_S: u64 = 365 * 24 * 3_600;
@@ -57,8 +61,8 @@ pub(crate) const DEFINITIONS: [Definition; 4] = [
         name: ClusterSettings::REQUIRE_KEYSPACES,
         kind: Kind::Flag,
         default: OFF,
-        meaning: "on: requests for a keyspace that was not created are refused, except for \
-                  `default`",
+        meaning: "on: requests for a keyspace that was not created are refused; an upgraded \
+                  cluster turns it on after `format-11`",
     },
 ];
 

@@ -57,12 +57,7 @@ pub(crate) fn is_due(keyspaces: &Keyspaces, keyspace: &Keyspace) -> bool {
 /// Returns whether Redis clients may use a keyspace if it keeps siblings. That of a database never
 /// gives up agreement by a forgotten `--kind`: it needs a setting that shows the intent.
 pub(crate) fn may_keep_siblings(keyspace: &str, settings: &KeyspaceSettings) -> bool {
-    database_number(keyspace).is_none() || shows_intent(settings)
-}
-
-/// Returns whether a keyspace has a setting that is meant for Redis strings with siblings.
-pub(crate) fn shows_intent(settings: &KeyspaceSettings) -> bool {
-    settings.non_exclusive_nx || settings.read_zones().or(settings.write_zones()).is_some()
+    database_number(keyspace).is_none() || settings.allows_redis_siblings()
 }
 
 /// Returns whether a keyspace has the name of a database from 1 to 15, and was created by a release

@@ -15,7 +15,7 @@ use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::definitions::FORMAT_11;
+use super::definitions::{ADOPTED_RANK, FORMAT_11};
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{CATALOG, Name, ON};
 use super::restores::Restores;
@@ -47,6 +47,7 @@ struct Listed {
     origin: ClusterSettings,
     settings: BTreeMap<String, String>,
     denied: BTreeSet<String>,
+    is_adopted: bool,
 }
 
 /// A change of the table of keyspaces.
@@ -58,6 +59,8 @@ pub(crate) struct TableUpdate {
     pub(crate) is_known: bool,
     /// Whether keyspaces that were not created are refused.
     pub(crate) requires_creation: bool,
+    /// Whether the keyspaces of earlier releases are adopted.
+    pub(crate) is_adopted: bool,
 }
 
 impl InForce {
@@ -100,6 +103,10 @@ impl InForce {
         let mut tokens = Vec::new();
         let mut has_denials = false;
         for (name, entry) in &changes.entries {
+            if *name == ClusterSettings::REQUIRE_KEYSPACES {
+                listed.is_adopted = entry.rank >= ADOPTED_RANK;
+            }
+
             match (Name::of(name), entry.value.clone()) {
                 (Name::Keyspace(name), _) => defined.extend(defined_by(name, entry)),
                 (Name::Token(id), value) => tokens.push((id, value)),
@@ -147,6 +154,7 @@ impl InForce {
             is_all: changes.is_all,
             is_known: changes.has_copy,
             requires_creation,
+            is_adopted: listed.is_adopted,
         });
         self.publish(&self.record_of(&listed));
     }
@@ -187,6 +195,7 @@ impl InForce {
             }
             table.is_known = update.is_known;
             table.requires_creation = update.requires_creation;
+            table.is_adopted = update.is_adopted;
         });
 
         if changes_quotas {
@@ -204,6 +213,7 @@ impl InForce {
             if let Err(error) = self.store.raise_format(11) {
                 tracing::warn!(%error, "data format not raised");
             }
+            self.keyspaces.adopt_now.notify_one();
         }
 
         if let Err(error) = gossip.with(|gossip| gossip.set_settings(record)) {

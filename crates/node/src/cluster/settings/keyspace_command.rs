@@ -3,16 +3,18 @@
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_redis::database_number;
 use dynamokv_rpc::AdminError;
+use dynamokv_storage::DEFAULT_KEYSPACE;
 
 use super::error::invalid;
 
 /// A command for a keyspace, with the text of its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyspaceCommand<'a> {
-    /// Replaces the settings, and keeps those that are listed apart; `None` takes all away.
+    /// Replaces the settings, and keeps the kind and those that are listed apart; `None` resets all.
     Set(Option<&'a str>),
+    /// Creates the keyspace, or checks that it has these settings.
     Create(&'a str),
-    /// As `Create`, but the keys that the name has become late keys.
+    /// Creates the keyspace, and the keys that the name has become late keys.
     Replace(&'a str),
     Update(&'a str),
     Drop,
@@ -41,6 +43,7 @@ impl<'a> KeyspaceCommand<'a> {
     }
 
     /// Returns the settings that a keyspace has after the command; `None` if it has none.
+    /// `is_usable` says whether clients can use the name without creating it.
     ///
     /// # Errors
     /// Why a keyspace with the settings `before` cannot take it.
@@ -48,9 +51,10 @@ impl<'a> KeyspaceCommand<'a> {
         self,
         name: &str,
         before: Option<KeyspaceSettings>,
+        is_usable: bool,
     ) -> Result<Option<KeyspaceSettings>, AdminError> {
         let asked = self.asked(name, before)?;
-        let after = with_fixed_settings(before, asked).and_then(|after| {
+        let after = with_fixed_settings(before, asked, is_usable).and_then(|after| {
             let conflict = after.as_ref().and_then(conflict);
             conflict.map_or(Ok(after), Err)
         });
@@ -63,33 +67,33 @@ impl<'a> KeyspaceCommand<'a> {
         name: &str,
         before: Option<KeyspaceSettings>,
     ) -> Result<Option<KeyspaceSettings>, AdminError> {
-        let refused = |reason| {
+        let refused = |reason: &str| {
             Err(AdminError::Precondition(format!(
                 "keyspace {name:?} {reason}"
             )))
         };
 
         match (self, before) {
-            (Self::Create(_) | Self::Replace(_), Some(before)) if before.pending => refused(
-                "is being created; `dynamokv keyspace list` shows what that waits for, and a drop cancels it",
-            ),
-            (Self::Create(_), Some(before))
-                if before.linearizable && database_number(name).is_some() =>
-            {
-                refused(
-                    "exists already and is linearizable, as the first write of a Redis client makes \
-                     it. `dynamokv keyspace update` keeps that kind. For another kind, stop the \
-                     clients, delete its keys by `dynamokv keyspace drop`, and create it again; or \
-                     name another keyspace in `redis-databases`",
-                )
+            (Self::Create(words), Some(before)) => {
+                let asked = KeyspaceSettings::default().with(words).map_err(invalid)?;
+                match before.differences(asked).join(", ").as_str() {
+                    "" => Ok(Some(before)),
+                    differences => {
+                        let advice = advice(name, before, asked);
+                        refused(&format!(
+                            "exists with other settings: {differences}; {advice}"
+                        ))
+                    }
+                }
             }
-            (Self::Create(_) | Self::Replace(_), Some(_)) => {
-                refused("exists already; change it with `dynamokv keyspace update`")
+            (Self::Replace(_), Some(_)) => refused("exists already"),
+            (Self::Update(words), None) if name == DEFAULT_KEYSPACE => {
+                updated(KeyspaceSettings::default(), words)
             }
             (Self::Update(_), None) => {
                 refused("was not created; do that with `dynamokv keyspace create`")
             }
-            (Self::Update(words), Some(before)) => changed(before, words),
+            (Self::Update(words), Some(before)) => updated(before, words),
             (Self::Create(words) | Self::Replace(words) | Self::Set(Some(words)), _) => {
                 // A caller that sends back what `keyspace/NAME` lists must not lose the others.
                 let (_, listed_apart) = before.unwrap_or_default().split();
@@ -101,48 +105,76 @@ impl<'a> KeyspaceCommand<'a> {
     }
 }
 
+/// Says what to do about a keyspace that exists with other settings than were `asked` for.
+fn advice(name: &str, before: KeyspaceSettings, asked: KeyspaceSettings) -> &'static str {
+    if before.pending {
+        "it is being created, which a drop cancels"
+    } else if fixed(before) == fixed(asked) {
+        "change them with `dynamokv keyspace update`"
+    } else if before.linearizable && database_number(name).is_some() {
+        "the first write of a Redis client makes it linearizable. For another kind, stop the \
+         clients, delete its keys by `dynamokv keyspace drop`, and create it again; or name \
+         another keyspace in `redis-databases`"
+    } else {
+        FIXED
+    }
+}
+
 /// Applies the words of an operator.
 fn changed(before: KeyspaceSettings, words: &str) -> Result<Option<KeyspaceSettings>, AdminError> {
     let after = before.with(words).map_err(invalid)?;
     if after.dropped.is_some() {
         return Err(invalid("a keyspace is dropped by `dynamokv keyspace drop`"));
     }
-    if before.linearizable && !after.linearizable
-        || before.ttl_max_s.is_some() && after.ttl_max_s.is_none()
-    {
-        return Err(invalid(FIXED));
-    }
     Ok(Some(after))
 }
 
-const FIXED: &str = "a keyspace stays linearizable, and keeps its `ttl-max-s`, until it is dropped";
+/// As [`changed`], for a keyspace that exists.
+fn updated(before: KeyspaceSettings, words: &str) -> Result<Option<KeyspaceSettings>, AdminError> {
+    match changed(before, words)? {
+        Some(after) if fixed(after) != fixed(before) => Err(invalid(FIXED)),
+        after => Ok(after),
+    }
+}
+
+const FIXED: &str = "a keyspace keeps its kind and its `ttl-max-s` until it is dropped; use another \
+                     name, or drop this one";
+
+/// Returns the settings that last until a drop.
+fn fixed(settings: KeyspaceSettings) -> KeyspaceSettings {
+    let mut fixed = KeyspaceSettings::default();
+    fixed.linearizable = settings.linearizable;
+    fixed.last_writer = settings.last_writer;
+    fixed.ttl_max_s = settings.ttl_max_s;
+    fixed
+}
 
 /// Completes the settings that are `asked` for by those that last until a drop. The error says why
 /// they are refused.
 fn with_fixed_settings(
     before: Option<KeyspaceSettings>,
     asked: Option<KeyspaceSettings>,
+    is_usable: bool,
 ) -> Result<Option<KeyspaceSettings>, &'static str> {
     let (before, mut after) = match (before, asked) {
         (Some(before), Some(asked)) => (before, asked),
-        (Some(before), None) if before.needs_new_keyspace() => return Err(FIXED),
-        (_, None) => return Ok(None),
+        (Some(before), None) => (before, KeyspaceSettings::default()),
+        (None, None) => return Ok(None),
         (None, Some(mut created)) => {
-            created.pending = created.needs_new_keyspace();
+            // The last writer would hide the siblings that the name has, and its counters and sets.
+            created.pending = created.needs_new_keyspace() || created.last_writer && is_usable;
             return Ok(Some(created));
         }
     };
 
     after.pending = before.pending;
     after.linearizable |= before.linearizable;
+    after.last_writer |= before.last_writer;
     after.ttl_max_s = after.ttl_max_s.or(before.ttl_max_s);
 
-    if after.linearizable != before.linearizable {
-        Err("only a new keyspace can be linearizable; use another name, or drop this one")
-    } else if after.ttl_max_s != before.ttl_max_s {
-        Err("only a new keyspace can get a `ttl-max-s`; use another name, or drop this one")
-    } else {
-        Ok(Some(after))
+    match fixed(after) == fixed(before) {
+        true => Ok(Some(after)),
+        false => Err(FIXED),
     }
 }
 
@@ -152,6 +184,7 @@ fn conflict(settings: &KeyspaceSettings) -> Option<&'static str> {
         linearizable,
         last_writer,
         non_exclusive_nx,
+        redis_siblings,
         ttl_max_s,
         ..
     } = *settings;
@@ -198,6 +231,10 @@ fn conflict(settings: &KeyspaceSettings) -> Option<&'static str> {
             "a keyspace with `last-writer` takes no `NX` or `XX`, even with `non-exclusive-nx`; \
              remove one of the two",
         ),
+        (
+            redis_siblings && !settings.keeps_siblings(),
+            "only a keyspace with siblings needs `redis-siblings`; leave it out",
+        ),
     ];
     let mut conflicts = conflicts.into_iter();
     conflicts.find_map(|(holds, rule)| holds.then_some(rule))
@@ -209,7 +246,7 @@ mod tests {
 
     fn value(command: &str, before: Option<&str>) -> Result<Option<String>, AdminError> {
         let before = before.map(|text| text.parse().unwrap());
-        let after = KeyspaceCommand::of(Some(command)).settings("k", before)?;
+        let after = KeyspaceCommand::of(Some(command)).settings("k", before, false)?;
         Ok(after.map(|after| after.to_string()))
     }
 
@@ -222,8 +259,8 @@ mod tests {
                 "update strict keys-max=2",
                 "keys-max=2 last-writer strict ttl-s=60",
             ),
-            ("update -ttl-s -last-writer -strict", "keys-max=1"),
-            ("keys-max=2", "keys-max=2"),
+            ("update -ttl-s -strict", "keys-max=1 last-writer"),
+            ("keys-max=2", "keys-max=2 last-writer"),
         ] {
             assert_eq!(
                 value(command, before),
@@ -250,9 +287,37 @@ mod tests {
         for refused in ["update -ttl-max-s", "ttl-max-s=30", "ttl-s=61", "dropped=1"] {
             assert!(value(refused, open).is_err(), "{refused}");
         }
-        let before = open.map(|text| text.parse().unwrap());
-        assert!(KeyspaceCommand::Set(None).settings("k", before).is_err());
         assert!(value("ttl-max-s=60", Some("strict")).is_err());
+    }
+
+    #[test]
+    fn no_command_changes_the_kind_or_takes_the_keyspace_away() {
+        let kinds = ["", "last-writer", "linearizable"];
+        for before in kinds.map(|kind| kind.parse::<KeyspaceSettings>().unwrap()) {
+            let words = kinds
+                .iter()
+                .flat_map(|kind| [kind.to_string(), format!("-{kind}")]);
+            let verbs = ["", "create ", "replace ", "update "];
+            let commands = words.flat_map(|words| verbs.map(|verb| Some(format!("{verb}{words}"))));
+
+            for command in commands.chain([None]) {
+                let after =
+                    KeyspaceCommand::of(command.as_deref()).settings("k", Some(before), true);
+                assert_eq!(after.unwrap_or(Some(before)), Some(before), "{command:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_repeated_creation_succeeds_or_names_the_difference() {
+        for before in ["keys-max=1", "keys-max=1 redis-siblings"] {
+            let repeated = value("create keys-max=1", Some(before));
+            assert_eq!(repeated.unwrap().unwrap(), before);
+        }
+
+        let other = value("create keys-max=2 strict", Some("keys-max=1")).unwrap_err();
+        let differences = "`keys-max` is 1, not 2, `strict` is unset, not on;";
+        assert!(other.to_string().contains(differences), "{other}");
     }
 
     #[test]

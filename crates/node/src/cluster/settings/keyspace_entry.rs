@@ -21,7 +21,7 @@ pub(crate) struct KeyspaceEntry {
 }
 
 impl KeyspaceEntry {
-    pub(super) fn of(entry: &Entry) -> Option<Self> {
+    pub(crate) fn of(entry: &Entry) -> Option<Self> {
         let value = entry.value.as_deref()?;
         let unmarked = value.strip_suffix(LATE_KEYS);
         let text = unmarked.unwrap_or(value);
@@ -51,7 +51,7 @@ impl fmt::Display for KeyspaceEntry {
     }
 }
 
-/// Returns the settings in the entry of a keyspace; those of a dropped one only tell its kind.
+/// Returns the settings in the entry of a keyspace; those of a dropped one only tell its quorum.
 pub(super) fn settings_in(entry: &Entry) -> Option<KeyspaceSettings> {
     KeyspaceEntry::of(entry).map(|stored| stored.settings)
 }

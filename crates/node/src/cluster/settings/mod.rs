@@ -16,6 +16,7 @@ pub(crate) mod attendance;
 pub(crate) mod backups;
 pub(crate) mod commands;
 pub(crate) mod definitions;
+pub(crate) mod deletion;
 pub(crate) mod dry_run;
 mod error;
 mod features;

@@ -3,15 +3,20 @@
 use dynamokv_gossip::ClusterSettings;
 use dynamokv_ring::NodeId;
 
-use super::definitions::switches;
+use super::definitions::{ADOPTED_RANK, switches};
 use super::names::{CATALOG, ON, ORIGIN};
 use crate::cluster::catalog::{Catalog, CatalogRecord, Entry};
 
-/// Begins the catalog of a cluster that this node has created. Its switches are on from the start.
+/// Begins the catalog of a cluster that this node has created. Its switches are on from the start,
+/// and it has no keyspaces to adopt.
 pub(super) fn found(me: NodeId, catalog: &Catalog) {
     let origin = ClusterSettings::new(1, me, [(CATALOG.into(), ON.into())].into());
     let switches = switches().map(|name| with_value(name, ON.to_owned()));
-    catalog.begin(switches.chain([entry(&origin)]).collect(), true, true);
+    let mut adopted = with_value(ClusterSettings::REQUIRE_KEYSPACES, ON.to_owned());
+    adopted.entry.rank = ADOPTED_RANK;
+
+    let entries = switches.chain([adopted, entry(&origin)]);
+    catalog.begin(entries.collect(), true, true);
 }
 
 /// Returns the entry that keeps the record with which a catalog has begun. Nodes gossip their

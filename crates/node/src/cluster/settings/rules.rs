@@ -8,7 +8,8 @@ use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
-use super::definitions::{Definition, Kind, REPLICAS_MAX};
+use super::definitions::{Definition, FORMAT_11, Kind, REPLICAS_MAX};
+use super::deletion::Deletion;
 use super::error::invalid;
 use super::keyspace_command::KeyspaceCommand;
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
@@ -210,6 +211,7 @@ fn next_keyspace(
     }
 
     if command.ends_incarnation() {
+        Deletion::of(base, keyspace, entry).check_reachable(base, keyspace)?;
         let incarnation = entry.rank + 1;
         if command == KeyspaceCommand::Clear {
             return Ok(Some(Next {
@@ -218,19 +220,36 @@ fn next_keyspace(
             }));
         }
 
-        // The entry keeps the kind, which tells a later command how many members must confirm it.
+        // The entry keeps what tells a later command how many members must confirm it.
         let mut dropped = KeyspaceSettings::default();
         dropped.dropped = Some(incarnation);
         dropped.linearizable = saved.is_some_and(|saved| saved.linearizable);
+        dropped.write_quorum = stored.settings.write_quorum;
         return Ok(Some(Next {
             rank: incarnation,
             value: Some(dropped.to_string()),
         }));
     }
 
-    let after = command.settings(keyspace, before)?;
+    let after = command.settings(
+        keyspace,
+        before,
+        base.keyspaces.is_usable_uncreated(keyspace),
+    )?;
     if after == before {
         return Ok(None);
+    }
+
+    let has_format_11 = || {
+        base.cluster
+            .gossip()
+            .with(|gossip| gossip.settings().is_on(FORMAT_11))
+    };
+    if after.is_some_and(|after| after.redis_siblings) && !has_format_11() {
+        return Err(AdminError::Precondition(format!(
+            "`redis-siblings` needs the switch `{FORMAT_11}`; until that is on, Redis clients \
+             write without it"
+        )));
     }
 
     let replicas = fewest_replicas(base, assumed.ordered_replicas(base));

@@ -7,15 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dynamokv_api::KeyspaceSettings;
-use dynamokv_gossip::ClusterSettings;
 use dynamokv_rpc::AdminError;
-use dynamokv_storage::DEFAULT_KEYSPACE;
 
 use super::Metadata;
 use super::dry_run::DryRun;
 use super::first_use::may_keep_siblings;
 use super::keyspace_entry::settings_in;
-use super::names::{Name, ON};
+use super::names::Name;
 use super::rules::Change;
 use crate::base::Base;
 use crate::base::keyspaces::Table;
@@ -23,12 +21,6 @@ use crate::base::keyspaces::Table;
 /// A setting that keeps clients from some data of a keyspace.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Obstacle {
-    /// Concerns all keys.
-    NotCreated,
-    /// Concerns counters, sets and maps.
-    LastWriter,
-    /// Concerns siblings, where the last writer wins.
-    OneValue,
     /// Concerns counters, and the numbers in maps.
     Ttl,
     /// Concerns counters, sets and maps that have their expiry from the keyspace.
@@ -38,21 +30,10 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    const ALL: [Self; 6] = [
-        Self::NotCreated,
-        Self::LastWriter,
-        Self::OneValue,
-        Self::Ttl,
-        Self::NoCrdtTtl,
-        Self::NoRedis,
-    ];
+    const ALL: [Self; 3] = [Self::Ttl, Self::NoCrdtTtl, Self::NoRedis];
 
-    /// `created` has the settings of the keyspace, if it is created.
-    fn holds(self, requires_creation: bool, name: &str, created: Option<KeyspaceSettings>) -> bool {
-        let settings = created.unwrap_or_default();
+    fn holds(self, name: &str, settings: KeyspaceSettings) -> bool {
         match self {
-            Self::NotCreated => requires_creation && created.is_none() && name != DEFAULT_KEYSPACE,
-            Self::LastWriter | Self::OneValue => settings.last_writer,
             Self::Ttl => settings.ttl_s.is_some(),
             Self::NoCrdtTtl => settings.crdt_ttl_s.is_none(),
             Self::NoRedis => !may_keep_siblings(name, &settings),
@@ -62,18 +43,6 @@ impl Obstacle {
     /// Tells an operator what happens to the data of a keyspace, and what to do.
     pub(crate) fn effect(self) -> &'static str {
         match self {
-            Self::NotCreated => {
-                "has keys, which `require-keyspaces` makes unreadable unless the keyspace is \
-                 created; run `dynamokv keyspace create` for it"
-            }
-            Self::LastWriter => {
-                "has counters, sets or maps, which cannot be read or written with \
-                 --kind last-writer; use a separate keyspace for last-writer values"
-            }
-            Self::OneValue => {
-                "has keys with siblings; with --kind last-writer, reads return only the latest, \
-                 and the next write deletes the others; merge them first"
-            }
             Self::Ttl => {
                 "has counters or maps with numbers, and --ttl refuses every addition to them; use \
                  --crdt-ttl to let whole counters, sets and maps expire"
@@ -83,8 +52,8 @@ impl Obstacle {
                  no longer extend it; set a long --crdt-ttl instead, or persist each key afterwards"
             }
             Self::NoRedis => {
-                "has data that Redis clients can use only with a quorum by name or \
-                 --non-exclusive-nx; keep one of these"
+                "has data that Redis clients can use only with --redis-siblings, \
+                 --non-exclusive-nx or a quorum by name; keep one of these"
             }
         }
     }
@@ -93,8 +62,6 @@ impl Obstacle {
 /// The settings before and after a command.
 pub(crate) struct Forecast {
     table: Arc<Table>,
-    /// Whether keyspaces that were not created are refused after it.
-    requires_creation: bool,
     /// The new settings of the keyspaces that the command names.
     changed: BTreeMap<String, Option<KeyspaceSettings>>,
     /// The keyspaces that it empties, or that open only if they are empty.
@@ -110,35 +77,27 @@ impl Forecast {
     ) -> Result<Option<Self>, AdminError> {
         metadata.require_catalog(base)?;
 
-        let table = base.keyspaces.table();
         let mut forecast = Self {
-            requires_creation: table.requires_creation,
-            table,
+            table: base.keyspaces.table(),
             changed: BTreeMap::new(),
             emptied: BTreeSet::new(),
         };
 
         for (name, entry) in DryRun::of(base, metadata, changes)?.entries {
-            match Name::of(&name) {
-                Name::Keyspace(keyspace) => {
-                    let settings = settings_in(&entry).filter(|of| of.dropped.is_none());
-                    let is_pending = settings.is_some_and(|settings| settings.pending);
-                    if is_pending || entry.rank != metadata.catalog.entry(&name).rank {
-                        forecast.emptied.insert(keyspace.to_owned());
-                    }
+            let Name::Keyspace(keyspace) = Name::of(&name) else {
+                continue;
+            };
 
-                    forecast.changed.insert(keyspace.to_owned(), settings);
-                }
-                Name::Setting(ClusterSettings::REQUIRE_KEYSPACES) => {
-                    forecast.requires_creation = entry.value.as_deref() == Some(ON);
-                }
-                _ => {}
+            let settings = settings_in(&entry).filter(|of| of.dropped.is_none());
+            let is_pending = settings.is_some_and(|settings| settings.pending);
+            if is_pending || entry.rank != metadata.catalog.entry(&name).rank {
+                forecast.emptied.insert(keyspace.to_owned());
             }
+            forecast.changed.insert(keyspace.to_owned(), settings);
         }
 
-        // The empty name stands for all keyspaces that were not created.
-        let is_at_risk = |name: &str| !forecast.obstacles(name).is_empty();
-        let can_strand = is_at_risk("") || forecast.changed.keys().any(|name| is_at_risk(name));
+        let is_at_risk = |name: &String| !forecast.obstacles(name).is_empty();
+        let can_strand = forecast.changed.keys().any(is_at_risk);
         Ok(can_strand.then_some(forecast))
     }
 
@@ -151,8 +110,8 @@ impl Forecast {
         let before = self.table.by_name.get(name).and_then(|of| of.settings);
         let after = self.changed.get(name).copied().unwrap_or(before);
         let is_new = |obstacle: &Obstacle| {
-            obstacle.holds(self.requires_creation, name, after)
-                && !obstacle.holds(self.table.requires_creation, name, before)
+            obstacle.holds(name, after.unwrap_or_default())
+                && !obstacle.holds(name, before.unwrap_or_default())
         };
         Obstacle::ALL.into_iter().filter(is_new).collect()
     }

@@ -67,15 +67,10 @@ impl CrdtRequest<'_> {
             return Ok(());
         }
 
-        let verb = if keyspaces.is_created(name) {
-            "update"
-        } else {
-            "create"
-        };
         let message = format!(
             "NX and XX exclude no other client in the keyspace {name}, which keeps siblings: two \
              clients could both get one lock; keep locks in a keyspace of `--kind linearizable`, \
-             and for sessions and caches run `dynamokv keyspace {verb} {name} --non-exclusive-nx`"
+             and for sessions and caches run `dynamokv keyspace update {name} --non-exclusive-nx`"
         );
         Err(self.refusal(ErrorKind::Invalid, Reason::KeyspaceKind, message))
     }

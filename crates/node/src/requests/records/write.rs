@@ -183,12 +183,6 @@ impl Gate {
             key = key.with_sort(elements::stored_sort(record.sort))?;
         }
 
-        let (mut settings, later) = core.keyspaces.admit(key.keyspace())?;
-        if let Some(copies) = quorums::read_across_zones(core, &key) {
-            let copies = settings.read_copies().map_or(copies, |own| own.max(copies));
-            settings.read_quorum = Some(KeyspaceQuorum::Copies(copies));
-        }
-
         if matches!(mode, Mode::Import(_))
             && key.keyspace().as_str() == dynamokv_redis::DEFAULT_KEYSPACE
             && first_use::is_due(&core.keyspaces, key.keyspace())
@@ -196,6 +190,12 @@ impl Gate {
             return Err(Failure::malformed(
                 "keyspace: Redis clients could not use these keys; first run `dynamokv keyspace create redis --kind linearizable`",
             ));
+        }
+
+        let (mut settings, later) = core.keyspaces.admit(key.keyspace(), true)?;
+        if let Some(copies) = quorums::read_across_zones(core, &key) {
+            let copies = settings.read_copies().map_or(copies, |own| own.max(copies));
+            settings.read_quorum = Some(KeyspaceQuorum::Copies(copies));
         }
 
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;

@@ -73,7 +73,7 @@ pub(super) struct Types {
     /// The elements that have a number.
     #[prost(uint64, tag = "3")]
     pub(super) numbers: u64,
-    /// The keys and other items that have several values.
+    /// The keys and other items that have several values. Nodes of 0.1.1 ask for it.
     #[prost(uint64, tag = "4")]
     pub(super) with_siblings: u64,
 }

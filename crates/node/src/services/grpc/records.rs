@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use super::Services;
 use crate::base::question::{Question, question};
-use crate::cluster::settings::commands::has_most_owners;
+use crate::cluster::settings::deletion::has_most_owners;
 use crate::cluster::settings::{COMMAND_WAIT, backups, token_commands};
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::requests::records::{self, Mode};

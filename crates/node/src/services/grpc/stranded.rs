@@ -55,9 +55,7 @@ pub(super) async fn find(
 /// Returns the number of records that an obstacle concerns; `None` if they were not counted.
 fn concerned(obstacle: Obstacle, count: &Count) -> Option<u64> {
     Some(match obstacle {
-        Obstacle::NotCreated => count.keys,
-        Obstacle::LastWriter | Obstacle::NoCrdtTtl | Obstacle::NoRedis => count.types?.elements,
-        Obstacle::OneValue => count.types?.with_siblings,
+        Obstacle::NoCrdtTtl | Obstacle::NoRedis => count.types?.elements,
         Obstacle::Ttl => count.types?.numbers,
     })
 }

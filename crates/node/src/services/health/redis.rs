@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dynamokv_redis::inquiry::{FIRST_WRITE, NEED_NON_ATOMIC, NEEDS_AGREEMENT, explain};
+use dynamokv_redis::inquiry::{
+    FIRST_WRITE, NEED_NON_ATOMIC, NEEDS_AGREEMENT, SIBLING_WRITE, explain,
+};
 
 use super::HealthChecks;
 use crate::cluster::settings::first_use;
@@ -26,14 +28,16 @@ pub(super) fn check(health: &HealthChecks) {
     let keyspaces = &health.keyspaces;
     let mut found = BTreeMap::new();
     for (keyspace, command) in all.iter().flat_map(|text| Refusals::decode(text)) {
-        let is_allowed_now = NEED_NON_ATOMIC.contains(&command)
-            && keyspaces.get(&keyspaces.present(&keyspace)).non_atomic
+        let settings = keyspaces.by_name(keyspace.as_str());
+        let is_allowed_now = NEED_NON_ATOMIC.contains(&command) && settings.non_atomic
+            || command == SIBLING_WRITE && settings.allows_redis_siblings()
             || command == FIRST_WRITE && keyspaces.is_created(keyspace.as_str());
         if !is_allowed_now {
             let name = keyspace.as_str();
             let reason = explain(command, name, first_use::is_due(keyspaces, &keyspace));
             let subject = match command {
                 NEEDS_AGREEMENT => format!("a command in {name}"),
+                SIBLING_WRITE => format!("a write in {name}"),
                 _ => format!("{} in {name}", command.to_uppercase()),
             };
             found.insert(subject, reason);

@@ -15,6 +15,7 @@ use crate::local::metrics::catalogue as metric;
 use crate::local::problems::{Kind, Problem};
 use crate::services::grpc::Services;
 use crate::services::health;
+use crate::services::http_addresses;
 
 /// Everything that a scrape reads.
 #[derive(Clone)]
@@ -41,6 +42,10 @@ impl AdminTarget for Scrape {
     async fn next_may_go(&self) -> Result<(), String> {
         self.ready().await?;
         health::rollout::next_may_go(&self.service.health)
+    }
+
+    fn member_addresses(&self) -> Vec<String> {
+        http_addresses::of_members(&self.service.core)
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -281,6 +281,11 @@ async fn only_an_ordinary_keyspace_needs_the_context_of_a_delete() {
 async fn a_small_limit_does_not_make_many_empty_pages() {
     let nodes = cluster_with(3, |_, _| memory()).await;
     nodes[0].client().fill(300).await;
+    nodes[0]
+        .client()
+        .order_keyspace("empty", Some("create"))
+        .await
+        .unwrap();
     let service = nodes[0].running().parts().service();
     let mut list = ListKeys::default();
     list.limit = Some(1);

@@ -96,6 +96,11 @@ impl Site {
             name: KeyspaceSettings::name_of(keyspace),
             value: Some(value.to_owned()),
         };
+        let settings = if settings.is_empty() {
+            "redis-siblings"
+        } else {
+            settings
+        };
         let request = ChangeSettingsRequest {
             changes: vec![change("clear"), change(&format!("{settings} {REMOVALS}"))],
             without_other_keyspaces: true,

@@ -321,6 +321,7 @@ fn zeros_are_written_ahead_only_for_small_syncs() {
         let options = LogOptions::default();
         let options = LogOptions {
             upkeep: Upkeep::Manual,
+            buffers_writes: true,
             ..options
         };
         let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();

@@ -1,0 +1,114 @@
+//! Which members must know of a drop or a clear before the command ends.
+//!
+//! A member that does not know of it still takes writes for the old incarnation, and deletes them
+//! when it finds out.
+//!
+//! Invariant: the members that lack a confirmed drop or clear are too few for the write quorum of
+//! the keyspace.
+
+use std::collections::BTreeSet;
+
+use dynamokv_api::KeyspaceQuorum;
+use dynamokv_coordinator::quorum::zones::local_copies;
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::AdminError;
+use dynamokv_storage::planted::{self, Bug};
+
+use super::keyspace_entry::KeyspaceEntry;
+use crate::base::Base;
+use crate::cluster::catalog::{Entry, reachable};
+
+/// What the end of an incarnation waits for.
+pub(super) enum Deletion {
+    /// Only the majority of any command, since no member takes writes.
+    Unused,
+    /// A majority of the owners of each key. The others cannot go on deciding the old keys.
+    Linearizable,
+    /// All members but fewer than this write quorum.
+    Ordinary(usize),
+}
+
+impl Deletion {
+    /// `before` is the entry that the drop or clear finds.
+    pub(super) fn of(base: &Base, keyspace: &str, before: &Entry) -> Self {
+        let stored = KeyspaceEntry::of(before);
+        let is_unknown = stored.is_none() && !base.keyspaces.is_usable_uncreated(keyspace);
+        let stored = stored.unwrap_or_default();
+
+        if stored.settings.linearizable {
+            return Self::Linearizable;
+        }
+        if is_unknown || stored.settings.pending || planted::is(Bug::ClearNotAwaited) {
+            return Self::Unused;
+        }
+
+        let local = local_copies(0, base.cluster.view().current.replicas_wanted());
+        let quorum = match stored.settings.write_quorum {
+            Some(KeyspaceQuorum::Copies(copies)) => copies.get() as usize,
+            Some(KeyspaceQuorum::Zones(_)) => local,
+            None => base.write_quorum().get(),
+        };
+        match stored.has_local_writes {
+            true => Self::Ordinary(quorum.min(local)),
+            false => Self::Ordinary(quorum),
+        }
+    }
+
+    /// Returns whether it is enough that these nodes know of it.
+    pub(super) fn is_confirmed(
+        &self,
+        base: &Base,
+        view: &View,
+        reached: &BTreeSet<NodeId>,
+    ) -> bool {
+        match self {
+            Self::Unused => true,
+            Self::Linearizable => has_most_owners(view, reached),
+            Self::Ordinary(quorum) => missing(base, view, reached).len() < *quorum,
+        }
+    }
+
+    /// Refuses a command that would end as unknown, and still delete the keys.
+    pub(super) fn check_reachable(&self, base: &Base, keyspace: &str) -> Result<(), AdminError> {
+        let away = missing(base, &base.cluster.view(), &reachable(base));
+        match self {
+            Self::Ordinary(quorum) if away.len() >= *quorum => {
+                let names = base.cluster.names(away);
+                Err(AdminError::Precondition(format!(
+                    "keyspace {keyspace:?} could still take writes on {names}, and would lose them \
+                     later; start or reconnect these members, or run `dynamokv remove` for one \
+                     that is permanently lost"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the members of both rings that are not among the nodes, nor given up.
+fn missing(base: &Base, view: &View, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let given_up = base.cluster.given_up();
+    let rings = [Some(&view.current), view.next.as_ref()]
+        .into_iter()
+        .flatten();
+    let members = rings
+        .flat_map(|ring| ring.members())
+        .map(|member| member.id);
+    members
+        .filter(|id| !nodes.contains(id) && !given_up.contains(id))
+        .collect()
+}
+
+/// Returns whether the nodes are a majority of the owners of each partition, in both rings.
+pub(crate) fn has_most_owners(view: &View, nodes: &BTreeSet<NodeId>) -> bool {
+    [Some(&view.current), view.next.as_ref()]
+        .into_iter()
+        .flatten()
+        .all(|ring| {
+            let mut lists = ring.partition_ids().map(|id| ring.owners_of(id));
+            lists.all(|owners| {
+                owners.iter().filter(|owner| nodes.contains(owner)).count() * 2 > owners.len()
+            })
+        })
+}
