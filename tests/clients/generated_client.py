@@ -245,7 +245,10 @@ def main() -> None:
         node.run("keyspace create locks --kind linearizable")
         node.run("keyspace create sessions --kind last-writer")
         for name in ("rows", "chat", "shop"):
-            assert api.call("create_keyspace", name, tag="keyspaces").parsed.keyspace == name
+            assert (
+                api.call("create_keyspace", name, tag="keyspaces").parsed.keyspace
+                == name
+            )
         of_one_key = (values_and_siblings, replacing, expiry, conditions, counters)
         for check in (*of_one_key, batches_and_pages, items, crdts):
             check(api)

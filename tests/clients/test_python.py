@@ -108,10 +108,12 @@ class WithNode(unittest.TestCase):
 
     def test_a_lock_that_is_cancelled_after_its_write_is_released(self):
         losses = lossy.Losses()
-        losses.left = 1000
         client = kv.AsyncClient(lossy.start(self.http, losses), keyspace="exact")
 
         async def hold():
+            # No write is applied before the client has learned the clock.
+            await client.put("first", "")
+            losses.left = 1000
             async with client, client.lock("cancelled", ttl=NEVER_S):
                 self.fail("no answer has arrived")
 

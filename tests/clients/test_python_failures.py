@@ -98,7 +98,7 @@ class Scripted(unittest.TestCase):
 class Failures(Scripted):
     def test_a_refused_deadline_is_sent_again_to_the_same_address(self) -> None:
         def script(request: Request) -> Answer:
-            return WRITTEN if deadline(request) else TOO_LATE
+            return WRITTEN if deadline(request) > 1 else TOO_LATE
 
         client = kv.Client([self.serve(script), self.serve(script)], timeout=PATIENCE_S)
         client.put("k", "v")
@@ -118,7 +118,7 @@ class Failures(Scripted):
         refused = {"status": 503, "problem": TOO_LATE.body}
         first = Answer(200, body={"results": [missing, refused]})
         client = kv.Client(
-            self.serve(lambda sent: WRITTEN if deadline(sent) else first)
+            self.serve(lambda sent: WRITTEN if deadline(sent) > 1 else first)
         )
 
         read, _ = client.batch([kv.ops.get("a"), kv.ops.put("b", "v")])
@@ -644,7 +644,7 @@ class OneCluster(Scripted):
         self.finish(client.put("k", "v"))
         served = [sent for node in nodes for sent in node.served_in(NEW)]
         self.assertEqual(
-            [(sent.headers[HEADER], deadline(sent)) for sent in served], [(NEW, 0)]
+            [(sent.headers[HEADER], deadline(sent)) for sent in served], [(NEW, 1)]
         )
 
     def test_a_silent_address_blocks_a_change(self) -> None:

@@ -315,6 +315,8 @@ class Base:
             client = self.new_client(HTTP, f"127.0.0.1:{silent.getsockname()[1]}")
             identity = client._identity
             self.enterContext(patch("dynamokv._identity.SURVEY_S", 0.05))
+            # Otherwise the node would tell that the silent address is not of its cluster.
+            self.enterContext(patch("dynamokv._cluster.MEMBERS_HEADER", "unasked"))
 
             def pause_of_survey(sleep: "partial[Any]") -> Any:
                 if identity.is_surveying and identity._votes():

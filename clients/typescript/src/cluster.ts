@@ -196,7 +196,8 @@ export class Cluster {
       } else {
         await pollSockets();
         // A node that fails for certain leaves time for another one.
-        answer = await this.#attempt(calls, address, Math.max(deadline - performance.now(), ms) / 2);
+        const halfMs = Math.max(deadline - performance.now(), ms) / 2;
+        answer = await this.#attempt(calls, address, halfMs);
       }
 
       calls = calls.filter((call) => call.maySucceedLater);
@@ -248,7 +249,8 @@ export class Cluster {
     this.options.signal?.throwIfAborted();
     call.address = address;
 
-    const answer = await this.#ask(call, address, this.#request([call], ms, 0), call.waitLeftMs + ms);
+    const request = this.#request([call], ms, 0);
+    const answer = await this.#ask(call, address, request, call.waitLeftMs + ms);
     call.answered(this.#accepted([answer.replies].flat()[0]!));
     return answer;
   }

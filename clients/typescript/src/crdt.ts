@@ -134,7 +134,8 @@ export class Requests {
   }
 
   watch<T>(read: (reply: Reply) => T, more: Query = {}): Watch<T> {
-    return new Watch(this.cluster, { type: this.type, key_base64: toBase64(this.#key), ...more }, (reply) => {
+    const watched = { type: this.type, key_base64: toBase64(this.#key), ...more };
+    return new Watch(this.cluster, watched, (reply) => {
       if (reply.degraded) this.degraded = true;
       return read(reply);
     });

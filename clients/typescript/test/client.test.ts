@@ -113,7 +113,8 @@ void test("a signal ends calls that run, wait for their turn, or have not begun"
 });
 
 void test("the refusal of a proxy weakens no write, and ends no unknown outcome", async () => {
-  const faults = ["pass", "refuse", "lose", "refuse"];
+  // The first write of a client only fetches the clock.
+  const faults = ["pass", "pass", "pass", "refuse", "lose", "refuse"];
   const proxy: typeof fetch = async (...request) => {
     const fault = faults.shift();
     if (fault === "refuse") return new Response("forbidden", { status: 403 });
@@ -122,6 +123,7 @@ void test("the refusal of a proxy weakens no write, and ends no unknown outcome"
     return response;
   };
   const client = new Client(http, { keyspace: "exact", fetch: proxy });
+  await client.put("first", "");
   await assert.rejects(client.update("guarded", () => "1"), RefusedError);
   await assert.rejects(client.batch([ops.put("guarded", "2"), ops.put("guarded", "3")]), {
     message: /^2 of 2 operations failed: the write may be applied/,

@@ -38,7 +38,7 @@ function scripted(script: Script) {
 
 void test("a refused deadline is sent again to the same address, by its clock", async () => {
   const { client, seen } = scripted((request) =>
-    deadline(request) ? answer(204, LAST_WRITER) : problem(TOO_LATE),
+    deadline(request) > 1 ? answer(204, LAST_WRITER) : problem(TOO_LATE),
   );
   await client.withOptions({ timeoutMs: 600_000 }).put("k", "v");
   await client.delete("k");
@@ -52,7 +52,7 @@ void test("a refused deadline is sent again to the same address, by its clock", 
 void test("a batch sends only its refused writes again", async () => {
   const results = [{ status: 404, values: [], degraded: true }, { status: 503, problem: TOO_LATE }];
   const { client, seen } = scripted((request) =>
-    deadline(request) ? answer(204, LAST_WRITER) : Response.json({ results }),
+    deadline(request) > 1 ? answer(204, LAST_WRITER) : Response.json({ results }),
   );
   const [read] = await client.batch([ops.get("a"), ops.put("b", "v")]);
 
@@ -506,7 +506,7 @@ clusterTest("a change of cluster needs time, and forgets the clock", 1, async (w
 
   await client.put("k", "v");
   const served = nodes.flatMap((node) => node.servedIn(NEW));
-  assert.deepEqual(served.map((request) => [idOf(request), deadline(request)]), [[NEW, 0]]);
+  assert.deepEqual(served.map((request) => [idOf(request), deadline(request)]), [[NEW, 1]]);
 });
 
 clusterTest("a silent address blocks a change of cluster", 20, async (warned) => {

@@ -151,8 +151,9 @@ for (const [name, call] of Object.entries(CALLS)) {
 }
 
 void test("a count is exact if each aborted write is made again", async () => {
-  const client = connect([http]);
   for (let at = 1, plot; plot?.signal.aborted !== false; at++) {
+    // The client of the last round would wait for the deadline of its aborted write.
+    const client = connect([http]);
     const add = (each: Client) => each.increment("again", 1, { idempotencyKey: `write-${at}` });
     await (plot = new Plot(REASONS[0]!, at)).run(client, add);
     assert.equal(await add(exact), at);

@@ -58,6 +58,9 @@ pub(crate) enum Error {
     },
 }
 
+/// The hint for a keyspace that does not exist.
+pub(crate) const KEYSPACE_NAMES: &str = "`dynamokv keyspace list` shows the names";
+
 /// The result of a command.
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -106,7 +109,10 @@ impl Error {
             ),
             None => format!("{what}: {}", status.message()),
         };
+        let is_unknown_keyspace =
+            failure_in(status).is_some_and(|it| it.reason == Reason::KeyspaceUnknown.name());
         match status.code() {
+            _ if is_unknown_keyspace => Self::Refused(message()).with_hint(KEYSPACE_NAMES),
             Code::InvalidArgument => Self::Usage(message()),
             Code::NotFound => Self::NotFound(message()),
             Code::FailedPrecondition | Code::AlreadyExists => Self::Refused(message()),

@@ -33,7 +33,7 @@ use crate::ranges::Ranges;
 use crate::record::Record;
 use crate::registers::{self, Registers};
 use crate::sites;
-use crate::watchers::Watchers;
+use crate::watchers::{self, Watchers};
 use crate::workload::Client;
 use crate::world::World;
 
@@ -177,6 +177,9 @@ pub(crate) async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
     {
         world.violate(migration::NAME, story.clone());
         return Err(vec![story]);
+    }
+    if world.plan().has(Fault::Watches) && !create(world, watchers::KEYSPACE, "").await {
+        return Err(vec![format!("{} is not created", watchers::KEYSPACE)]);
     }
     sites::create_keyspaces(world)
         .await

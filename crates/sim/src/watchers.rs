@@ -27,6 +27,8 @@ use crate::{last_writer, registers};
 
 const NAME: &str = "watchers_follow";
 const CLIENT: u32 = 955;
+/// The keyspace with siblings.
+pub(crate) const KEYSPACE: &str = "watches";
 const KEY: &str = "watched";
 const SORT: &str = "item";
 const THINK_MAX: Duration = Duration::from_millis(1_500);
@@ -74,7 +76,7 @@ impl Watchers {
             is_range,
             known: Mutex::default(),
         };
-        let mut all = vec![watcher("watches", false)];
+        let mut all = vec![watcher(KEYSPACE, false)];
         if plan.has(Fault::Registers) {
             all.push(watcher(registers::KEYSPACE, false));
         }
@@ -82,7 +84,7 @@ impl Watchers {
             all.push(watcher(last_writer::KEYSPACE, false));
         }
         if plan.has(Fault::Ranges) {
-            all.push(watcher("watches", true));
+            all.push(watcher(KEYSPACE, true));
         }
 
         world.count(FURTHER_KEYS, all.len() as u64);

@@ -57,7 +57,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::OrderNotAwaited, [1, 2, 3]),
     (Bug::MajorityMigrates, [1, 2, 3]),
     (Bug::UnfinishedDropForgotten, [1, 2, 3]),
-    (Bug::KeyspacesNotSearched, [1, 2, 3]),
+    (Bug::KeyspacesNotSearched, [3, 4, 5]),
     (Bug::ClearNotAwaited, [1, 2, 3]),
     (Bug::OldIncarnationTaken, [2, 1, 3]),
     (Bug::CutLeftOut, [1, 3, 6]),

@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 
 use super::client::{client, with_ttl};
 use super::data::write_raw;
-use super::failure::{failed, hint_for_refusal};
+use super::failure::{failed, hint_for_refusal, in_keyspace};
 use super::printed;
 use crate::args::crdt::{
     Command, CounterCommand, ExpiryCommand, ListArgs, MapCommand, SetCommand, Target,
@@ -55,10 +55,12 @@ pub(super) const STRING: &str = "string";
 pub(super) async fn advice(client: &Client, key: &KeyBytes) -> Option<(&'static str, String)> {
     let kind = *client.types(key.clone()).await.ok()?.first()?;
     Some(match kind {
-        CrdtKind::Counter if has_string(client, key).await => (STRING, commands_for(kind, "get")),
-        CrdtKind::Set => (kind.name(), commands_for(kind, "set members")),
-        CrdtKind::Map => (kind.name(), commands_for(kind, "map fields")),
-        _ => (kind.name(), commands_for(kind, "counter get")),
+        CrdtKind::Counter if has_string(client, key).await => {
+            (STRING, commands_for(client, kind, "get"))
+        }
+        CrdtKind::Set => (kind.name(), commands_for(client, kind, "set members")),
+        CrdtKind::Map => (kind.name(), commands_for(client, kind, "map fields")),
+        _ => (kind.name(), commands_for(client, kind, "counter get")),
     })
 }
 
@@ -101,11 +103,12 @@ pub(super) async fn string(
     }))
 }
 
-fn commands_for(kind: CrdtKind, read: &str) -> String {
-    format!(
+fn commands_for(client: &Client, kind: CrdtKind, read: &str) -> String {
+    let commands = format!(
         "`dynamokv {read} KEY` shows it, `dynamokv {kind} expire KEY --ttl TIME` sets its \
          TTL, `dynamokv {kind} delete KEY` deletes it"
-    )
+    );
+    in_keyspace(client, &commands)
 }
 
 /// Tells of a counter, set or map that a command for values or items has left out.
@@ -113,9 +116,11 @@ pub(super) async fn mention(client: &Client, key: &KeyBytes) {
     if let Some((kind, commands)) = advice(client, key).await {
         note(&match kind {
             // `get` shows a plain value in place of the string.
-            STRING => "the key has a string, which Redis clients get in place of a plain value: \
-                       `dynamokv counter delete KEY` deletes it"
-                .to_owned(),
+            STRING => in_keyspace(
+                client,
+                "the key has a string, which Redis clients get in place of a plain value: \
+                 `dynamokv counter delete KEY` deletes it",
+            ),
             _ => format!("the key has a {kind}: {commands}"),
         });
     }
@@ -335,7 +340,10 @@ impl Run<'_> {
         Error::NotFound(format!(
             "key {key:?} has no {element} in keyspace {keyspace:?}"
         ))
-        .with_hint("`dynamokv set members KEY` lists a set, `dynamokv map fields KEY` a map")
+        .with_hint(in_keyspace(
+            &self.client,
+            "`dynamokv set members KEY` lists a set, `dynamokv map fields KEY` a map",
+        ))
     }
 
     /// Converts an error of the client, and replaces the advice that suits only plain values.

@@ -7,7 +7,7 @@ use dynamokv_client::{
 use super::attempt::Attempt;
 use super::client::{client, names, object, options, with_ttl};
 use super::crdt::RedisString;
-use super::failure::failed;
+use super::failure::{failed, in_keyspace};
 use super::{crdt, delete_items, printed, whole_key};
 use crate::args::{
     DeleteArgs, GetArgs, Key, KeyBytes, PutArgs, Quorum, RangeArgs, Repeat, TouchArgs,
@@ -311,7 +311,7 @@ fn show_write(
     if written.degraded && screen.format == Format::Table {
         note(DEGRADED_WRITE);
     }
-    if let Some(advice) = whole_key::advice(&written.remains) {
+    if let Some(advice) = whole_key::advice(client, &written.remains) {
         note(&advice);
     }
 
@@ -344,7 +344,7 @@ async fn with_commands(client: &Client, key: &KeyBytes, refusal: Error) -> Error
 
 /// Adds to a refusal how the data of a key is deleted.
 async fn with_remains(client: &Client, key: &KeyBytes, refusal: Error) -> Error {
-    match whole_key::advice(&whole_key::remains(client, key).await) {
+    match whole_key::advice(client, &whole_key::remains(client, key).await) {
         Some(advice) => refusal.with_hint(advice),
         None => refusal,
     }
@@ -423,8 +423,10 @@ async fn seen_for_delete(
 async fn not_found(client: &Client, Key { key, sort }: &Key) -> Error {
     if sort.is_none() && whole_key::remains(client, key).await == [DataType::Items] {
         let message = format!("key {key:?} has items, and no plain value");
-        return Error::NotFound(message)
-            .with_hint("`dynamokv range KEY` shows them, and --sort names one");
+        return Error::NotFound(message).with_hint(in_keyspace(
+            client,
+            "`dynamokv range KEY` shows them, and --sort names one",
+        ));
     }
 
     let keyspace = client.keyspace();

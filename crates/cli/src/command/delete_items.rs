@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dynamokv_client::ItemRange;
 
 use super::client::client;
-use super::failure::failed;
+use super::failure::{failed, in_keyspace};
 use super::{crdt, printed};
 use crate::args::DeleteArgs;
 use crate::error::{Error, Result};
@@ -31,7 +31,8 @@ pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
             .await
             .is_ok_and(|seen| seen.values > 0)
     {
-        note("the key still has a value: `dynamokv delete KEY` deletes it");
+        let advice = "the key still has a value: `dynamokv delete KEY` deletes it";
+        note(&in_keyspace(&client, advice));
     }
     if is_whole {
         crdt::mention(&client, key).await;

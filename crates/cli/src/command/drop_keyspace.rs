@@ -5,7 +5,7 @@ use dynamokv::api::KeyspaceSettings;
 use super::keyspace_state::{CHECK, COUNT_MAX, is_refused, requires_keyspaces, settings_of, size};
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
-use crate::error::{Error, Result};
+use crate::error::{Error, KEYSPACE_NAMES, Result};
 use crate::node::Admin;
 use crate::output::{Screen, ask, note};
 use crate::view::{Deletion, DroppedKeyspace};
@@ -26,9 +26,7 @@ pub(super) async fn drop_keyspace(
     if size.keys == 0 && !size.estimated && settings_of(&known, &args.name).is_none() {
         let missing = format!("keyspace {:?} was not created, and has no keys", args.name);
         if keeps_settings && is_refused(&known, &args.name) {
-            return Err(
-                Error::NotFound(missing).with_hint("`dynamokv keyspace list` shows the names")
-            );
+            return Err(Error::NotFound(missing).with_hint(KEYSPACE_NAMES));
         }
         note(&format!("warning: {missing}"));
     }

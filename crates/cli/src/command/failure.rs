@@ -4,7 +4,7 @@ use dynamokv::ring::Placement;
 use dynamokv_client::{Client, Reason};
 
 use crate::args::{KeyBytes, Quorum};
-use crate::error::Error;
+use crate::error::{Error, KEYSPACE_NAMES};
 use crate::view::counted;
 
 /// The hint for a write that exceeds the quota of keys or bytes.
@@ -31,7 +31,7 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
             Error::Refused(message).with_hint(OVER_QUOTA)
         }
         Cause::Precondition(details) if details.reason == Reason::KeyspaceUnknown => {
-            Error::Refused(message).with_hint("`dynamokv keyspace list` shows the names")
+            Error::Refused(message).with_hint(KEYSPACE_NAMES)
         }
         Cause::Precondition(details) if details.reason == Reason::FeatureOff => {
             Error::Refused(message).with_hint(hint_for_refusal(details.reason))
@@ -75,6 +75,15 @@ pub(super) fn failed(
             Error::NotDone(message).with_hint("start another node with --seed, or use --quorum 1")
         }
         error => error,
+    }
+}
+
+/// Completes the commands in an advice that name a `KEY` by its keyspace. Without that, they would
+/// read or delete the key of that name in `default`.
+pub(super) fn in_keyspace(client: &Client, advice: &str) -> String {
+    match client.keyspace() {
+        "default" => advice.to_owned(),
+        name => advice.replace(" KEY", &format!(" -k {name} KEY")),
     }
 }
 

@@ -3,7 +3,7 @@
 use dynamokv_client::{Client, DataType};
 
 use super::client::client;
-use super::failure::failed;
+use super::failure::{failed, in_keyspace};
 use super::{crdt, printed};
 use crate::args::{DeleteArgs, KeyBytes};
 use crate::content::Content;
@@ -38,7 +38,7 @@ pub(super) async fn remains(client: &Client, key: &KeyBytes) -> Vec<DataType> {
 }
 
 /// Names the data that a delete has left, and the commands for it; `None` if there is none.
-pub(super) fn advice(remains: &[DataType]) -> Option<String> {
+pub(super) fn advice(client: &Client, remains: &[DataType]) -> Option<String> {
     let sentence = |left: &DataType| match left {
         DataType::Crdt(kind) => {
             format!("the {kind} is left: `dynamokv {kind} delete KEY` deletes it; ")
@@ -46,5 +46,6 @@ pub(super) fn advice(remains: &[DataType]) -> Option<String> {
         _ => "the items are left: `dynamokv delete KEY --items` deletes them; ".to_owned(),
     };
     let each: String = remains.iter().map(sentence).collect();
-    (!each.is_empty()).then(|| each + "`dynamokv delete KEY --all` deletes all data of the key")
+    let all = "`dynamokv delete KEY --all` deletes all data of the key";
+    (!each.is_empty()).then(|| in_keyspace(client, &(each + all)))
 }

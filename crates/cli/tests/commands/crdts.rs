@@ -144,6 +144,23 @@ async fn an_import_sets_counters_and_an_export_returns_its_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn advice_for_a_key_names_its_keyspace() {
+    let (_node, shell) = start().await;
+    shell.create(&["app"]).await;
+    run(&shell, "counter add -k app n").await;
+
+    for line in ["get -k app n", "put -k app n 1", "delete -k app n"] {
+        let (_, said) = fails(&shell, line).await;
+        assert_eq!(
+            said.matches(" KEY").count(),
+            said.matches("-k app KEY").count(),
+            "{said}"
+        );
+        assert!(said.contains("counter delete -k app KEY"), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_was_deleted_and_added_to_is_restored_in_each_mode() {
     let (_folder, place) = place();
     let (_node, shell) = start().await;

@@ -96,9 +96,12 @@ impl Keyspace<'_> {
         Err(match fault.reason() {
             // The keyspace was created as another kind since the connection has asked.
             Some(Reason::KeyspaceKind) if !self.keeps_siblings().await? => return Ok(None),
-            Some(Reason::WrongType) if matches!(spec.name, "del" | "unlink") => Fault::new(
-                "WRONGTYPE the key has items, which no Redis command deletes; use `dynamokv delete KEY --all`",
-            ),
+            Some(Reason::WrongType) if matches!(spec.name, "del" | "unlink") => {
+                Fault::new(format!(
+                    "WRONGTYPE the key has items, which no Redis command deletes; use `dynamokv delete -k {} KEY --all`",
+                    self.name
+                ))
+            }
             Some(Reason::WrongType) => {
                 Fault::new("WRONGTYPE Operation against a key holding the wrong kind of value")
             }

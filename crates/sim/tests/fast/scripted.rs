@@ -79,6 +79,9 @@ impl Cluster {
         let cluster = Self { world };
         cluster.rest().await;
         cluster
+            .set(&KeyspaceSettings::name_of("app"), "create")
+            .await;
+        cluster
     }
 
     fn node(&self, place: usize) -> Arc<Parts<Wires>> {

@@ -30,7 +30,9 @@ impl FolderStore {
 
     pub fn load(&self, lot: u64) -> Result<Option<Bid>, StoreError> {
         let bytes = self.read(&lot.to_string())?;
-        Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
+        Ok(bytes
+            .map(|bytes| serde_json::from_slice(&bytes))
+            .transpose()?)
     }
 
     fn write(&self, changes: Vec<(u64, Bid)>) -> Result<(), StoreError> {

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use dynamokv_replication::outbox::FileStore;
-use dynamokv_replication::{Config, Coordinator, FixedMembership, Hinted, Merge, NodeId, Options, Tracked};
+use dynamokv_replication::{
+    Config, Coordinator, FixedMembership, Hinted, Merge, NodeId, Options, Tracked,
+};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
 

@@ -12,7 +12,9 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::nodes::{CART, Nodes};
 use crate::command::console::failed;
+use crate::command::failure::failure;
 use crate::error::Result;
+use dynamokv::api::KeyspaceSettings;
 
 const EVERY: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -43,6 +45,19 @@ fn replacing(value: String, content_type: &str) -> Action {
 
 /// Writes what there is to look at from the start.
 pub(super) async fn fill(client: &Client) -> Result<()> {
+    // The cart in `default` is also for Redis clients.
+    let mut of_cart = KeyspaceSettings::default();
+    of_cart.redis_siblings = true;
+    let plain = KeyspaceSettings::default();
+    for (keyspace, settings) in [
+        ("default", of_cart),
+        ("products", plain),
+        ("visitors", plain),
+    ] {
+        let created = client.create_keyspace(keyspace, settings).await;
+        created.map_err(|error| failure(keyspace, &error))?;
+    }
+
     let price = |(cents, name)| format!(r#"{{"name":"{name}","cents":{}}}"#, 90 + 45 * cents);
     let products: Vec<String> = PRODUCTS.iter().enumerate().map(price).collect();
     let catalogue = format!("[{}]", vec![products.join(","); 1_000].join(","));

@@ -95,7 +95,7 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
     Ok(())
 }
 
-/// Creates the keyspace and the keys that the playground begins with.
+/// Creates the keyspaces and the keys that the playground begins with.
 async fn prepare(connect: &Connect) -> Result<Client> {
     create_linearizable(connect, EXACT).await?;
 

@@ -36,11 +36,11 @@ impl Deletion {
         let is_unknown = stored.is_none() && !base.keyspaces.is_usable_uncreated(keyspace);
         let stored = stored.unwrap_or_default();
 
-        if stored.settings.linearizable {
-            return Self::Linearizable;
-        }
         if is_unknown || stored.settings.pending || planted::is(Bug::ClearNotAwaited) {
             return Self::Unused;
+        }
+        if stored.settings.linearizable {
+            return Self::Linearizable;
         }
 
         let local = local_copies(0, base.cluster.view().current.replicas_wanted());
@@ -71,18 +71,18 @@ impl Deletion {
 
     /// Refuses a command that would end as unknown, and still delete the keys.
     pub(super) fn check_reachable(&self, base: &Base, keyspace: &str) -> Result<(), AdminError> {
-        let away = missing(base, &base.cluster.view(), &reachable(base));
-        match self {
-            Self::Ordinary(quorum) if away.len() >= *quorum => {
-                let names = base.cluster.names(away);
-                Err(AdminError::Precondition(format!(
-                    "keyspace {keyspace:?} could still take writes on {names}, and would lose them \
-                     later; start or reconnect these members, or run `dynamokv remove` for one \
-                     that is permanently lost"
-                )))
-            }
-            _ => Ok(()),
+        let view = base.cluster.view();
+        let reachable = reachable(base);
+        if self.is_confirmed(base, &view, &reachable) {
+            return Ok(());
         }
+
+        let names = base.cluster.names(missing(base, &view, &reachable));
+        Err(AdminError::Precondition(format!(
+            "keyspace {keyspace:?} could still take writes on {names}, and would lose them later; \
+             start or reconnect these members, or run `dynamokv remove` for one that is permanently \
+             lost"
+        )))
     }
 }
 

@@ -137,8 +137,8 @@ fn updated(before: KeyspaceSettings, words: &str) -> Result<Option<KeyspaceSetti
     }
 }
 
-const FIXED: &str = "a keyspace keeps its kind and its `ttl-max-s` until it is dropped; use another \
-                     name, or drop this one";
+const FIXED: &str = "a keyspace keeps its kind and its `ttl-max-s` until it is dropped; export \
+                     its keys, and import them into a new one";
 
 /// Returns the settings that last until a drop.
 fn fixed(settings: KeyspaceSettings) -> KeyspaceSettings {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::{A_WHILE, Cluster};
 
 const FROZEN: usize = 2;
-const KEYSPACE: &str = "app";
+const KEYSPACE: &str = "load";
 const KEYS: u32 = 200;
 /// The time between two requests, which alternate between a put and a get.
 const INTERVAL: Duration = Duration::from_millis(2);

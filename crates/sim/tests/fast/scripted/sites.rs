@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::{A_WHILE, Cluster, moment_when, request_for, run};
 
-const LOCAL: &str = "create read-quorum=local write-quorum=local";
+const LOCAL: &str = "read-quorum=local write-quorum=local";
 
 impl Cluster {
     async fn in_sites(nodes: &'static [usize], replicas: usize) -> (Self, Sites) {
