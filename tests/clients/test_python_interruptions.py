@@ -604,7 +604,7 @@ class ForAsyncio(Base.Interruptions):
             other = dynamokv.Client("{HTTP}", keyspace="exact")
 
             async def main():
-                await client.get("free")
+                await client.delete("free")
                 task = asyncio.create_task(client.lock("free", ttl={NEVER_S}).acquire())
                 await asyncio.sleep(0)
                 next(state for state in other.watch("free") if state)

@@ -44,7 +44,11 @@ pub(super) async fn run(repair: &Repair) -> Infallible {
 
         if done_for == Some(ring) || view.current.members().is_empty() {
             let _idle = status.resting();
-            changed.await;
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = repair.hints.unowned() => done_for = None,
+            }
         } else if let Err(error) = cleanup.pass(&view).await {
             status.report(Event::Retrying(&error));
             status.rest(PAUSES.min).await;

@@ -223,7 +223,16 @@ async fn deliver_page(
         hints.acknowledge(pending.clone(), &all, keeps)?;
     }
     let accepted = handover.send(retries, &page.entries, recipients).await?;
-    Ok(hints.acknowledge(pending, &accepted, keeps)?)
+    let had_slices = hints.slices(job.target) > 0;
+    let delivered = hints.acknowledge(pending, &accepted, keeps)?;
+
+    // The pass over a slice keeps the keys that this node owns, or that another slice holds. The
+    // cleanup has left those to this task, and nothing else would look at them again.
+    if had_slices && hints.slices(job.target) == 0 {
+        tracing::debug!("last slice of hints delivered");
+        hints.unowned_found();
+    }
+    Ok(delivered)
 }
 
 /// Leaves out the recipients that are being removed, unless no other one is left. The change that

@@ -55,6 +55,17 @@ fn a_quota_is_counted_anew_after_a_missed_ring() {
     });
 }
 
+/// The cleanup left a key to the hint for its slice, whose delivery had passed the key already.
+#[test]
+fn the_cleanup_looks_again_after_the_last_slice_of_hints() {
+    let faults = [Fault::Partition, Fault::Join, Fault::NewPlace];
+    reach("last slice of hints delivered", 1, |seed| {
+        let mut plan = dense_plan(seed, &faults);
+        plan.hints_max = 1;
+        plan
+    });
+}
+
 // The remaining bugs were in the simulator itself.
 
 /// The copied node is a learner, and cannot catch up without the dead one.
