@@ -2,7 +2,7 @@
 #
 # BUILD_IMAGE compiles. BASE_IMAGE is what the binary runs on: it needs libc and libstdc++, no shell.
 # To compile nothing, name an image in BINARIES that has /out as `build` leaves it (needs BuildKit).
-ARG BUILD_IMAGE=rust:1-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
 ARG BINARIES=build
 

@@ -254,7 +254,7 @@ fn by_threads(keys: &[ObjectKey], writes: u64, write: impl Fn(&ObjectKey) + Sync
 }
 
 fn take_one(left: &AtomicU64) -> bool {
-    let took = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+    let took = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
         left.checked_sub(1)
     });
     took.is_ok()

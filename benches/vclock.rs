@@ -231,11 +231,11 @@ fn decode(c: &mut Criterion) {
         group.bench_function(ours(actors), |b| {
             b.iter(|| VersionVector::<ActorId>::decode(black_box(&bytes)).unwrap());
         });
-        let bytes = postcard::to_stdvec(&clocks.crdts).unwrap();
+        let bytes = postcard::to_vec(&clocks.crdts).unwrap();
         group.bench_function(BenchmarkId::new("crdts", actors), |b| {
             b.iter(|| postcard::from_bytes::<CrdtsClock>(black_box(&bytes)).unwrap());
         });
-        let bytes = postcard::to_stdvec(&clocks.hashed).unwrap();
+        let bytes = postcard::to_vec(&clocks.hashed).unwrap();
         group.bench_function(BenchmarkId::new("vclock", actors), |b| {
             b.iter(|| postcard::from_bytes::<HashClock>(black_box(&bytes)).unwrap());
         });

@@ -169,7 +169,7 @@ def run_rustdoc() -> dict[str, Json]:
     }
     # With this setting, that run of the build script does not replace a real one.
     doc = ["cargo", "doc", "--config=profile.dev.package.librocksdb-sys.opt-level=0"]
-    doc += ["--quiet", "--workspace", "--no-deps", "--lib"]
+    doc += ["--quiet", "--keep-going", "--workspace", "--no-deps", "--lib"]
     # The example selects the features of the tests, for which the dependencies are compiled.
     doc += ["--example=node", "--features=dynamokv-coordinator/serde"]
     subprocess.check_call(doc, cwd=ROOT, env=environment)

@@ -47,22 +47,16 @@ jobs:
       # Lints, rustdoc's JSON and the counts of instructions depend on the compiler.
       - name: Install Rust
         run: |
-          rustup toolchain install 1.95.0 --target wasm32-unknown-unknown --component clippy,rustfmt
-          rustup default 1.95.0
+          rustup toolchain install 1.100.1 --target wasm32-unknown-unknown --component clippy,rustfmt
+          rustup default 1.100.1
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - name: Allow the namespaces in which tests mount disks and cut networks
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run "$JOB"
         env:
           JOB: ${{ matrix.name }}
-
-  oldest-rust:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.90.0 --profile minimal && rustup default 1.90.0
-      - run: make setup
-      - run: ROCKSDB_LIB_DIR=target cargo check --workspace --all-features --exclude dynamokv-benches --locked --all-targets
 
   advisories:
     runs-on: ubuntu-24.04

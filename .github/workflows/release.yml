@@ -14,7 +14,7 @@ defaults:
     shell: bash
 
 env:
-  RUST: 1.95.0
+  RUST: 1.100.1
 
 jobs:
   build:
@@ -27,6 +27,10 @@ jobs:
 
       - name: Install Rust
         run: rustup toolchain install "$RUST" --profile minimal && rustup default "$RUST"
+
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
 
       - name: Compare the tag with the manifest
         run: |

@@ -129,7 +129,7 @@ fn kinds(context: &CausalContext) -> [(&'static str, Vec<u8>); 5] {
         let dot = Dot::new(dot.actor, u64::from(value));
         state.join(Siblings::delta(dot, value, &client));
     }
-    let postcard = postcard::to_stdvec(&state).unwrap_or_default();
+    let postcard = postcard::to_vec(&state).unwrap_or_default();
     let token = ContextToken::seal(context, b"default", b"cart");
     [
         ("vector", vector),

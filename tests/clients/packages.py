@@ -113,7 +113,7 @@ def check_commonjs(folder: Path) -> None:
 
     # Otherwise a program that has both `require` and `import` gets each class once.
     same = 'import("dynamokv").then((kv) => assert(kv.Client === require("dynamokv").Client))'
-    run("node --eval", f"if (process.features.require_module) {same}", cwd=folder)
+    run("node --eval", same, cwd=folder)
 
 
 def upgrade(nodes: Cluster, program: str, examples: list[Callable[[], None]]) -> None:

@@ -23,18 +23,18 @@ def commands(program: RustProgram, build: Path) -> list[Command]:
 
 def library_flags(messages: str) -> list[str]:
     """Returns the flags that give rustc the libraries which cargo's JSON messages name."""
-    built = {
-        message["target"]["name"]: Path(file)
+    built = [
+        (message["target"]["name"], Path(file))
         for message in map(json.loads, messages.splitlines())
         for file in message.get("filenames", [])
-        if file.endswith(".rlib")
-    }
-    libraries = {
-        name: file
-        for name, file in built.items()
+        if file.endswith((".rlib", ".rmeta", ".so", ".dylib"))
+    ]
+    flags = [
+        f"--extern={name}={file}"
+        for name, file in built
         if name.startswith("dynamokv") or name in FOREIGN_CRATES
-    }
+    ]
 
-    flags = [f"--extern={name}={file}" for name, file in libraries.items()]
-    flags += {f"-Ldependency={file.parent}" for file in libraries.values()}
+    # Cargo builds each crate in a folder of its own.
+    flags += {f"-Ldependency={file.parent}" for _, file in built}
     return flags

@@ -1,6 +1,5 @@
 //! Failures, with all that a program may act on as fields.
 
-use std::convert::Infallible;
 use std::fmt;
 
 use dynamokv_quorum::{Answer, Error, ErrorKind};
@@ -223,9 +222,9 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-impl From<Infallible> for Failure {
-    fn from(never: Infallible) -> Self {
-        match never {}
+impl From<!> for Failure {
+    fn from(never: !) -> Self {
+        never
     }
 }
 

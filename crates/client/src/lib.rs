@@ -1,7 +1,5 @@
 #![doc = include_str!("../README.md")]
 #![doc = include_str!("examples.md")]
-// `AttemptError` has public fields, which cannot be boxed, and is no larger than a reply.
-#![allow(clippy::result_large_err)]
 
 mod batch;
 mod budget;

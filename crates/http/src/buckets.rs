@@ -61,7 +61,7 @@ impl EncodeMetric for Shown<'_> {
         let in_units = |number: u64| number as f64 / self.0.per_unit;
         let bucket = |(bound, count): &(u64, AtomicU64)| match *bound {
             // The encoder writes this as `+Inf`.
-            u64::MAX => (f64::MAX, count.load(Relaxed)),
+            u64::MAX => (f64::INFINITY, count.load(Relaxed)),
             bound => (in_units(bound), count.load(Relaxed)),
         };
         let buckets: Vec<_> = self.0.counts.iter().map(bucket).collect();

@@ -1,6 +1,5 @@
 //! HTTP/1.1 as a protocol of the server.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -116,7 +115,7 @@ impl Http {
             } else {
                 respond(request).right_future()
             };
-            response.map(Ok::<_, Infallible>)
+            response.map(Ok::<_, !>)
         });
 
         // `Activity` limits the time for a head; hyper's timeout would also close idle connections.
@@ -205,7 +204,7 @@ impl Http {
         site: &dyn Site,
         routes: &TowerToHyperService<Router>,
         request: Request<UnreadBody>,
-    ) -> BoxFuture<'static, Result<Response, Infallible>> {
+    ) -> BoxFuture<'static, Result<Response, !>> {
         let headers = site.headers(request.headers());
         let answer = match site.answer(request.method(), request.uri(), request.headers()) {
             Some(answer) => {
@@ -229,7 +228,7 @@ impl Http {
         hosts: Option<&AllowedHosts>,
         routes: &TowerToHyperService<Router>,
         mut request: Request<UnreadBody>,
-    ) -> BoxFuture<'static, Result<Response, Infallible>> {
+    ) -> BoxFuture<'static, Result<Response, !>> {
         let path = request.uri().path();
         let need = if OPEN.contains(&path) {
             Need::Nothing

@@ -1,12 +1,11 @@
 //! Writes metrics in the OpenMetrics text format.
 
-use std::fmt::{self, Write};
+use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelValue, EncodeMetric,
-    LabelValueEncoder,
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeMetric,
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -164,25 +163,7 @@ impl Page<'_> {
     ) -> fmt::Result {
         let mut encoder = self.0.encode_descriptor(of.name, of.help, None, of.kind)?;
         for (labels, metric) in values {
-            let labels = labels.map(|(name, value)| (name, Escaped(value)));
             metric.encode(encoder.encode_family(&labels)?)?;
-        }
-        Ok(())
-    }
-}
-
-/// A label value, escaped. The encoder does not escape, and a quote would end the value.
-struct Escaped<'a>(&'a str);
-
-impl EncodeLabelValue for Escaped<'_> {
-    fn encode(&self, encoder: &mut LabelValueEncoder) -> fmt::Result {
-        for char in self.0.chars() {
-            match char {
-                '\\' => encoder.write_str("\\\\")?,
-                '"' => encoder.write_str("\\\"")?,
-                '\n' => encoder.write_str("\\n")?,
-                char => encoder.write_char(char)?,
-            }
         }
         Ok(())
     }

@@ -26,15 +26,16 @@ impl Processes {
         let load_tool = Pid::from_u32(std::process::id());
         let processes = Self { servers, load_tool };
         let system = processes.refresh();
-        let missing = |pid: &&Pid| system.process(**pid).is_none();
+        let missing = |pid: &&Pid| system.as_ref().is_none_or(|it| it.process(**pid).is_none());
         if let Some(pid) = processes.servers.iter().find(missing) {
             return Err(Error::Process { id: pid.as_u32() });
         }
         Ok(processes)
     }
 
-    fn refresh(&self) -> System {
-        let mut system = System::new();
+    /// Returns `None` where the operating system tells nothing of processes.
+    fn refresh(&self) -> Option<System> {
+        let mut system = System::new().ok()?;
         // A process that is listed twice would count as ended.
         let all: BTreeSet<Pid> = self
             .servers
@@ -45,13 +46,13 @@ impl Processes {
         let all = Vec::from_iter(all);
         let what = ProcessRefreshKind::nothing().with_cpu().without_tasks();
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&all), true, what);
-        system
+        Some(system)
     }
 }
 
 impl Meter for Processes {
     fn read(&self) -> Option<Reading> {
-        let system = self.refresh();
+        let system = self.refresh()?;
         let used = |pid: &Pid| {
             let process = system.process(*pid)?;
             Some(Duration::from_millis(process.accumulated_cpu_time()))

@@ -78,7 +78,7 @@ pub struct PutOp {
     mode: QuorumMode,
     /// The number of copies that each owner set needs.
     needed: [usize; 2],
-    slots: SmallVec<[Slot; INLINE_CAPACITY]>,
+    slots: SmallVec<Slot, INLINE_CAPACITY>,
     /// The number of owner sets.
     sets: usize,
     live: std::sync::Arc<std::collections::BTreeSet<NodeId>>,
@@ -93,7 +93,7 @@ impl PutOp {
     /// Creates a write for `plan`. It was applied here, but may not be durable yet.
     pub fn new(plan: WritePlan) -> Self {
         // An owner in both rings has one slot, which counts in both sets.
-        let mut slots: SmallVec<[Slot; INLINE_CAPACITY]> = SmallVec::new();
+        let mut slots: SmallVec<Slot, INLINE_CAPACITY> = SmallVec::new();
         for (set, owners) in plan.sets.iter().enumerate() {
             for owner in owners {
                 match slots.iter_mut().find(|slot| slot.owner == *owner) {
@@ -187,7 +187,7 @@ impl PutOp {
     #[doc(hidden)]
     pub fn on_slow_except(&mut self, has_time: impl Fn(NodeId) -> bool) -> bool {
         // Stand-ins may run out, so the slot for which this node already holds a hint comes last.
-        let mut order: SmallVec<[usize; INLINE_CAPACITY]> = (0..self.slots.len()).collect();
+        let mut order: SmallVec<usize, INLINE_CAPACITY> = (0..self.slots.len()).collect();
         order.sort_by_key(|at| self.local == LocalRole::HoldsFor(self.slots[*at].owner));
 
         let is_awaited = |request: &Request| request.is_pending() && has_time(request.node);

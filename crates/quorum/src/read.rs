@@ -130,7 +130,7 @@ pub struct ReadOp<V> {
     stand_ins: Fallbacks,
     down_owners: Vec<NodeId>,
     /// The candidates that were asked, in the order of the three lists above.
-    asked: SmallVec<[(NodeId, AnswerState<V>); 2]>,
+    asked: SmallVec<(NodeId, AnswerState<V>), 2>,
     /// The merge of all values so far; `None` while they are all the same.
     merged: Option<V>,
     responded: bool,

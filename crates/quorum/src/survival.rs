@@ -99,7 +99,7 @@ struct ZoneShare {
 type Share = BTreeMap<Spread, BTreeMap<Site, u32>>;
 
 /// The sites of a partition, in ascending order.
-type Spread = SmallVec<[Site; 4]>;
+type Spread = SmallVec<Site, 4>;
 
 /// What a zone has of one partition, as far as a quorum depends on that.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -343,7 +343,7 @@ impl<'a> Survival<'a> {
         local_copies(in_zone, self.ring.replicas_wanted())
     }
 
-    fn sites_of(&self, partition: PartitionId) -> SmallVec<[(&'a Zone, Site); 4]> {
+    fn sites_of(&self, partition: PartitionId) -> SmallVec<(&'a Zone, Site), 4> {
         let site = |(zone, replicas): (&'a Zone, usize)| {
             let owners = owners_in(self.ring, partition, zone);
             let live = owners.filter(|owner| self.live.contains_key(owner)).count();

@@ -170,9 +170,11 @@ impl View {
         let current = self.current.owners(token);
         let next = self.next.as_ref().map(|ring| ring.owners(token));
         match (self.writes, next) {
-            (WriteRings::Both, Some(next)) if next != current => SmallVec::from([current, next]),
-            (WriteRings::Next, Some(next)) => SmallVec::from_slice(&[next]),
-            _ => SmallVec::from_slice(&[current]),
+            (WriteRings::Both, Some(next)) if next != current => {
+                SmallVec::<_, 2>::inline([current, next])
+            }
+            (WriteRings::Next, Some(next)) => SmallVec::inline([next]),
+            _ => SmallVec::inline([current]),
         }
     }
 

@@ -75,7 +75,7 @@ impl ZoneQuorum {
         home: Option<&Zone>,
         replicas: usize,
     ) -> usize {
-        let zones: SmallVec<[_; 3]> = zones.collect();
+        let zones: SmallVec<_, 3> = zones.collect();
         match self {
             Self::Local if zones.len() > 1 => {
                 let at_home = zones.iter().find(|(zone, _)| Some(*zone) == home);

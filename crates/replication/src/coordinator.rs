@@ -186,7 +186,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Creates a coordinator on the node of `replica`. The caller delivers the hints that its store
-    /// holds; [`start`](Self::start) does that too.
+    /// holds; [`open`](Self::open) does that too.
     pub fn new(
         config: Config,
         membership: Arc<M>,

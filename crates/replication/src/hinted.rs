@@ -54,7 +54,7 @@ impl<S: Store> Store for Hinted<S> {
     ) -> impl Iterator<Item = Result<Found<S::Value>, StoreError>> {
         // Hints are read first, since a delivery may move one into this very store meanwhile.
         let held = reads.iter().map(|read| self.hints.value(read.key));
-        let held: SmallVec<[_; 1]> = held.collect();
+        let held: SmallVec<_, 1> = held.collect();
 
         self.store.get(reads).zip(held).map(|(found, held)| {
             let found = found?;

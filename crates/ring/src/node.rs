@@ -43,8 +43,8 @@ impl NodeId {
     fn digits(self) -> [u8; DIGITS] {
         let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
         let mut text = [0; DIGITS];
-        for (digits, byte) in text.chunks_exact_mut(2).zip(self.0.to_be_bytes()) {
-            digits.copy_from_slice(&[digit(byte >> 4), digit(byte & 0xf)]);
+        for (digits, byte) in text.as_chunks_mut().0.iter_mut().zip(self.0.to_be_bytes()) {
+            *digits = [digit(byte >> 4), digit(byte & 0xf)];
         }
         text
     }

@@ -152,10 +152,10 @@ mod tests {
                 inside.count() as u32
             };
             for zone in 0..spread.sizes.len() {
-                for other in 0..spread.sizes.len() {
+                for (other, &size) in spread.sizes.iter().enumerate() {
                     // No zone has two more copies than another one that could have taken a further
                     // one.
-                    prop_assert!(count(zone) <= count(other) + 1 || count(other) == spread.sizes[other]);
+                    prop_assert!(count(zone) <= count(other) + 1 || count(other) == size);
                 }
             }
         }

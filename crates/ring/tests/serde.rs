@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 fn survives<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
     let text = serde_json::to_string(value).unwrap();
     assert_eq!(&serde_json::from_str::<T>(&text).unwrap(), value, "{text}");
-    let bytes = postcard::to_stdvec(value).unwrap();
+    let bytes = postcard::to_vec(value).unwrap();
     assert_eq!(&postcard::from_bytes::<T>(&bytes).unwrap(), value);
 }
 

@@ -1,6 +1,5 @@
 //! The accept loop, and the life of a connection.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ impl Server {
         let grace = tokio::select! {
             biased;
             grace = stop => grace,
-            never = self.accept(listener, Arc::new(codec), stopping, &mut open) => match never {},
+            never = self.accept(listener, Arc::new(codec), stopping, &mut open) => never,
         };
         drop(announce);
         let ended = async { while open.join_next().await.is_some() {} };
@@ -84,7 +83,7 @@ impl Server {
         codec: Arc<C>,
         stopping: watch::Receiver<()>,
         open: &mut JoinSet<()>,
-    ) -> Infallible {
+    ) -> ! {
         let refusals = Limit::new(REFUSALS_MAX, "connections are being refused");
         let needs_identity = self.guard.clients == TlsMode::Required;
         loop {
@@ -154,7 +153,7 @@ impl Server {
                     _ = evicted => return,
                     () = account.evicted() => return debug!("stalled connection closed"),
                     served = codec.serve(stream, session) => served,
-                    never = follow(backlog) => match never {},
+                    never = follow(backlog) => never,
                 };
                 if let Err(error) = served {
                     debug!(%error, "connection ended");
@@ -167,7 +166,7 @@ impl Server {
     }
 }
 
-async fn follow(backlog: Option<Backlog>) -> Infallible {
+async fn follow(backlog: Option<Backlog>) -> ! {
     if let Some(backlog) = backlog {
         backlog.follow().await;
     }

@@ -56,7 +56,7 @@ impl Incarnations {
         if !self.world.plan().has(Fault::KeyspaceDrop) {
             return std::future::pending().await;
         }
-        for step in 0.. {
+        for step in 0..u64::MAX {
             sleep(self.dice.duration(Duration::ZERO, THINK_MAX)).await;
             let Some(admin) = Admin::at(&self.world, self.dice.index(self.world.places())) else {
                 continue;

@@ -12,7 +12,6 @@ mod setbacks;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,7 +125,7 @@ impl Nemesis {
     }
 
     /// Restarts nodes that end by themselves, as a node does some time after its disk has failed.
-    pub async fn keep_tending(&mut self) -> Infallible {
+    pub async fn keep_tending(&mut self) -> ! {
         loop {
             sleep(TENDING).await;
             self.tend().await;

@@ -179,7 +179,7 @@ impl Orders {
     /// Writes new keys to a keyspace with a quota.
     async fn tenant(&self) {
         let mut dice = Dice::new(self.world.plan().seed, "tenant");
-        for key in 0.. {
+        for key in 0..u64::MAX {
             sleep(dice.duration(Duration::ZERO, Duration::from_millis(2 * BEAT_MS))).await;
             let Some(admin) = Admin::at(&self.world, dice.index(self.world.places())) else {
                 continue;

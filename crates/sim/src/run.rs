@@ -261,7 +261,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     let rested = tokio::select! {
         biased;
         rested = await_rest(world, left.max(GAUGING)) => rested,
-        never = nemesis.keep_tending() => match never {},
+        never = nemesis.keep_tending() => never,
     };
     let settled_after = world.now() - began;
     world.look_at_outcomes();
@@ -318,7 +318,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
         let has_played = tokio::select! {
             biased;
             has_played = dead_ends::play_one(world) => has_played,
-            never = nemesis.keep_tending() => match never {},
+            never = nemesis.keep_tending() => never,
         };
         if !has_played {
             crdts::reuse::play(world).await;
@@ -357,7 +357,7 @@ async fn fill(
     tokio::select! {
         biased;
         rested = filled => rested,
-        never = nemesis.keep_tending() => match never {},
+        never = nemesis.keep_tending() => never,
     }
 }
 

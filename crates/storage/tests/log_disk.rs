@@ -21,6 +21,7 @@ fn open_with(disk: &SimDisk, segment_bytes_max: u32) -> LogEngine {
         segment_bytes_max,
         room_bytes_min: RESERVE_BYTES,
         upkeep: Upkeep::Manual,
+        buffers_writes: true,
     };
     let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();
     engine.hold_format(false);

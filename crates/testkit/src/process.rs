@@ -14,18 +14,9 @@ use crate::{Client, PATIENCE, eventually};
 /// The example program that the tests run. Cargo builds examples together with the tests.
 pub fn program() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
-    let program = tests
-        .parent()
-        .unwrap()
-        .parent()
-        .unwrap()
-        .join("examples/node");
-    assert!(
-        program.exists(),
-        "{} is missing: `cargo build --example node` first",
-        program.display()
-    );
-    program
+    let mut places = tests.ancestors().map(|folder| folder.join("examples/node"));
+    let program = places.find(|place| place.is_file());
+    program.expect("the example is missing: `cargo build --example node` first")
 }
 
 /// Returns the command of a node.

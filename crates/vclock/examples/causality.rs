@@ -2,7 +2,6 @@
 //! dynamokv-vclock --example causality`
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fmt::{self, Display, Write};
 
 use dynamokv_vclock::{CausalContext, Dot, Epoch, Siblings, VersionVector, issue_dot};
@@ -202,7 +201,7 @@ fn forgetful_with_epochs() -> Result<String, fmt::Error> {
     let nothing = CausalContext::new();
     // Epochs come from a counter that is durable before they are used.
     let mut epochs = (1..).map(Epoch);
-    let mut fresh = || Ok::<_, Infallible>(epochs.next().unwrap_or_default());
+    let mut fresh = || Ok::<_, !>(epochs.next().unwrap_or_default());
     let Ok((dot, _)) = issue_dot(1, None, &nothing, &nothing, &mut fresh);
     let first = Siblings::delta(dot, "milk", &nothing);
     let mut other = first.clone();

@@ -86,14 +86,14 @@ impl Position {
 /// use dynamokv_vclock::{CausalContext, Epoch, issue_dot};
 ///
 /// let nothing = CausalContext::new();
-/// let fresh = || Ok::<_, std::convert::Infallible>(Epoch(40));
+/// let fresh = || Ok::<_, !>(Epoch(40));
 /// let (first, position) = issue_dot(1, None, &nothing, &nothing, fresh)?;
 /// assert_eq!((first.actor.epoch, first.counter), (Epoch(40), 1));
 ///
 /// let known = CausalContext::from(first);
 /// let (second, _) = issue_dot(1, Some(position), &known, &known, fresh)?;
 /// assert_eq!((second.actor, second.counter), (first.actor, 2));
-/// # Ok::<_, std::convert::Infallible>(())
+/// # Ok::<_, !>(())
 /// ```
 pub fn issue_dot<E>(
     node: u64,

@@ -57,14 +57,14 @@ pub use changes::Changes;
 ///     note.join(Siblings::delta(dot, text.to_owned(), note.context()));
 /// }
 ///
-/// fn main() -> Result<(), postcard::Error> {
+/// fn main() -> Result<(), Box<dyn std::error::Error>> {
 ///     let (laptop_id, phone_id) = (1, 2);
 ///     let (mut laptop, mut phone) = (Note::new(), Note::new());
 ///     write(&mut laptop, laptop_id, "milk");
 ///     write(&mut phone, phone_id, "eggs");
 ///
 ///     // The phone sends its state to the laptop.
-///     let bytes = postcard::to_allocvec(&phone)?;
+///     let bytes = postcard::to_vec(&phone)?;
 ///     laptop.join(postcard::from_bytes(&bytes)?);
 ///
 ///     // `values` yields pairs of dot and value. More than one value means a conflict.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Uses a node and a gateway of three nodes through unchanged client libraries of Redis.
 
-Needs Node.js 20, redis-cli and redis-benchmark. The libraries come from PyPI and npm."""
+Needs Node.js 26, redis-cli and redis-benchmark. The libraries come from PyPI and npm."""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ proptest! {
         let text = serde_json::to_string(&(&request, &response)).unwrap();
         let read: (Request, Response) = serde_json::from_str(&text).unwrap();
         prop_assert_eq!((&read.0, &read.1), (&request, &response));
-        let bytes = postcard::to_stdvec(&(&request, &response)).unwrap();
+        let bytes = postcard::to_vec(&(&request, &response)).unwrap();
         let read: (Request, Response) = postcard::from_bytes(&bytes).unwrap();
         prop_assert_eq!(read, (request, response));
     }

@@ -4,7 +4,6 @@
 //! its node probed, and fails its watches once that node is avoided.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -152,7 +151,7 @@ impl<T: Transport> Lane<T> {
         &mut self,
         messages: Sender<pb::Calls>,
         mut replies: BoxStream<'static, Result<pb::Replies, AttemptError>>,
-    ) -> Result<Infallible, AttemptError> {
+    ) -> Result<!, AttemptError> {
         let mut checks = interval_at(Instant::now() + CHECK_EVERY, CHECK_EVERY);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 

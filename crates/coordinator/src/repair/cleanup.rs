@@ -8,7 +8,6 @@
 //! state. It may be the only copy of a write.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use dynamokv_antientropy::Ranges;
@@ -32,7 +31,7 @@ pub const PAUSES: Backoff = Backoff {
 };
 
 /// Cleans up once at the start, and whenever the current ring has changed.
-pub(super) async fn run(repair: &Repair) -> Infallible {
+pub(super) async fn run(repair: &Repair) -> ! {
     let cleanup = Cleanup::new(repair);
     let status = repair.status(Task::Cleanup);
     let mut done_for = None;

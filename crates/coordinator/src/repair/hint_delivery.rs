@@ -5,7 +5,6 @@
 //! its hints to stand-ins.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -43,13 +42,13 @@ fn cause(error: &Error) -> String {
 }
 
 /// Fetches the hints for this node once, and delivers those for others for as long as it runs.
-pub async fn run(repair: &Repair) -> Infallible {
+pub async fn run(repair: &Repair) -> ! {
     let fetching = repair.blocking(hint_fetching::run(repair));
     let ((), never) = join(fetching, keep_delivering(repair)).await;
     never
 }
 
-async fn keep_delivering(repair: &Repair) -> Infallible {
+async fn keep_delivering(repair: &Repair) -> ! {
     let Repair { config, hints, .. } = repair;
     let status = repair.status(Task::HintDelivery);
     let pauses = Backoff {

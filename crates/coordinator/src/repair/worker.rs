@@ -92,9 +92,9 @@ impl Repair {
 
         tokio::select! {
             biased;
-            never = hint_delivery::run(&self) => match never {},
-            never = self.blocking(upkeep) => match never {},
-            never = self.blocking(cleanup::run(&self)) => match never {},
+            never = hint_delivery::run(&self) => never,
+            never = self.blocking(upkeep) => never,
+            never = self.blocking(cleanup::run(&self)) => never,
             _stopped = anti_entropy::run(&self, None) => {}
         }
     }

@@ -192,8 +192,7 @@ fn timestamp(last: &AtomicU64, now_ms: u64) -> HybridTime {
         }
     };
 
-    let (Ok(before) | Err(before)) =
-        last.fetch_update(Relaxed, Relaxed, |last| Some(after(last).0));
+    let (Ok(before) | Err(before)) = last.try_update(Relaxed, Relaxed, |last| Some(after(last).0));
     after(before)
 }
 

@@ -1,7 +1,6 @@
 //! The connections of a port that wait in a watch.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::http::Uri;
@@ -54,9 +53,9 @@ impl Waiters {
     pub(crate) async fn wait(
         self,
         keyspace: String,
-        answer: impl Future<Output = Result<Response, Infallible>>,
+        answer: impl Future<Output = Result<Response, !>>,
         interruption: impl Future<Output = Failure>,
-    ) -> Result<Response, Infallible> {
+    ) -> Result<Response, !> {
         let _permits = match self.admit(keyspace) {
             Ok(permits) => permits,
             Err(error) => return Ok(refusal(error.into())),

@@ -198,14 +198,14 @@ async fn follow_peers(node: &Services, worker: &Worker) -> Ended {
     tokio::select! {
         biased;
         ended = probes::run(&node.core, worker) => ended,
-        never = node.gate.watches.subscriptions.run() => match never {},
+        never = node.gate.watches.subscriptions.run() => never,
     }
 }
 
 async fn maintain_trees(node: &Services) -> Ended {
     let acceptor = &node.core.registers.acceptor;
     let on_damage = |partition, key: Option<&ObjectKey>| acceptor.report_damage(partition, key);
-    Ok(repair::maintain_trees(&node.repair, &on_damage).await)
+    repair::maintain_trees(&node.repair, &on_damage).await
 }
 
 async fn compare_replicas(node: &Services) -> Ended {

@@ -21,7 +21,7 @@ use super::answer::answer;
 use super::message::{Question, Subject};
 
 /// Needs no allocation for the usual number of owners.
-pub(super) type Nodes = SmallVec<[NodeId; 4]>;
+pub(super) type Nodes = SmallVec<NodeId, 4>;
 
 /// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
 /// when it has all values.

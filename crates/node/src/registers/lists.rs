@@ -7,7 +7,6 @@
 //! vote is cast after its request began, and in the epoch in which that chose the owners.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
@@ -72,7 +71,7 @@ pub(super) struct Place {
 }
 
 /// One for each other owner.
-type Places = SmallVec<[Place; 2]>;
+type Places = SmallVec<Place, 2>;
 
 impl Place {
     /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, is
@@ -168,7 +167,7 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
         answered = tokio::select! {
             biased;
             answered = timeout_at(slow_at, asked) => answered,
-            never = release_if_quiet(&registers, to, kind, &list, now) => match never {},
+            never = release_if_quiet(&registers, to, kind, &list, now) => never,
         };
     }
     if answered.is_err() {
@@ -192,7 +191,7 @@ async fn release_if_quiet(
     kind: Kind,
     list: &List,
     asked: Instant,
-) -> Infallible {
+) -> ! {
     let coordinator = &registers.coordinator;
     let wait = match kind {
         Kind::Reads => Wait::Read,

@@ -617,7 +617,7 @@ impl<'a> Proposer<'a> {
             epoch: epoch(&self.electorate.view),
             writes: self.electorate.view.writes,
         };
-        let quorums = Some(quorums).filter(|_| !planted::is(Bug::PromiseOutlivesStage));
+        let quorums = (!planted::is(Bug::PromiseOutlivesStage)).then_some(quorums);
         Promise { accepted, quorums }
     }
 

@@ -9,7 +9,6 @@
 //! "not applied" is never proposed. Marking and leaving both happen under the lock of the queue.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -206,7 +205,7 @@ async fn serve(registers: Arc<Registers>, key: ObjectKey, queue: Arc<Queue>) {
 
 impl Queue {
     pub(super) fn of(registers: &Registers, key: &ObjectKey) -> Arc<Self> {
-        let new = || Ok::<_, Infallible>(Arc::default());
+        let new = || Ok::<_, !>(Arc::default());
         let Ok(queue) = registers
             .queues
             .get_or_insert_with(&key.with_encoded(xxh3_128), new);

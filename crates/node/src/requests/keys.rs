@@ -304,7 +304,7 @@ fn key_state(
     };
 
     let mut is_found = is_shown(&record);
-    let mut first = Some(record).filter(|_| is_found);
+    let mut first = is_found.then_some(record);
     if first.is_none() {
         let look = |record: ScannedRecord| {
             read.add(&record);

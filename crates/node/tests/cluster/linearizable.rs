@@ -410,7 +410,7 @@ async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
     let journal = written();
     let lines = journal.lines().collect::<Vec<_>>();
     let mut last = 0;
-    for turn in lines.chunks_exact(2) {
+    for turn in lines.as_chunks::<2>().0 {
         let number: u64 = turn[0].strip_suffix(" acquired").unwrap().parse().unwrap();
         assert_eq!(turn[1], format!("{number} released"));
         assert!(number > last, "{number} after {last}");

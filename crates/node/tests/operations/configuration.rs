@@ -88,7 +88,7 @@ These settings work as on a node:
 ";
 
 /// The settings of a gateway that the page only names.
-const SHARED: [&str; 15] = [
+const SHARED: [&str; 17] = [
     "admin-listen",
     "redis-listen",
     "redis-databases",

@@ -14,7 +14,7 @@ pub(super) struct Slot {
     /// The sets that have this owner.
     pub(super) sets: Sets,
     /// The requests for this copy: to the owner, its stand-ins, or both.
-    pub(super) asked: SmallVec<[Request; 1]>,
+    pub(super) asked: SmallVec<Request, 1>,
     /// Whether this node keeps a hint for the owner, as a last resort.
     pub(super) marker_kept: bool,
     /// Whether the owner has had its time, so that a `local` write waits for it no longer.

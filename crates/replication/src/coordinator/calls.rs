@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 /// A few calls in progress, each to a node. Each wake-up polls all of them, which costs less than
 /// tracking which one is ready.
-pub(super) struct Calls<'a, R>(SmallVec<[(NodeId, BoxFuture<'a, R>); INLINE_CAPACITY]>);
+pub(super) struct Calls<'a, R>(SmallVec<(NodeId, BoxFuture<'a, R>), INLINE_CAPACITY>);
 
 /// The usual N.
 const INLINE_CAPACITY: usize = 3;

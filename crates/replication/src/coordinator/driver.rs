@@ -203,7 +203,7 @@ where
 
                 // Answers come before the timer: a transport may fail a call at its deadline, and
                 // that failure would otherwise go unreported.
-                sent.retain(|list| driver.receive(list, context));
+                sent.retain_mut(|list| driver.receive(list, context));
                 if !driver.effects.lists.is_empty() {
                     continue;
                 }
@@ -249,7 +249,7 @@ where
 }
 
 /// The slot of each request of a list.
-pub(super) type Slots = SmallVec<[usize; 2]>;
+pub(super) type Slots = SmallVec<usize, 2>;
 
 /// A list of requests that waits for answers.
 struct SentList<'a, A> {
@@ -260,7 +260,7 @@ struct SentList<'a, A> {
 }
 
 /// A put waits for three lists: its own sync and two copies.
-type SentLists<'a, A> = SmallVec<[SentList<'a, A>; 3]>;
+type SentLists<'a, A> = SmallVec<SentList<'a, A>, 3>;
 
 /// Requests for one node with their deadlines, which are not sent yet.
 struct UnsentList<R> {
@@ -273,7 +273,7 @@ struct UnsentList<R> {
 pub(super) struct Effects<'a, S, M, T, O: Operation<S, M, T>> {
     pub(super) shared: &'a Shared<S, M, T>,
     pub(super) view: &'a View,
-    lists: SmallVec<[UnsentList<O::Request>; 2]>,
+    lists: SmallVec<UnsentList<O::Request>, 2>,
     /// Initial capacity of a list.
     capacity: usize,
     follow_ups: Option<FuturesUnordered<BoxFuture<'a, ()>>>,

@@ -83,7 +83,7 @@ impl Latencies {
                 is_other_zone: !view.shares_zone(node),
             },
         };
-        let mut ranked: SmallVec<[_; 5]> = owners.iter().map(candidate).collect();
+        let mut ranked: SmallVec<_, 5> = owners.iter().map(candidate).collect();
 
         // Group the owners by distance.
         let is_owner = owners.contains(&view.me);
@@ -121,7 +121,7 @@ impl Latency {
     fn begin_probe(&self) -> bool {
         let now = u64::try_from(self.known_since.elapsed().as_millis()).unwrap_or(u64::MAX);
         let begin = |probed| (now >= probed + PROBE_EVERY_MS).then_some(now);
-        self.probed_ms.fetch_update(Relaxed, Relaxed, begin).is_ok()
+        self.probed_ms.try_update(Relaxed, Relaxed, begin).is_ok()
     }
 }
 

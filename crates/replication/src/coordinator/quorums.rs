@@ -60,7 +60,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         view: &View,
         token: Token,
         options: &Options,
-    ) -> SmallVec<[usize; 2]> {
+    ) -> SmallVec<usize, 2> {
         match options.named() {
             Some(quorum) => quorum.write_quorums(view, token).collect(),
             None => self.write_quorums(view, options),
@@ -75,7 +75,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     }
 
     /// Returns W for each ring to which writes go. If the request does not name it, that of the ring.
-    fn write_quorums(&self, view: &View, options: &Options) -> SmallVec<[usize; 2]> {
+    fn write_quorums(&self, view: &View, options: &Options) -> SmallVec<usize, 2> {
         let usual = self.shared.config.write_quorum;
         let of_ring = |copies| match options.quorum {
             Some(quorum) => quorum.min(copies),

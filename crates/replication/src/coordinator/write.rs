@@ -233,7 +233,7 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         &self,
         token: Token,
         options: &Options,
-    ) -> Result<(WritePlan, SmallVec<[usize; 2]>), QuorumError> {
+    ) -> Result<(WritePlan, SmallVec<usize, 2>), QuorumError> {
         // A membership change waits only for members, and this node may have left since it admitted
         // the request.
         check_member(self.view())?;

@@ -445,7 +445,7 @@ impl Peers {
             // The stream of the pulses must be opened first, or it would wait behind the message.
             tokio::select! {
                 biased;
-                Some(never) = OptionFuture::from(pulses) => match never {},
+                Some(never) = OptionFuture::from(pulses) => never,
                 answer = call(channel, request) => answer,
             }
         };

@@ -1,7 +1,6 @@
 //! Replication stream to one node: requests that are ready at the same time share a message.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::ops::Range;
 use std::pin::Pin;
@@ -102,7 +101,7 @@ pub(super) async fn listen(
     mut client: DynamoRpcClient<PeerChannel>,
     progress: Progress,
     envelope: Option<Envelope>,
-) -> Infallible {
+) -> ! {
     // The server ends the stream with its requests, and those end when this future is dropped.
     let (_open, closed) = oneshot::channel::<()>();
     let mut request = Request::new(stream::pending().take_until(closed));

@@ -1,6 +1,5 @@
 //! How a call ends: by its answer, its cancellation or its timeout.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use dynamokv_api::Operation;
@@ -11,7 +10,7 @@ use tonic::codegen::http::Response;
 const LAST_READ: Duration = Duration::from_secs(1);
 
 /// The result of a call. A failure is a response too.
-pub(super) type Answer = Result<Response<Body>, Infallible>;
+pub(super) type Answer = Result<Response<Body>, !>;
 
 /// Ends the call if its caller has cancelled it. After a network outage the request and its
 /// cancellation arrive together, and the server only looks for the cancellation when the handler

@@ -7,7 +7,7 @@ use super::{Claim, Family};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     /// Most batches have one.
-    ops: SmallVec<[Op; 1]>,
+    ops: SmallVec<Op, 1>,
     /// The claim of the puts.
     claim: Claim,
 }

@@ -45,7 +45,7 @@ fn golden_forms_of_names() {
     let context = CausalContext::from_iter([1, 3].map(|n| Dot::new("a".to_owned(), n)));
     is_shown_as(&context, r#"{"vector":[["a",1]],"gaps":[["a",3]]}"#);
     let bytes = [1, 1, b'a', 1, 1, 1, b'a', 3];
-    assert_eq!(postcard::to_stdvec(&context).unwrap(), bytes);
+    assert_eq!(postcard::to_vec(&context).unwrap(), bytes);
     let borrowed: CausalContext<&str> = postcard::from_bytes(&bytes).unwrap();
     assert_eq!(borrowed.highest(&"a"), 3);
     assert_eq!(context.vector().get_by("a"), 1);
@@ -61,7 +61,7 @@ fn an_actor_is_still_copied_and_serialized_compactly() {
         clock.increment(actor);
         clock.increment(actor);
         is_serde_actor(actor);
-        postcard::to_stdvec(&clock).unwrap()
+        postcard::to_vec(&clock).unwrap()
     }
     fn is_serde_actor<A: SerdeActor + Hash + Debug>(_: A) {}
 

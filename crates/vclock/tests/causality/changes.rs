@@ -148,7 +148,7 @@ proptest! {
         prop_assert_eq!(&decode(&mut &bytes[..])?, &changes);
         prop_assert!((0..bytes.len()).all(|length| decode(&mut &bytes[..length]).is_err()));
 
-        let binary = postcard::to_allocvec(&changes)?;
+        let binary = postcard::to_vec(&changes)?;
         prop_assert_eq!(&postcard::from_bytes::<Changes<u32>>(&binary)?, &changes);
 
         let json = serde_json::to_value(&changes)?;

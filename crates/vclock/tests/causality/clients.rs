@@ -2,7 +2,6 @@
 //! clients cannot.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use dynamokv_vclock::{CausalContext, Epoch, Position, Siblings, issue_dot};
 
@@ -29,7 +28,7 @@ impl Coordinator {
     fn put(&mut self, value: u32, client: &CausalContext) -> Siblings<u32> {
         let fresh = || {
             self.epochs += 1;
-            Ok::<_, Infallible>(Epoch(self.epochs))
+            Ok::<_, !>(Epoch(self.epochs))
         };
         let Ok((dot, position)) = issue_dot(
             self.node,

@@ -1,7 +1,6 @@
 //! Nodes that hold one key, write to it, and lose their state in every possible way.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use dynamokv_vclock::{CausalContext, Dot, Epoch, EpochLease, Position, Siblings, issue_dot};
 
@@ -177,7 +176,7 @@ impl Cluster {
         let position = record.position;
         let random = &mut self.random;
         let Ok((dot, position)) = issue_dot(id, position, record.state.context(), &client, || {
-            Ok::<_, Infallible>(node.fresh_epoch(random))
+            Ok::<_, !>(node.fresh_epoch(random))
         });
         let value = self.issued.len() as u32;
         let event = Event {

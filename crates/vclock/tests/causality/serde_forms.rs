@@ -51,7 +51,7 @@ fn golden_json() {
 fn binary_formats_use_the_binary_encoding() {
     let context = CausalContext::from(dot(1, 5, 1));
     let bytes = [6, 0x21, 1, 1, 5, 1, 0]; // a length, then what `encode` writes
-    assert_eq!(postcard::to_stdvec(&context).unwrap(), bytes);
+    assert_eq!(postcard::to_vec(&context).unwrap(), bytes);
     assert_eq!(
         postcard::from_bytes::<CausalContext>(&bytes).unwrap(),
         context
@@ -130,17 +130,14 @@ fn golden_marks() {
         &[1, 1, b'a', 1, 7, 7, 60, 0, 0], // attempts
         &[1, 1, b'a', 1, 7],              // values
     ];
-    assert_eq!(
-        postcard::to_stdvec(&marked("a", 7)).unwrap(),
-        bytes.concat()
-    );
+    assert_eq!(postcard::to_vec(&marked("a", 7)).unwrap(), bytes.concat());
 }
 
 #[test]
 fn binary_lists_without_marks_end_after_the_gaps() {
     let state = Siblings::delta(Dot::new("a".to_owned(), 1), 7_u8, &CausalContext::new());
     let bytes = [1, 1, b'a', 1, 0, 1, 1, b'a', 1, 7];
-    assert_eq!(postcard::to_stdvec(&state).unwrap(), bytes);
+    assert_eq!(postcard::to_vec(&state).unwrap(), bytes);
     comes_back(&state);
 }
 
@@ -211,6 +208,6 @@ where
 {
     let text = serde_json::to_string(value).unwrap();
     assert_eq!(serde_json::from_str::<T>(&text).unwrap(), *value);
-    let bytes = postcard::to_stdvec(value).unwrap();
+    let bytes = postcard::to_vec(value).unwrap();
     assert_eq!(postcard::from_bytes::<T>(&bytes).unwrap(), *value);
 }

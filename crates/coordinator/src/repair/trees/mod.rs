@@ -6,7 +6,6 @@
 mod scrub;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,7 +106,7 @@ const PAUSES: Backoff = Backoff {
 };
 
 /// Rebuilds the trees that need it, and scrubs the store slowly, for as long as the node runs.
-pub async fn maintain(repair: &Repair, on_damaged_register: OnDamagedRegister<'_>) -> Infallible {
+pub async fn maintain(repair: &Repair, on_damaged_register: OnDamagedRegister<'_>) -> ! {
     let trees = repair.trees();
     let status = repair.status(Task::Trees);
     let began = Instant::now();

@@ -8,7 +8,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -32,7 +31,7 @@ use crate::local::problems::redaction::redact;
 use crate::local::problems::{Kind, Problems};
 
 /// The loop of a worker ends only by an error.
-pub(crate) type Ended = Result<Infallible, Error>;
+pub(crate) type Ended = Result<!, Error>;
 
 /// Pauses after failed rounds. A critical worker always takes the shortest: the node waits for it.
 const BACKOFF: Backoff = Backoff {

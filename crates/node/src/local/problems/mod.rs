@@ -353,7 +353,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = self.what();
         // The subject is omitted if the description names it already, or if it is empty.
-        let subject = Some(&self.label).filter(|_| !self.kind.what().contains("NODE"));
+        let subject = (!self.kind.what().contains("NODE")).then_some(&self.label);
         let details = subject.into_iter().chain([&self.reason]);
         let details: Vec<&str> = details
             .map(String::as_str)

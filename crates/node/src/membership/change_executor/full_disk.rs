@@ -9,7 +9,6 @@
 //!
 //! Any full node gossips how much its disk lacks, for the operator.
 
-use std::convert::Infallible;
 use std::future::pending;
 
 use dynamokv_coordinator::Membership;
@@ -81,14 +80,14 @@ impl ChangeExecutor {
             tokio::select! {
                 biased;
                 copied = self.copy_all(facts, change) => copied,
-                failed = self.lend_reserve(facts) => failed.map(|never| match never {}),
+                failed = self.lend_reserve(facts) => failed.map(|never| never),
             }
         };
 
         tokio::select! {
             biased;
             copied = copied => copied,
-            never = self.tell_shortfall(facts, is_relieved) => match never {},
+            never = self.tell_shortfall(facts, is_relieved) => never,
         }
     }
 
@@ -108,7 +107,7 @@ impl ChangeExecutor {
     }
 
     /// Lets the gained partitions use the reserve, once the others have had time to go on.
-    async fn lend_reserve(&self, facts: &ClusterFacts) -> Result<Infallible, Error> {
+    async fn lend_reserve(&self, facts: &ClusterFacts) -> Result<!, Error> {
         let base = &self.base;
         sleep(base.config.gossip_interval() * GRACE_INTERVALS).await;
 
@@ -119,7 +118,7 @@ impl ChangeExecutor {
         pending().await
     }
 
-    async fn tell_shortfall(&self, facts: &ClusterFacts, is_relieved: bool) -> Infallible {
+    async fn tell_shortfall(&self, facts: &ClusterFacts, is_relieved: bool) -> ! {
         let base = &self.base;
         if is_relieved {
             // Until the reserve has been tried too, the operator may have nothing to do.

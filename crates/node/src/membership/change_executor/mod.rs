@@ -100,7 +100,7 @@ impl ChangeExecutor {
         tokio::select! {
             biased;
             ended = self.follow_changes() => ended,
-            never = judge.run(&worker) => match never {},
+            never = judge.run(&worker) => never,
         }
     }
 

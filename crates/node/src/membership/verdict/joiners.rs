@@ -4,7 +4,6 @@
 //! by itself, so that any of them can take the lead.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, ReplicaError};
@@ -51,7 +50,7 @@ struct Record {
 
 impl Joiners {
     /// Calls for as long as the node runs. `review` follows each round of calls.
-    pub(crate) async fn watch(&self, base: &Base, review: impl Fn()) -> Infallible {
+    pub(crate) async fn watch(&self, base: &Base, review: impl Fn()) -> ! {
         let mut changes = base.cluster.changes();
         loop {
             let joiners = base.cluster.gossip().with(|gossip| known(gossip));

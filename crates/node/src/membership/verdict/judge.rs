@@ -3,7 +3,6 @@
 //! The member that proposes changes also proposes verdicts. Any other node proposes a commit that
 //! is overdue. Only the leader gives a joiner up, so one bad link elsewhere aborts nothing.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use dynamokv_gossip::{ChangeProgress, Gossip, HeldRequests, Stage};
@@ -38,7 +37,7 @@ impl Judge {
     }
 
     /// Runs for as long as the node does.
-    pub(crate) async fn run(&self, worker: &Worker) -> Infallible {
+    pub(crate) async fn run(&self, worker: &Worker) -> ! {
         let review = || self.hold_requests(&Ledger::of(&self.metadata.catalog));
         tokio::select! {
             biased;
@@ -74,7 +73,7 @@ impl Judge {
         }
     }
 
-    async fn propose_verdicts(&self, worker: &Worker) -> Infallible {
+    async fn propose_verdicts(&self, worker: &Worker) -> ! {
         let base = &self.base;
         let mut changes = base.cluster.changes();
         let mut streamed_since = None;

@@ -45,7 +45,7 @@ impl Gate {
         let done = self.foresee(step, State::clone(&saved), present, joined)?;
 
         // What the read has found may be on fewer than W replicas, so it is joined again.
-        step.record.state = Some(saved).filter(|_| done != Done::Kept || !has_news);
+        step.record.state = (done != Done::Kept || !has_news).then_some(saved);
         Ok(done)
     }
 

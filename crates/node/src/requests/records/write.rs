@@ -289,7 +289,7 @@ impl Gate {
             u64::MAX => false,
             end_ms => end_ms <= expiry::hidden_until_ms(&self.core.clock)?,
         };
-        record.state = Some(state).filter(|_| mode == Mode::Merge || !is_dead);
+        record.state = (mode == Mode::Merge || !is_dead).then_some(state);
         Ok(())
     }
 

@@ -5,7 +5,6 @@
 //! asks have the write, is followed by another. Without watches there is no message and no timer.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -160,7 +159,7 @@ impl Subscriptions {
     }
 
     /// Sends all messages, for as long as the node runs.
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         let base = &self.base;
         let mut calls = FuturesUnordered::new();
         let mut next_tick = Instant::now();

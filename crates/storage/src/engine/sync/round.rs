@@ -43,12 +43,12 @@ impl Rounds {
     }
 
     /// Takes the rounds that a sync up to `target` has served. Syncs may end in any order.
-    pub(super) fn take_through(&mut self, target: u64) -> SmallVec<[Round; 1]> {
+    pub(super) fn take_through(&mut self, target: u64) -> SmallVec<Round, 1> {
         let served = self.begun.partition_point(|(own, _)| *own <= target);
         self.begun.drain(..served).map(|(_, round)| round).collect()
     }
 
-    pub(super) fn take_all(&mut self) -> SmallVec<[Round; 1]> {
+    pub(super) fn take_all(&mut self) -> SmallVec<Round, 1> {
         let mut all = self.take_through(u64::MAX);
         all.extend(self.next.take());
         all
@@ -67,7 +67,7 @@ pub(super) struct Round {
 struct Answer {
     outcome: Option<Result<()>>,
     /// In the order in which the waiters have joined.
-    wakers: SmallVec<[Option<Waker>; 8]>,
+    wakers: SmallVec<Option<Waker>, 8>,
 }
 
 impl Round {

@@ -185,8 +185,8 @@ impl Lifetime {
 
     /// Gives each lifetime the start that the earlier ones had when it began. Its writer may not
     /// have seen them, and must not bring back what had expired by then.
-    fn in_succession(concurrent: impl Iterator<Item = Self>) -> SmallVec<[Self; 2]> {
-        let mut lives: SmallVec<[Self; 2]> = concurrent.collect();
+    fn in_succession(concurrent: impl Iterator<Item = Self>) -> SmallVec<Self, 2> {
+        let mut lives: SmallVec<Self, 2> = concurrent.collect();
         lives.sort_by_key(|it| it.begin_ms());
 
         for at in 1..lives.len() {

@@ -44,7 +44,7 @@ struct Parts {
 
 /// Keys of up to 40 bytes in the default keyspace need no heap allocation, which saves a cache miss
 /// for each comparison.
-pub(super) type EngineKey = SmallVec<[u8; 56]>;
+pub(super) type EngineKey = SmallVec<u8, 56>;
 
 impl RecordCache {
     /// 0 bytes turn the cache off.
@@ -100,7 +100,7 @@ impl RecordCache {
             return;
         };
 
-        let key = EngineKey::from_slice(engine_key);
+        let key = EngineKey::from(engine_key);
         match entry {
             Some(cached) => {
                 if cached.hash != Cached::NO_HASH {

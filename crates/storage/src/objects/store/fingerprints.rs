@@ -55,7 +55,7 @@ impl Fingerprints {
         };
         let skipped = self
             .bytes_to_skip
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, skip);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, skip);
 
         if skipped.is_err()
             && let Some(index) = self.index(engine_key)

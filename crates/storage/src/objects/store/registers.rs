@@ -258,8 +258,8 @@ fn engine_key(encoded: &[u8]) -> Bytes {
 
 /// Needs no allocation for a key of a usual length.
 pub(super) fn short_engine_key(encoded: &[u8]) -> EngineKey {
-    let mut key = EngineKey::from_slice(&BEYOND_ALL);
-    key.extend_from_slice(encoded);
+    let mut key = EngineKey::from(&BEYOND_ALL[..]);
+    key.extend(encoded);
     key
 }
 

@@ -19,7 +19,7 @@ pub(super) const STRIPES: usize = 256;
 pub(super) const TOGETHER: usize = 16;
 
 /// A list that needs no allocation for the keys of one batch.
-pub(super) type PerKey<T> = SmallVec<[T; TOGETHER]>;
+pub(super) type PerKey<T> = SmallVec<T, TOGETHER>;
 
 impl Stripes {
     pub(super) fn new() -> Self {

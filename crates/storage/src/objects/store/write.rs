@@ -413,7 +413,7 @@ impl ObjectStore {
         // A reader may find the new state in the engine before the cache has it.
         self.cache.remove_fingerprint(&engine_key);
 
-        let key_copy = EngineKey::from_slice(&engine_key);
+        let key_copy = EngineKey::from(&engine_key[..]);
         batch.put(&Family::OBJECTS, engine_key, encoded.bytes.clone());
         if let Some(observer) = self.observer.as_ref().filter(|_| indexed.is_deleted) {
             observer.deleted(key, encoded.hash);

@@ -192,7 +192,7 @@ fn number(text: &[u8]) -> (Token, usize) {
 
 /// Reads one escape such as `\u00e9`, or the two of a surrogate pair.
 fn unicode(text: &[u8]) -> Option<char> {
-    let units = text.chunks_exact(6).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| {
         u16::from_str_radix(str::from_utf8(escape.strip_prefix(b"\\u")?).ok()?, 16).ok()
     });
     char::decode_utf16(units).next()?.ok()

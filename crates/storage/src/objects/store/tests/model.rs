@@ -374,7 +374,7 @@ impl World {
             return Value::tombstone(HybridTime(1));
         }
         Value {
-            expires_ms: Some(self.values % 7).filter(|_| self.values.is_multiple_of(2)),
+            expires_ms: self.values.is_multiple_of(2).then_some(self.values % 7),
             ..value(&self.values.to_string())
         }
     }
