@@ -199,14 +199,16 @@ class Run:
             await_that("all nodes are live", self.nodes.is_live)
 
     def usurp(self, index: int) -> None:
-        """Kills a node, and gives its HTTP address to a new cluster until the next restart."""
+        """Kills a node, and gives its HTTP address to its cluster's successor until the next restart."""
+        former = self.nodes.json("status")["cluster_id"]
         self.nodes.stop(index)
         folder = Path(self.strangers.enter_context(tempfile.TemporaryDirectory()))
         http = [self.ways["nodes"]["addresses"][index]]
         options = "--engine log --cluster staging"
-        self.strangers.enter_context(
+        stranger = self.strangers.enter_context(
             cluster(self.nodes.program, folder, 1, options, http)
         )
+        stranger.run(f"settings predecessor={former}")
 
 
 @contextmanager

@@ -387,6 +387,7 @@ class Node:
     cluster: str | None
     script: Callable[[Request], Answer] = as_usual
     address: str = ""
+    predecessor: str = OLD
     probes: int = 0
     refused: int = 0
     # The addresses that it tells as those of its members.
@@ -401,6 +402,7 @@ class Node:
         if cluster and request.headers.get(HEADER, cluster) != cluster:
             self.refused += not is_probe
             answer = problem(503, "wrong_cluster")
+            answer.headers = answer.headers | {"dynamokv-predecessor": self.predecessor}
         elif is_probe:
             answer = Answer(200, {"dynamokv-members": ",".join(self.members)})
         else:
@@ -606,6 +608,7 @@ class OneCluster(Scripted):
 
     def test_a_balancer_with_a_foreign_backend_changes_nothing(self) -> None:
         own, foreign = Node(OLD), Node(NEW)
+        self.enterContext(patch("dynamokv._identity.CHANGE_S", PATIENCE_S))
         backends = cycle([own, *[foreign] * 5])
         connections: dict[object, Node] = {}
 
@@ -647,12 +650,12 @@ class OneCluster(Scripted):
             [(sent.headers[HEADER], deadline(sent)) for sent in served], [(NEW, 1)]
         )
 
-    def test_a_silent_address_blocks_a_change(self) -> None:
+    def test_a_change_needs_a_restored_cluster_but_not_all_addresses(self) -> None:
         [node], dead = self.nodes(OLD), free_address()
         client = self.client([node], dead)
         self.finish(client.get("k"))
 
-        node.cluster = NEW
+        node.cluster, node.predecessor = NEW, ""
         hasty = client.with_options(timeout=0.5)
         for _ in waiting("many refusals"):
             error = self.fails(kv.NotAppliedError, lambda: hasty.get("k"))
@@ -660,6 +663,11 @@ class OneCluster(Scripted):
                 break
         self.assertIn(f"{node.address} names {NEW}, {dead} does not answer", str(error))
         self.assertEqual(self.warnings("changed"), 0)
+
+        node.predecessor = OLD
+        self.fails(kv.NotAppliedError, lambda: client.get("k"))
+        self.finish(client.get("k"))
+        self.assertEqual(len(node.served_in(NEW)), 1)
 
     def test_an_unknown_write_is_neither_repeated_nor_settled_after_a_change(
         self,

@@ -211,7 +211,7 @@ export class Cluster {
       if (isWatch && attempt + 1 === order.length) return;
 
       let pause = pauseMs(attempt);
-      // Later rounds stay quick, since a change of cluster needs many answers.
+      // Later rounds stay quick, so that a change of cluster comes soon.
       if (answer.isForeign) pause = attempt + 1 < order.length ? 0 : pauseMs(Math.min(attempt, 3));
       if (!calls.length || performance.now() + pause + leastMs > deadline) return;
       await sleep(pause, this.options.signal);

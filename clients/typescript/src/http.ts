@@ -34,6 +34,7 @@ const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
 export const WRONG_SERVER = "wrong_server";
 export const WRONG_CLUSTER = "wrong_cluster";
 export const CLUSTER_HEADER = "dynamokv-cluster";
+export const PREDECESSOR_HEADER = "dynamokv-predecessor";
 export const MEMBERS_HEADER = "dynamokv-members";
 /** The status of a reply after which only another address can help. */
 export const MISDIRECTED = 421;

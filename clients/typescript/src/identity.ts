@@ -3,31 +3,21 @@
 // Answers name their cluster, and a node refuses a request that names another one. A client with
 // one address takes the first id. With several it surveys them, and takes the id that most of them
 // name. If only a minority answers, it passes over a cluster that has a member at just one address,
-// and takes another one until a majority names its own. Otherwise it changes cluster only when all
-// addresses keep naming the same new one.
+// and takes another one until a majority names its own. Otherwise it changes only to a cluster that
+// replaces its own, as a restore records, and only when its own has stopped answering.
 //
 // A call keeps the id under which it began, so no write is applied in two clusters.
 
 import { ClusterClock } from "./clock.js";
 
 /**
- * Least time and number of answers before a change. One address may be a load balancer, whose
- * foreign backend can answer several times in a row.
+ * Least time without an answer of the own cluster before a change. One address may be a load
+ * balancer, whose other backend can answer several times in a row.
  */
 const CHANGE_MS = 2000;
-const CHANGE_ANSWERS = 16;
 
 /** An id; empty if a proxy has dropped it, and undefined after a failure without one. */
 export type Named = string | undefined;
-
-/** The answers since all addresses have named the same other cluster. */
-interface Streak {
-  id: string;
-  began: number;
-  answers: number;
-  /** Those that have answered after `CHANGE_MS`: an earlier answer may be long out of date. */
-  confirmed: Set<string>;
-}
 
 /** The id of the cluster, which is empty until it is known, and the clock of that cluster. */
 export class Identity {
@@ -42,7 +32,8 @@ export class Identity {
   readonly #strangers = new Set<string>();
   /** Whether the id is only that of a minority of the addresses. */
   #isDoubtful = false;
-  #streak?: Streak;
+  /** Since when a cluster that replaces this one has answered, and this one has not. */
+  #replacedSince?: number;
 
   constructor(addresses: string[]) {
     this.#named = new Map(addresses.map((address) => [address, undefined]));
@@ -96,12 +87,12 @@ export class Identity {
   }
 
   /** `asked` is the id in the request, or empty. */
-  note(address: string, asked: string, named: Named, isProbe: boolean): void {
+  note(address: string, asked: string, named: Named, isProbe: boolean, predecessor: string): void {
     // The request was sent before a change, so its answer is out of date.
     if (this.hasLeft(asked || undefined)) return;
 
     this.#named.set(address, named);
-    if (this.id) this.#follow(address, named);
+    if (this.id) this.#follow(address, named, predecessor);
     else if (!this.needsSurvey || (named === "" && !isProbe)) this.endSurvey();
   }
 
@@ -110,7 +101,7 @@ export class Identity {
     const ids = [...this.#named.values()];
     if (!this.id || ids.includes(this.id) || !ids.some(Boolean)) return undefined;
 
-    const rule = `until all its addresses have named the same new one for ${CHANGE_MS / 1000} s`;
+    const rule = "until another one is restored from it, or the client is made anew";
     return `the client stays with the cluster ${this.id} ${rule}: ${this.#answers()}`;
   }
 
@@ -146,38 +137,26 @@ export class Identity {
     return votes;
   }
 
-  /** Reports a foreign address, and changes cluster at the end of a streak. */
-  #follow(address: string, named: Named): void {
+  /** Reports a foreign address, and changes to a cluster that has replaced the own one. */
+  #follow(address: string, named: Named, predecessor: string): void {
     if (this.#isDoubtful && named && this.#isOfMajority(named)) {
       this.#isDoubtful = false;
       if (named !== this.id) this.#change(named);
     }
 
-    if (!named || named === this.id) {
-      this.#streak = undefined;
-      return;
+    if ([...this.#named.values()].some((each) => each === "" || each === this.id)) {
+      this.#replacedSince = undefined;
+    } else if (named && predecessor === this.id) {
+      this.#replacedSince ??= performance.now();
+      if (performance.now() >= this.#replacedSince + CHANGE_MS) this.#change(named);
     }
+
+    if (!named || named === this.id) return;
 
     const report = `${address} belongs to the cluster ${named}, not to ${this.id}`;
     if (!this.#reported.has(report)) {
       this.#reported.add(report);
       console.warn(`dynamokv: ${report}: check the client's addresses`);
-    }
-
-    if (this.#votes().get(named) !== this.#named.size) {
-      this.#streak = undefined;
-      return;
-    }
-
-    if (this.#streak?.id !== named) {
-      this.#streak = { id: named, began: performance.now(), answers: 0, confirmed: new Set() };
-    }
-    const streak = this.#streak;
-    streak.answers++;
-    if (performance.now() >= streak.began + CHANGE_MS) streak.confirmed.add(address);
-
-    if (streak.answers >= CHANGE_ANSWERS && streak.confirmed.size === this.#named.size) {
-      this.#change(named);
     }
   }
 
@@ -186,7 +165,7 @@ export class Identity {
     console.warn(`dynamokv: ${report}`);
     this.id = id;
     this.clock = new ClusterClock();
-    this.#streak = undefined;
+    this.#replacedSince = undefined;
     this.#reported.clear();
   }
 }

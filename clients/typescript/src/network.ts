@@ -5,7 +5,7 @@ import { Cancelled } from "./cancelled.js";
 import type { ClientOptions } from "./cluster.js";
 import { Health, isGood } from "./health.js";
 import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
-import { CLUSTER_HEADER, MEMBERS_HEADER, MISDIRECTED } from "./http.js";
+import { CLUSTER_HEADER, MEMBERS_HEADER, MISDIRECTED, PREDECESSOR_HEADER } from "./http.js";
 import { Identity } from "./identity.js";
 import { abortable, onAbort } from "./waits.js";
 
@@ -17,6 +17,8 @@ export interface Answer {
   replies: Reply | Reply[];
   /** The id in the response, if that has one. */
   clusterId?: string;
+  /** The cluster that the one of the response replaces, if a refusal names that. */
+  predecessor?: string | null;
   /** Of the addresses that a probe has listed, those at which that cluster has members. */
   members?: string | null;
   /** The reason of a refusal does not tell this, since a gateway passes that of a node on. */
@@ -149,13 +151,14 @@ export class Network {
     }
 
     const answer = await this.#send(address, op, { ...request, headers }, waitMs, signal);
-    const { clusterId, members, replies } = answer;
+    const { clusterId, predecessor, members, replies } = answer;
     if (clusterId && members) this.identity.noteMembers(address, clusterId, members);
 
     const first = Array.isArray(replies) ? replies[0]! : replies;
     // No answer to a probe is that of a read, so only its status counts.
     const isServed = isGood(isProbe ? { status: first.status } : first);
-    this.identity.note(address, id, clusterId ?? (isServed ? "" : undefined), isProbe);
+    const named = clusterId ?? (isServed ? "" : undefined);
+    this.identity.note(address, id, named, isProbe, predecessor ?? "");
     return { ...answer, isForeign: Boolean(id && clusterId) && clusterId !== id };
   }
 
@@ -186,7 +189,8 @@ export class Network {
       const clusterId = response.headers.get(CLUSTER_HEADER)?.match(/^[0-9a-f]{16}$/)?.[0];
       const isMisdirected = !Array.isArray(replies) && replies.status === MISDIRECTED;
       const members = response.headers.get(MEMBERS_HEADER);
-      return { replies, clusterId, members, isMisdirected };
+      const predecessor = response.headers.get(PREDECESSOR_HEADER);
+      return { replies, clusterId, predecessor, members, isMisdirected };
     } catch (error) {
       signal?.throwIfAborted();
       const cause = ((error as Error).cause ?? error) as Error & Record<string, string | undefined>;

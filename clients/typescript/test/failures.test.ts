@@ -308,6 +308,7 @@ class Node {
   refused = 0;
   /** The addresses that it tells as those of its members. */
   members = "";
+  predecessor = OLD;
   served: { cluster?: string; request: Request }[] = [];
 
   constructor(public cluster?: string) {}
@@ -323,6 +324,7 @@ class Node {
     if (cluster && (idOf(request) ?? cluster) !== cluster) {
       if (!isProbe) this.refused++;
       response = problem(WRONG_CLUSTER);
+      response.headers.set("dynamokv-predecessor", this.predecessor);
     } else if (!isProbe) {
       this.served.push({ cluster, request });
       response = await this.script(request);
@@ -509,16 +511,21 @@ clusterTest("a change of cluster needs time, and forgets the clock", 1, async (w
   assert.deepEqual(served.map((request) => [idOf(request), deadline(request)]), [[NEW, 1]]);
 });
 
-clusterTest("a silent address blocks a change of cluster", 20, async (warned) => {
+clusterTest("a change needs a restored cluster, but not all addresses", 20, async (warned) => {
   const [node, dead] = [new Node(OLD), new Node(OLD)];
   const client = connect(node, dead);
   await client.get("k");
 
-  [node.cluster, dead.state] = [NEW, "dead"];
+  [node.cluster, node.predecessor, dead.state] = [NEW, "", "dead"];
   const hasty = client.withOptions({ timeoutMs: 5000 });
   while (node.refused < 20) await assert.rejects(hasty.get("k"), { name: "NotAppliedError" });
   await assert.rejects(hasty.get("k"), RegExp(`n0:8080 names ${NEW}, http://n1:8080 does not`));
   assert.equal(warned("changed"), 0);
+
+  node.predecessor = OLD;
+  await assert.rejects(client.get("k"), { name: "NotAppliedError" });
+  await client.get("k");
+  assert.equal(node.servedIn(NEW).length, 1);
 });
 
 clusterTest("an unknown write is neither repeated nor settled after a change", 20, async () => {

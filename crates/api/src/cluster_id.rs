@@ -6,6 +6,10 @@ use crate::{ErrorKind, Failure, Reason};
 /// HTTP header and gRPC metadata key of the id of a cluster.
 pub const CLUSTER_HEADER: &str = "dynamokv-cluster";
 
+/// HTTP header in which the refusal of a request for another cluster names the cluster that the
+/// server's own has replaced, if there is one.
+pub const PREDECESSOR_HEADER: &str = "dynamokv-predecessor";
+
 /// HTTP header in which a request for `/readyz` lists addresses, separated by commas. The response
 /// has those at which members of the cluster serve HTTP.
 pub const MEMBERS_HEADER: &str = "dynamokv-members";
@@ -41,7 +45,8 @@ pub fn check(header: Option<&[u8]>, own: impl FnOnce() -> Option<u64>) -> Result
         Some(own) if own != named => {
             let message = format!(
                 "the server at this address belongs to another cluster ({own:016x}, not \
-                 {named:016x}), and has applied nothing; use another address"
+                 {named:016x}), and has applied nothing; use another address. If that cluster \
+                 replaces yours, restore your backup into it, or restart the client"
             );
             Err(Failure::new(
                 ErrorKind::NotApplied,
@@ -53,7 +58,8 @@ pub fn check(header: Option<&[u8]>, own: impl FnOnce() -> Option<u64>) -> Result
     }
 }
 
-fn parse(header: &[u8]) -> Option<u64> {
+/// Reads an id as the header has it.
+pub fn parse(header: &[u8]) -> Option<u64> {
     let digits: &[u8; 16] = header.try_into().ok()?;
     digits.iter().try_fold(0, |id: u64, digit| {
         Some(id << 4 | u64::from(char::from(*digit).to_digit(16)?))

@@ -34,6 +34,12 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
+    /// The id of the cluster that this one replaces, whose clients may change to it.
+    #[doc(hidden)]
+    fn predecessor(&self) -> Option<u64> {
+        None
+    }
+
     /// Runs a batch of one request. `R` is the type of its response, or [`Response`].
     fn send<R>(
         &self,
@@ -63,6 +69,10 @@ impl<S: Store + ?Sized> Store for Arc<S> {
 
     fn cluster_id(&self) -> Option<u64> {
         S::cluster_id(self)
+    }
+
+    fn predecessor(&self) -> Option<u64> {
+        S::predecessor(self)
     }
 }
 

@@ -93,6 +93,8 @@ pub struct Description {
     pub id: String,
     /// The number of copies of each key.
     pub replicas: u32,
+    /// For how long it remembers a delete, unless the key is linearizable.
+    pub tombstone_grace: Duration,
     /// Its open keyspaces, and the settings that are set.
     pub catalog: Catalog,
     /// The keyspaces with an unfinished restore.

@@ -136,9 +136,9 @@ impl Error {
     /// A refusal for the lack of an identity or a role.
     pub(crate) fn denied(message: String) -> Self {
         Self::Refused(message).with_hint(
-            "connect with a certificate (--tls-cert) or an access token (--tls-ca and --token) \
-             that is still valid and allows this command; `dynamokv certs client` and \
-             `dynamokv token create` issue new ones",
+            "connect with the secret (--secret-file), or with a certificate (--tls-cert) or an \
+             access token (--tls-ca and --token) that is still valid and allows this command; \
+             `dynamokv certs client` and `dynamokv token create` issue new ones",
         )
     }
 

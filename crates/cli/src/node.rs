@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::future::Future;
-use std::sync::{Once, OnceLock};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -116,7 +116,7 @@ impl Connect {
             return Ok(loaded.clone());
         }
         let loaded = self.security.load()?;
-        warn_if_exposed(&loaded, self.nodes().map(String::as_str));
+        refuse_exposure(&loaded, self.nodes().map(String::as_str))?;
         Ok(self.loaded.get_or_init(|| loaded).clone())
     }
 
@@ -277,11 +277,7 @@ impl Connect {
     }
 
     async fn connect(&self, address: &str) -> Result<Admin, String> {
-        // No token travels to an invalid address, so it must cause no warning.
-        host_port(address).map_err(|error| error.to_string())?;
         let security = self.security().map_err(|error| error.to_string())?;
-        warn_if_exposed(&security, [address]);
-
         let link = Link::connect(address, security).await?;
         Ok(Admin {
             address: address.to_owned(),
@@ -291,21 +287,14 @@ impl Connect {
     }
 }
 
-/// Warns once if the token may reach one of these nodes in plain text.
-pub(crate) fn warn_if_exposed<'a>(
+/// Fails if the token would reach one of these nodes in plain text, before any has got it.
+pub(crate) fn refuse_exposure<'a>(
     security: &ClientSecurity,
     addresses: impl IntoIterator<Item = &'a str>,
-) {
-    static WARNED: Once = Once::new();
+) -> Result<()> {
     let mut addresses = addresses.into_iter();
-    if let Some(address) = addresses.find(|address| security.exposes_token_to(address)) {
-        let advice = "use --tls-ca, and require TLS";
-        WARNED.call_once(|| {
-            note(&format!(
-                "warning: the access token may be sent to {address} in plain text; {advice}"
-            ));
-        });
-    }
+    let checked = addresses.try_for_each(|address| security.check_token_for(address));
+    checked.map_err(|error| Error::Usage(error.to_string()))
 }
 
 /// A client of the admin service of one node.

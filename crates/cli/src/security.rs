@@ -1,12 +1,14 @@
-//! Options for certificates and tokens.
+//! Options for secrets, certificates and tokens.
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use dynamokv_client::{ClientSecurity, ClientSettings, TlsMode, Token};
+use dynamokv_security::{Grant, Identity, Role, Secrets};
 
 use crate::error::{Error, Result};
 
@@ -16,6 +18,8 @@ pub(crate) const CONNECTION_HEADING: &str = "Connection options";
 /// How this program identifies itself.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct SecurityArgs {
+    #[command(flatten)]
+    secret: SecretArgs,
     /// Your client certificate, NAME.crt. By default, NAME.key and ca.crt are read from the same
     /// folder
     #[arg(long, env = "DYNAMOKV_TLS_CERT", help_heading = CONNECTION_HEADING, value_name = "FILE")]
@@ -26,7 +30,7 @@ pub(crate) struct SecurityArgs {
     /// Certificate of the certificate authority (CA), if it is not the ca.crt next to --tls-cert
     #[arg(long, env = "DYNAMOKV_TLS_CA", help_heading = CONNECTION_HEADING, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Whether TLS is used once certificates are given: `off`, `optional` or `required`
+    /// Whether TLS is used once a secret or certificates are given: `off`, `optional` or `required`
     #[arg(long, env = "DYNAMOKV_TLS", help_heading = CONNECTION_HEADING, value_name = "MODE")]
     tls: Option<TlsMode>,
     /// File that contains your access token. The environment variable and the profile may hold the
@@ -38,22 +42,43 @@ pub(crate) struct SecurityArgs {
         hide_env_values = true,
         value_name = "FILE"
     )]
-    token: Option<Secret>,
+    token: Option<Hidden>,
+}
+
+/// Where the secret of the cluster is.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct SecretArgs {
+    /// File with the secret of the cluster, which gives every role. DYNAMOKV_SECRET may hold the
+    /// secret itself
+    #[arg(long, env = "DYNAMOKV_SECRET_FILE", help_heading = CONNECTION_HEADING, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Only for the variable, since an argument is refused.
+    #[arg(long, env = "DYNAMOKV_SECRET", hide = true, hide_env_values = true)]
+    secret: Option<Hidden>,
+}
+
+impl SecretArgs {
+    /// Returns the secrets, if any are given. A file that is named wins over the variable.
+    pub(crate) fn secrets(&self) -> Option<Secrets> {
+        let given = self.secret.clone();
+        let given = given.map(|Hidden(text)| Secrets::Given(vec![text.into()]));
+        self.secret_file.clone().map(Secrets::File).or(given)
+    }
 }
 
 /// Text that may be secret.
 #[derive(Clone)]
-struct Secret(String);
+struct Hidden(String);
 
-impl From<String> for Secret {
+impl From<String> for Hidden {
     fn from(text: String) -> Self {
         Self(text)
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for Hidden {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
+        f.write_str("Hidden")
     }
 }
 
@@ -64,16 +89,34 @@ impl SecurityArgs {
             return Err(Error::Usage("--tls-key needs --tls-cert".to_owned()));
         }
         let wrong = |error: dynamokv_security::Error| Error::Usage(error.to_string());
-        let token = self.token.as_ref().map(|Secret(text)| Token::load(text));
+        let token = self.token.as_ref().map(|Hidden(text)| Token::load(text));
+        let token = token.transpose().map_err(wrong)?;
+
+        // A certificate takes the place of a secret, as on a node. So does a token with its CA.
+        let has_other = self.tls_cert.is_some() || self.tls_ca.is_some() && token.is_some();
+        if let Some(secrets) = self.secret.secrets().filter(|_| !has_other) {
+            let credentials = admin().and_then(|admin| secrets.credentials(admin, Vec::new()));
+            let credentials = Arc::new(credentials.map_err(wrong)?);
+            let security = ClientSecurity::tls(credentials, self.tls.unwrap_or_default());
+            return Ok(token.into_iter().fold(security, ClientSecurity::with_token));
+        }
+
         let settings = ClientSettings {
             certificate: self.tls_cert.clone(),
             key: self.tls_key.clone(),
             authority: self.tls_ca.clone(),
             mode: self.tls,
-            token: token.transpose().map_err(wrong)?,
+            token,
         };
         settings.load().map_err(wrong)
     }
+}
+
+/// Returns the identity of an operator with all rights.
+pub(crate) fn admin() -> dynamokv_security::Result<Identity> {
+    let grants = [Role::Write, Role::Operate].map(|role| Grant::new(role, None, b""));
+    let grants: Result<Vec<_>, _> = grants.into_iter().collect();
+    Identity::new("admin", grants?)
 }
 
 /// Shortens a URL that an error quotes to its scheme, if it may have a password.
@@ -93,18 +136,21 @@ pub(crate) fn without_passwords(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// Refuses a token among the arguments, which other users of the machine can see.
-pub(crate) fn refuse_visible_token(matches: &ArgMatches) -> Result<()> {
-    let given = matches.try_get_one::<Secret>("token").ok().flatten();
-    let is_argument = || matches.value_source("token") == Some(ValueSource::CommandLine);
-    match given {
-        Some(Secret(text)) if text.starts_with(Token::PREFIX) && is_argument() => {
-            Err(Error::Usage(
-                "--token takes a file name; other users of this machine can see arguments, so \
-                 this access token should be revoked"
-                    .to_owned(),
-            ))
-        }
-        _ => Ok(()),
-    }
+/// Refuses a token or a secret among the arguments, which other users of the machine can see.
+pub(crate) fn refuse_visible_credential(matches: &ArgMatches) -> Result<()> {
+    let argument = |id| {
+        let Hidden(text) = matches.try_get_one(id).ok()??;
+        (matches.value_source(id) == Some(ValueSource::CommandLine)).then_some(text)
+    };
+
+    let reason = if argument("token").is_some_and(|text| text.starts_with(Token::PREFIX)) {
+        "--token takes a file name; other users of this machine can see arguments, so this access \
+         token should be revoked"
+    } else if argument("secret").is_some() {
+        "other users of this machine can see arguments: use --secret-file or DYNAMOKV_SECRET, and \
+         change this secret"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Usage(reason.to_owned()))
 }

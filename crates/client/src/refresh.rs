@@ -131,7 +131,7 @@ fn choose(mut found: Vec<(&String, Topology)>, seeds: &[String]) -> Option<Choic
     })
 }
 
-/// Another cluster that all seeds have named at each refresh since a time.
+/// A cluster that replaces the known one, and has answered in its place at each refresh since a time.
 struct Successor {
     id: u64,
     since: Instant,
@@ -163,7 +163,7 @@ pub(crate) async fn refresh_periodically<T: Transport>(
         };
         is_doubtful = is_doubtful && client.reconsider().await;
         successor = match client.refresh().await {
-            Refreshed::OnlyForeign => client.follow_seeds(successor).await,
+            Refreshed::OnlyForeign => client.follow_successor(successor).await,
             Refreshed::Answered | Refreshed::Silence => None,
         };
         drop(client);
@@ -231,10 +231,10 @@ impl<T: Transport> Shared<T> {
         self.note_cluster_change(known.cluster_id(), id);
     }
 
-    /// Changes to the cluster that all seeds name, once that has lasted. Returns it until then.
-    async fn follow_seeds(&self, before: Option<Successor>) -> Option<Successor> {
+    /// Changes to the cluster that replaces the known one, once that has lasted. Returns it until then.
+    async fn follow_successor(&self, before: Option<Successor>) -> Option<Successor> {
         let known = self.topology();
-        let named = self.named_by_all_seeds(&known).await?;
+        let named = self.find_successor(&known).await?;
         let id = named.cluster_id();
         let successor = before
             .filter(|before| before.id == id)
@@ -254,26 +254,23 @@ impl<T: Transport> Shared<T> {
         None
     }
 
-    /// Returns the topology of another cluster, if all seeds name it and no member answers for the
-    /// known one.
-    async fn named_by_all_seeds(&self, known: &Topology) -> Option<Topology> {
+    /// Returns the topology of a cluster that replaces the known one, if no member answers for that.
+    /// Any other cluster may be empty, and waiting for its restore.
+    async fn find_successor(&self, known: &Topology) -> Option<Topology> {
         let members = known.nodes().iter().map(|node| &node.address);
         let members =
             members.filter(|address| !address.is_empty() && !self.seeds.contains(address));
         let addresses = self.seeds.iter().chain(members);
-        let mut answers = join_all(addresses.map(|address| self.fetch(address, known))).await;
+        let answers = join_all(addresses.map(|address| self.fetch(address, known))).await;
 
-        let cluster_of = |answer: &Result<Option<Topology>, AttemptError>| {
-            let received = answer.as_ref().ok()?.as_ref();
-            Some(received.unwrap_or(known).cluster_id())
-        };
-        let ids = Vec::from_iter(answers.iter().map(cluster_of));
-        let first = (*ids.first()?)?;
-        let is_agreed = ids[..self.seeds.len()].iter().all(|id| *id == Some(first));
-        if !is_agreed || ids.contains(&Some(known.cluster_id())) {
-            return None;
+        let mut successor = None;
+        for answer in answers.into_iter().flatten() {
+            let other = answer.filter(|it| it.cluster_id() != known.cluster_id())?;
+            if other.predecessor() == Some(known.cluster_id()) {
+                successor.get_or_insert(other);
+            }
         }
-        answers.swap_remove(0).ok()?
+        successor
     }
 
     async fn fetch(

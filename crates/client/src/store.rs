@@ -45,6 +45,10 @@ impl<T: Transport> Store for Client<T> {
         Some(self.shared.cluster_id()).filter(|id| *id != 0)
     }
 
+    fn predecessor(&self) -> Option<u64> {
+        self.shared.topology().predecessor()
+    }
+
     fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(on_behalf_of(caller, async { Ok(self.ping().await?) }))
     }

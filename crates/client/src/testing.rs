@@ -42,6 +42,7 @@ pub(crate) fn topology_in_zones(members: u64, zones: u64, replicas: u32) -> pb::
         fingerprint: ring.fingerprint(),
         nodes: nodes.collect(),
         front: false,
+        predecessor: None,
     }
 }
 

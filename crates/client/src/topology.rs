@@ -12,6 +12,7 @@ use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, Zone};
 pub struct Topology {
     version: u64,
     cluster_id: u64,
+    predecessor: Option<u64>,
     change: u64,
     /// Ascending by id.
     nodes: Vec<Node>,
@@ -55,6 +56,7 @@ impl Topology {
         Self {
             version,
             cluster_id: message.cluster_id,
+            predecessor: message.predecessor,
             change: message.change,
             nodes: (1..).zip(seeds).map(front).collect(),
             names: NodeNames::new(
@@ -89,6 +91,7 @@ impl Topology {
         Self {
             version,
             cluster_id: message.cluster_id,
+            predecessor: message.predecessor,
             change: message.change,
             names: NodeNames::new(nodes.iter().map(|node| (node.id, &*node.name, false))),
             nodes,
@@ -104,6 +107,11 @@ impl Topology {
     /// The id of the cluster.
     pub fn cluster_id(&self) -> u64 {
         self.cluster_id
+    }
+
+    /// The id of the cluster that this one replaces, as after a restore.
+    pub fn predecessor(&self) -> Option<u64> {
+        self.predecessor
     }
 
     /// The number of the membership change that made the ring. It never decreases.

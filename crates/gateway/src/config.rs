@@ -4,7 +4,7 @@ use std::time::Duration;
 use dynamokv_client::ClientConfig;
 use dynamokv_http::AllowedHosts;
 use dynamokv_rpc::{AddressError, ServerConfig, host_port};
-use dynamokv_security::{Guard, SecuritySettings, TlsMode};
+use dynamokv_security::{Guard, Secret, SecuritySettings, TlsMode};
 use dynamokv_settings::{Invalid, Settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,28 +38,37 @@ pub struct GatewayConfig {
     /// Address of the monitoring port, as `host:port`. It serves `/livez`, `/readyz` and `/metrics`
     /// over HTTP. Disabled if unset.
     pub admin_listen: Option<String>,
-    /// Path of this gateway's certificate in PEM format, with the role `gateway`. Setting it
-    /// enables TLS on all ports and to the nodes. The gateway reloads the file when it changes.
+    /// Secret that all nodes and gateways of the cluster share, made by `dynamokv secret create`. It
+    /// enables TLS on all ports, without certificate files. Of several secrets, the first signs and
+    /// all are trusted. It cannot be a flag.
+    #[schemars(extend("x-secret" = true))]
+    pub secret: Vec<Secret>,
+    /// Path of a file that has the secrets instead, one on each line. It is read again when it changes.
+    pub secret_file: Option<PathBuf>,
+    /// Path of this gateway's certificate in PEM format, with the role `gateway`, in place of a secret.
+    /// Setting it enables TLS on all ports and to the nodes. The gateway reloads the file when it
+    /// changes.
     pub tls_cert: Option<PathBuf>,
     /// Path of the certificate's private key. Defaults to `tls-cert` with the extension `.key`.
     pub tls_key: Option<PathBuf>,
     /// Path of the file with the trusted certificate authorities (CAs). Defaults to `ca.crt` in the
     /// directory of `tls-cert`.
     pub tls_ca: Option<PathBuf>,
-    /// Whether connections to the nodes must use TLS. Defaults to `required` if `tls-cert` is set,
-    /// and otherwise to `off`.
+    /// Whether connections to the nodes must use TLS. Defaults to `required` with a secret or
+    /// `tls-cert`, and otherwise to `off`.
     pub tls_nodes: Option<TlsMode>,
-    /// Whether clients must use TLS and authenticate. Defaults to `required` if `tls-cert` is set,
-    /// and otherwise to `off`.
+    /// Whether clients must use TLS and authenticate. Defaults to `required` with a secret or
+    /// `tls-cert`, and otherwise to `off`.
     pub tls_clients: Option<TlsMode>,
     /// Roles for certificates that contain no role, such as those from your own CA. Each entry maps
     /// a DNS name to a role as `NAME=ROLE`, for example `*.shop.example.org=write/carts`.
     pub tls_roles: Vec<String>,
-    /// Host names that HTTP requests may use, in addition to `localhost` and IP addresses. If set,
-    /// ports without authentication refuse all other names, which protects against DNS rebinding.
+    /// Further host names by which clients reach this gateway. They go into the certificate that it issues
+    /// from a secret. HTTP ports without authentication refuse other names with a dot, which protects
+    /// against DNS rebinding; `*` allows all.
     pub allowed_hosts: Vec<String>,
-    /// Silence the warning about ports that other machines can reach without authentication. Set it
-    /// only on a network that you trust.
+    /// Start although other machines can reach a port without authentication. Set it only on a
+    /// network that you trust.
     pub insecure: bool,
     /// Default timeout of a request in milliseconds, including all retries. A request can override
     /// it.
@@ -99,6 +108,8 @@ impl Default for GatewayConfig {
             redis_scripts: true,
             redis_overlap_writes: false,
             admin_listen: None,
+            secret: Vec::new(),
+            secret_file: None,
             tls_cert: None,
             tls_key: None,
             tls_ca: None,
@@ -160,14 +171,23 @@ impl GatewayConfig {
         Ok(self)
     }
 
-    pub(crate) fn security(&self) -> SecuritySettings {
+    /// The secret or the certificates, and the rules.
+    pub fn security(&self) -> SecuritySettings {
+        let mut hosts = self.hosts().unwrap_or_default().names();
+        hosts.extend(gethostname::gethostname().into_string());
+
         SecuritySettings {
+            secret: self.secret.clone(),
+            secret_file: self.secret_file.clone(),
             certificate: self.tls_cert.clone(),
             key: self.tls_key.clone(),
             authority: self.tls_ca.clone(),
             nodes: self.tls_nodes,
             clients: self.tls_clients,
             roles: self.tls_roles.clone(),
+            insecure: self.insecure,
+            ports: self.ports(),
+            hosts,
         }
     }
 
@@ -176,9 +196,8 @@ impl GatewayConfig {
         hosts.map_err(|reason| Invalid::new("allowed-hosts", reason))
     }
 
-    /// Returns the settings and addresses of ports that other machines reach, and that do not ask
-    /// who calls.
-    pub(crate) fn open_ports(&self, guard: &Guard) -> Vec<(&'static str, &str)> {
+    /// The ports that the gateway opens: the name of each setting, and its address.
+    fn ports(&self) -> Vec<(&'static str, String)> {
         let ports = [
             ("http-listen", Some(&self.http_listen)),
             ("grpc-listen", self.grpc_listen.as_ref()),
@@ -187,9 +206,15 @@ impl GatewayConfig {
         ];
         ports
             .into_iter()
-            .filter_map(|(key, address)| Some((key, address?.as_str())))
-            .filter(|(_, address)| !self.insecure && guard.leaves_open(address, false))
+            .filter_map(|(key, address)| Some((key, address?.clone())))
             .collect()
+    }
+
+    /// Returns the ports that other machines reach, and that do not ask who calls.
+    pub(crate) fn open_ports(&self, guard: &Guard) -> Vec<(&'static str, String)> {
+        let mut ports = self.ports();
+        ports.retain(|(_, address)| !self.insecure && guard.leaves_open(address, false));
+        ports
     }
 
     pub(crate) fn client(&self) -> ClientConfig {

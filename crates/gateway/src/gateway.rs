@@ -99,7 +99,7 @@ impl Gateway {
         let (guard, security) = loaded.map_err(|(key, reason)| Invalid::new(key, reason))?;
         let open_ports = config.open_ports(&guard);
         for (port, address) in &open_ports {
-            let help = "set `tls-cert`, or `insecure = true` if this is intended";
+            let help = "remove `tls-clients`, or set `insecure = true` if this is intended";
             tracing::warn!(port, address, help, "port open to everyone");
         }
         let forwards_plainly = guard.clients != TlsMode::Off && guard.nodes != TlsMode::Required;

@@ -11,7 +11,7 @@ use dynamokv_api::{
 };
 use dynamokv_client::{Client, ClientSecurity, Stats};
 use dynamokv_http::MethodRequests;
-use dynamokv_rpc::Topology;
+use dynamokv_rpc::{Topology, pb};
 use dynamokv_serve::{Freshness, PauseDetector};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -32,8 +32,8 @@ struct Connected {
     client: Client,
     /// Names the gateway alone, because its clients may not reach the nodes.
     topology: Arc<Topology>,
-    /// The cluster that `topology` names.
-    cluster_id: Option<u64>,
+    /// What `topology` names.
+    ids: ClusterIds,
 }
 
 impl Upstream {
@@ -105,8 +105,8 @@ impl Upstream {
 
     pub(crate) fn topology(&self) -> Result<Arc<Topology>, Failure> {
         let connected = self.client()?;
-        Ok(match connected.client.cluster_id() {
-            id if id == connected.cluster_id => Arc::clone(&connected.topology),
+        Ok(match ids_of(&connected.client) {
+            ids if ids == connected.ids => Arc::clone(&connected.topology),
             changed => topology_of(changed),
         })
     }
@@ -136,8 +136,20 @@ async fn connect(config: &GatewayConfig, security: ClientSecurity) -> Client {
     }
 }
 
-fn topology_of(cluster_id: Option<u64>) -> Arc<Topology> {
-    Arc::new(Topology::of_proxy(cluster_id.unwrap_or(0)))
+/// The ids of a cluster and of its predecessor.
+type ClusterIds = (Option<u64>, Option<u64>);
+
+fn ids_of(client: &Client) -> ClusterIds {
+    (client.cluster_id(), client.predecessor())
+}
+
+fn topology_of((cluster_id, predecessor): ClusterIds) -> Arc<Topology> {
+    Arc::new(Topology::new(pb::Topology {
+        cluster_id: cluster_id.unwrap_or(0),
+        predecessor,
+        front: true,
+        ..pb::Topology::default()
+    }))
 }
 
 fn announcement(config: &GatewayConfig) -> Announcement {
@@ -163,11 +175,11 @@ async fn follow(
     sender: watch::Sender<Option<Arc<Connected>>>,
 ) {
     let publish = || {
-        let cluster_id = client.cluster_id();
+        let ids = ids_of(&client);
         sender.send_replace(Some(Arc::new(Connected {
             client: client.clone(),
-            topology: topology_of(cluster_id),
-            cluster_id,
+            topology: topology_of(ids),
+            ids,
         })));
     };
 
@@ -211,6 +223,10 @@ impl Store for Upstream {
 
     fn cluster_id(&self) -> Option<u64> {
         self.client.borrow().as_ref()?.client.cluster_id()
+    }
+
+    fn predecessor(&self) -> Option<u64> {
+        self.client.borrow().as_ref()?.client.predecessor()
     }
 
     fn confirm<'a>(

@@ -14,7 +14,7 @@ use axum::http::header::{CACHE_CONTROL, CONNECTION};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use dynamokv_api::cluster_id::{self, CLUSTER_HEADER};
+use dynamokv_api::cluster_id::{self, CLUSTER_HEADER, PREDECESSOR_HEADER};
 use dynamokv_api::{ErrorKind, Failure, Reason, RequestId, Store};
 use dynamokv_proto::request_id;
 use dynamokv_security::{Need, TlsMode, audit};
@@ -175,7 +175,9 @@ impl Http {
             .map(|id| id.as_bytes());
         let answer = match (cluster_id::check(named, || cluster), &self.front) {
             (Err(failure), _) => {
-                std::future::ready(Ok(Problem::from(failure).into_response())).boxed()
+                let predecessor = self.store.as_ref().and_then(|store| store.predecessor());
+                let header = predecessor.map(|id| [(PREDECESSOR_HEADER, cluster_id::format(id))]);
+                std::future::ready(Ok((header, Problem::from(failure)).into_response())).boxed()
             }
             (_, Front::Hosts(hosts)) => self.authorized(session, Some(hosts), routes, request),
             (_, Front::Site(site)) => self.of_site(session, site.as_ref(), routes, request),

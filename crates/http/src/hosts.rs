@@ -5,22 +5,25 @@ use std::net::IpAddr;
 use axum::http::HeaderMap;
 use axum::http::header::{HOST, ORIGIN};
 
-/// The names under which a server is reached. By default, any name is accepted.
+/// The names under which a server is reached. `localhost`, IP addresses and names without a dot are
+/// always accepted, since no page from the web has them.
 ///
 /// A page from elsewhere can make a browser send requests. They have the page's `Origin`, unless
 /// the page has pointed its own name at the server: then only their `Host` tells.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AllowedHosts(Vec<String>);
 
+const ANY: &str = "*";
+
 impl AllowedHosts {
-    /// Accepts these host names, `localhost` and IP addresses; any name if there are none. Ports
-    /// are not compared.
+    /// Accepts these host names too; `*` accepts any. Ports are not compared.
     ///
     /// # Errors
     /// Says which of them is not a host name.
     pub fn new(names: &[String]) -> Result<Self, String> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
         let hosts = names.iter().map(|name| match host_of(name) {
+            ANY => Ok(ANY.to_owned()),
             host if !host.is_empty() && name.bytes().all(plain) => Ok(host.to_owned()),
             _ => Err(format!(
                 "has {name:?}, but needs host names such as `kv.example.org`"
@@ -42,8 +45,8 @@ impl AllowedHosts {
                 );
             }
         }
-        if !self.0.is_empty() && text(HOST).is_some_and(|host| !self.knows(host)) {
-            return Err("host: this name is not in `allowed-hosts`");
+        if text(HOST).is_some_and(|host| host_of(host).contains('.') && !self.knows(host)) {
+            return Err("host: this name is not in `allowed-hosts`; add it if it is yours");
         }
         Ok(())
     }
@@ -52,7 +55,15 @@ impl AllowedHosts {
     pub fn knows(&self, address: &str) -> bool {
         let host = host_of(address);
         // No page can point the last two at another machine.
-        self.lists(host) || host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+        self.lists(host)
+            || self.lists(ANY)
+            || host.eq_ignore_ascii_case("localhost")
+            || host.parse::<IpAddr>().is_ok()
+    }
+
+    /// The names, without `*`.
+    pub fn names(&self) -> Vec<String> {
+        self.0.iter().filter(|name| *name != ANY).cloned().collect()
     }
 
     /// Returns whether a host is one of the names.

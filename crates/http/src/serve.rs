@@ -61,8 +61,8 @@ impl Server {
         pauses: Option<Arc<PauseDetector>>,
         guard: Arc<Guard>,
     ) -> io::Result<Self> {
-        let any = AllowedHosts::default();
-        Self::start_for_hosts(address, routes, connections_max, pauses, guard, any).await
+        let hosts = AllowedHosts::default();
+        Self::start_for_hosts(address, routes, connections_max, pauses, guard, hosts).await
     }
 
     /// Like [`start_guarded`](Self::start_guarded). Unless `guard` requires identities, requests

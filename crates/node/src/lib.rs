@@ -42,6 +42,7 @@ pub use dynamokv_vclock as vclock;
 pub use base::transport::{
     ExchangeTransport, HandoverTransport, ListingTransport, Network, Transport,
 };
+pub use dynamokv_security::Secret;
 pub use dynamokv_settings::Invalid as ConfigError;
 #[doc(hidden)]
 pub use local::blocking::blocking_threads;

@@ -12,6 +12,9 @@
 //! write. It counts stand-ins only when no more owners can answer: each has failed, counts as down,
 //! or was silent until the call of `stop_waiting`.
 //!
+//! The writes that a [full](ReadOp::set_full) owner has refused may be on just one other owner and on
+//! stand-ins. So its answer counts only beside one that could have them, or beside those of all owners.
+//!
 //! Invariant: a successful read has merged the answers of at least R different nodes. A strict read
 //! with R + W > N therefore sees every acknowledged strict write.
 
@@ -126,6 +129,7 @@ pub struct ReadOp<V> {
     degrade: Degrade,
     /// Whether an owner has reported that its copy is incomplete or damaged.
     owner_refused: bool,
+    full_owners: Vec<NodeId>,
     live_owners: Vec<NodeId>,
     stand_ins: Fallbacks,
     down_owners: Vec<NodeId>,
@@ -148,6 +152,7 @@ impl<V: Merge> ReadOp<V> {
             mode: plan.mode,
             degrade: Degrade::Never,
             owner_refused: false,
+            full_owners: Vec::new(),
             live_owners: plan.first,
             stand_ins: plan.fallbacks,
             down_owners: plan.last,
@@ -165,6 +170,11 @@ impl<V: Merge> ReadOp<V> {
         if self.mode == QuorumMode::Sloppy {
             self.degrade = degrade;
         }
+    }
+
+    /// Names the owners that refuse writes for lack of room, which stand-ins then take.
+    pub fn set_full(&mut self, owners: Vec<NodeId>) {
+        self.full_owners = owners;
     }
 
     /// Asks the first R candidates.
@@ -336,7 +346,7 @@ impl<V: Merge> ReadOp<V> {
     fn has_best_answer(&self) -> bool {
         // A live owner may have writes that no stand-in has, so only R owners end the wait for it.
         if self.awaits(&self.live_owners) {
-            return self.owners_answered() >= self.quorum;
+            return self.owners_counted() >= self.quorum;
         }
 
         // A write has gone to the first N nodes that it could reach. A degraded read that has heard
@@ -364,7 +374,8 @@ impl<V: Merge> ReadOp<V> {
 
         // Each stand-in takes the place of one owner.
         let answers = self.answered().count().min(self.owners.len());
-        answers >= self.quorum && (may_be_empty || self.value().is_some())
+        let has_stand_in = self.answered().count() > self.owners_answered();
+        answers >= self.quorum && has_stand_in && (may_be_empty || self.value().is_some())
     }
 
     fn live_candidates(&self) -> usize {
@@ -418,9 +429,29 @@ impl<V: Merge> ReadOp<V> {
             .count()
     }
 
+    fn owners_counted(&self) -> usize {
+        match self.rests_on_full_owners() {
+            true => 0,
+            false => self.owners_answered(),
+        }
+    }
+
+    /// Returns whether only full owners know the key so far, while another owner may know better.
+    fn rests_on_full_owners(&self) -> bool {
+        if self.full_owners.is_empty() {
+            return false;
+        }
+
+        let takes_writes = |copy: NodeCopy<'_, V>| match self.owners.contains(&copy.node) {
+            true => !self.full_owners.contains(&copy.node),
+            false => copy.held,
+        };
+        !self.answered().any(takes_writes) && self.owners_answered() < self.owners.len()
+    }
+
     /// Returns the number of answers that count without degrading the read.
     fn counted(&self) -> usize {
-        let owners = self.owners_answered();
+        let owners = self.owners_counted();
 
         // A stand-in replaces one missing owner, so at most N answers count. Two stand-ins count as
         // two even if their hints are for the same owner.
@@ -467,7 +498,7 @@ impl<V: Merge> ReadOp<V> {
         let is_degraded = !is_full && self.has_degraded_quorum();
         let reached = is_full || is_degraded;
 
-        let answers = self.answers(is_degraded);
+        let answers = self.answers(reached, is_degraded);
         let verdict = ReadVerdict {
             reached,
             value: reached.then(|| self.value_for_client()).flatten(),
@@ -520,12 +551,15 @@ impl<V: Merge> ReadOp<V> {
         self.actions.extend(repairs);
     }
 
-    fn answers(&self, is_degraded: bool) -> Vec<Answer> {
+    fn answers(&self, reached: bool, is_degraded: bool) -> Vec<Answer> {
         let mut answers: Vec<Answer> = self
             .asked
             .iter()
             .map(|(node, state)| {
                 let kind = match state {
+                    AnswerState::Answered(_) if !reached && self.full_owners.contains(node) => {
+                        AnswerKind::Failed("it is full, and may lack writes".to_owned())
+                    }
                     AnswerState::Answered(_) if self.owners.contains(node) => AnswerKind::Replica,
                     AnswerState::Answered(
                         Found::Copy { held: true, .. } | Found::Same { held: true },

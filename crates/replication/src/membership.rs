@@ -34,7 +34,8 @@ pub trait Membership: Send + Sync + 'static {
     }
 
     /// Returns whether `node` refuses writes for lack of room, so that its copies fall behind. Reads
-    /// and scans ask it after the other owners of its zone. It is called for each owner of each read.
+    /// and scans ask it after the other owners of its zone, and no read rests on such nodes alone. It
+    /// is called for each owner of each read.
     fn is_full(&self, _node: NodeId) -> bool {
         false
     }

@@ -97,22 +97,8 @@ impl Authority {
             return Err(Error::text(name, "the certificate authority has this name"));
         }
 
+        let params = holder_params(identity, hosts)?;
         let failed = |error: rcgen::Error| Error::certificate(&certificate, error);
-        let mut params = CertificateParams::new(hosts.to_vec())
-            .map_err(|_| Error::text(&hosts.join(" "), "is not a host name"))?;
-        for uri in identity.uris() {
-            let uri = uri.try_into().map_err(failed)?;
-            params.subject_alt_names.push(SanType::URI(uri));
-        }
-        params.distinguished_name = subject(name);
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if identity.has(Role::Gateway) {
-            let server = ExtendedKeyUsagePurpose::ServerAuth;
-            params.extended_key_usages.push(server);
-        }
-
         let pair = new_key(&key)?;
         let signed = dated(params, lifetime).signed_by(&pair, &self.issuer);
         let signed = signed.map_err(failed)?;
@@ -135,8 +121,29 @@ fn new_key(path: &Path) -> Result<KeyPair> {
     pair.map_err(|error| Error::certificate(path, error))
 }
 
+/// Describes the certificate of a node, gateway or client.
+pub(crate) fn holder_params(identity: &Identity, hosts: &[String]) -> Result<CertificateParams> {
+    let mut params = CertificateParams::new(hosts.to_vec())
+        .map_err(|_| Error::text(&hosts.join(" "), "is not a host name"))?;
+    for uri in identity.uris() {
+        let uri = uri.try_into();
+        let uri = uri.map_err(|_| Error::text(identity.name(), "is not ASCII"))?;
+        params.subject_alt_names.push(SanType::URI(uri));
+    }
+
+    params.distinguished_name = subject(identity.name());
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    if identity.has(Role::Gateway) {
+        let server = ExtendedKeyUsagePurpose::ServerAuth;
+        params.extended_key_usages.push(server);
+    }
+    Ok(params)
+}
+
 /// The same for each authority, so that its key is enough to issue certificates.
-fn authority_params() -> CertificateParams {
+pub(crate) fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = subject("DynamoKV authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -150,7 +157,7 @@ fn subject(name: &str) -> DistinguishedName {
     subject
 }
 
-fn dated(mut params: CertificateParams, lifetime: Lifetime) -> CertificateParams {
+pub(crate) fn dated(mut params: CertificateParams, lifetime: Lifetime) -> CertificateParams {
     let Lifetime { now, valid_for } = lifetime;
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = date_time_ymd(1970, 1, 1);

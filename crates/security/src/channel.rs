@@ -1,5 +1,6 @@
 //! gRPC channels with certificates and tokens.
 
+use std::future::{Ready, ready};
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -18,13 +19,15 @@ use tonic::transport::{Channel, Endpoint};
 use crate::access::bearer;
 use crate::exposure::is_local;
 use crate::keep_alive::KeepAlive;
-use crate::{Access, ClientStream, Credentials, Role, TlsMode, Token, connect};
+use crate::{Access, ClientStream, Credentials, Error, Role, TlsMode, Token, connect};
 
 /// How a client connects to servers, and identifies itself. By default without TLS and identity.
 #[derive(Debug, Clone, Default)]
 pub struct ClientSecurity {
     tls: Option<Tls>,
     token: Option<Arc<Token>>,
+    /// Whether the caller has chosen a mode in which connections can be without TLS.
+    allows_plain_text: bool,
     /// Makes the channels without TLS, in place of TCP.
     dial: Option<fn(&Endpoint) -> Channel>,
 }
@@ -47,6 +50,15 @@ impl ClientSecurity {
         });
         Self {
             tls,
+            allows_plain_text: mode != TlsMode::Required,
+            ..Self::default()
+        }
+    }
+
+    /// Connects without TLS, and sends a token in plain text even to other machines.
+    pub fn plain_text() -> Self {
+        Self {
+            allows_plain_text: true,
             ..Self::default()
         }
     }
@@ -56,11 +68,12 @@ impl ClientSecurity {
     pub fn over(dial: fn(&Endpoint) -> Channel) -> Self {
         Self {
             dial: Some(dial),
-            ..Self::default()
+            ..Self::plain_text()
         }
     }
 
-    /// Identifies the client by a token, which is sent with each request.
+    /// Identifies the client by a token, which is sent with each request. Connections to other
+    /// machines then fail without TLS, unless [`plain_text`](Self::plain_text) or a mode allows that.
     #[must_use]
     pub fn with_token(self, token: Token) -> Self {
         let token = Some(Arc::new(token));
@@ -81,19 +94,25 @@ impl ClientSecurity {
         self.tls.as_ref().map(|tls| &tls.credentials)
     }
 
-    /// Returns whether a token is sent to `address`, `host:port`, on another machine, and TLS is
-    /// not required.
-    pub fn exposes_token_to(&self, address: &str) -> bool {
-        let mode = self.tls.as_ref().map(|tls| tls.mode);
-        self.token.is_some() && mode != Some(TlsMode::Required) && !is_local(address)
+    /// Checks that no token would travel to `address`, `host:port`, in plain text by accident.
+    ///
+    /// # Errors
+    /// [`Error::Handshake`] names both ways on.
+    pub fn check_token_for(&self, address: &str) -> Result<(), Error> {
+        let is_exposed = self.token.is_some() && self.tls.is_none() && !is_local(address);
+        if is_exposed && !self.allows_plain_text {
+            return Err(Error::Handshake(format!(
+                "the access token is not sent to {address} in plain text: give the cluster's ca.crt \
+                 as `tls-ca`, or set `tls` to `off` if you trust the network"
+            )));
+        }
+        Ok(())
     }
 
-    fn warn_if_exposed(&self, endpoint: &Endpoint) {
-        let address = endpoint.uri().authority().map(|address| address.as_str());
-        if let Some(address) = address.filter(|address| self.exposes_token_to(address)) {
-            let help = "set `tls-ca`, and require TLS";
-            tracing::warn!(address, help, "token may travel in plain text");
-        }
+    /// Returns a connector that fails, if the token must not travel to the endpoint.
+    fn refusal(&self, endpoint: &Endpoint) -> Option<Refusal> {
+        let address = endpoint.uri().authority()?.as_str();
+        self.check_token_for(address).err().map(Refusal)
     }
 
     /// Returns a channel to `endpoint`, which connects at its first use.
@@ -101,7 +120,9 @@ impl ClientSecurity {
     /// The connect timeout of the endpoint is for TCP. With the TLS handshake, which needs further
     /// round trips, connecting may take four times as long.
     pub fn channel(&self, endpoint: &Endpoint) -> Channel {
-        self.warn_if_exposed(endpoint);
+        if let Some(refusal) = self.refusal(endpoint) {
+            return endpoint.connect_with_connector_lazy(refusal);
+        }
         match &self.tls {
             None => self.dial.unwrap_or(Endpoint::connect_lazy)(endpoint),
             Some(tls) => {
@@ -116,7 +137,9 @@ impl ClientSecurity {
     /// # Errors
     /// The failure of the connection or of the TLS handshake.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-        self.warn_if_exposed(endpoint);
+        if let Some(refusal) = self.refusal(endpoint) {
+            return endpoint.connect_with_connector(refusal).await;
+        }
         match &self.tls {
             None => match self.dial {
                 Some(dial) => Ok(dial(endpoint)),
@@ -132,7 +155,9 @@ impl ClientSecurity {
     /// As [`channel`](Self::channel), with connections that end when no bytes move on them.
     #[doc(hidden)]
     pub fn watched_channel(&self, endpoint: &Endpoint, keep_alive: KeepAlive) -> Channel {
-        self.warn_if_exposed(endpoint);
+        if let Some(refusal) = self.refusal(endpoint) {
+            return endpoint.connect_with_connector_lazy(refusal);
+        }
         match (&self.tls, self.dial) {
             (Some(tls), _) => {
                 let (endpoint, connector) = Connector::of(endpoint, tls);
@@ -172,6 +197,23 @@ fn plain_connector(endpoint: &Endpoint) -> (Endpoint, HttpConnector) {
     connector.set_nodelay(true);
     connector.set_connect_timeout(endpoint.get_connect_timeout());
     (endpoint.clone().connect_timeout(Duration::MAX), connector)
+}
+
+/// A connector that fails with this error.
+struct Refusal(Error);
+
+impl Service<Uri> for Refusal {
+    type Response = TokioIo<TcpStream>;
+    type Error = Error;
+    type Future = Ready<Result<Self::Response, Error>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        ready(Err(self.0.clone()))
+    }
 }
 
 #[derive(Clone)]

@@ -180,7 +180,7 @@ pub(crate) fn explain_certificate(error: &rustls::Error) -> String {
             "it is not valid yet; check the clocks"
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "it was not signed by a trusted authority"
+            "it was not signed by a trusted authority, or is from another secret"
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {

@@ -66,6 +66,7 @@ impl ClientSettings {
                 let reason = "needs a certificate, or that of an authority";
                 return Err(Error::text("tls", reason));
             }
+            (None, TlsMode::Off) => ClientSecurity::plain_text(),
             (None, _) => ClientSecurity::default(),
         };
         Ok(match self.token {

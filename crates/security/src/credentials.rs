@@ -34,6 +34,7 @@ pub enum Protocol {
 /// The files are looked at when a connection is made, at most once a second, so no task has to
 /// watch them. A change affects new connections.
 pub struct Credentials {
+    source: Box<dyn Source>,
     files: Files,
     purpose: Purpose,
     current: ArcSwap<Loaded>,
@@ -87,9 +88,19 @@ impl Credentials {
 
     /// Like [`load`](Self::load). No later certificate is used that serves the purpose less well.
     pub(crate) fn load_for(files: Files, purpose: Purpose) -> Result<Self> {
-        let contents = Contents::read(&files)?;
+        Self::from_source(Box::new(files.clone()), files, purpose)
+    }
+
+    /// `files` have the roles, and the names for errors.
+    pub(crate) fn from_source(
+        source: Box<dyn Source>,
+        files: Files,
+        purpose: Purpose,
+    ) -> Result<Self> {
+        let contents = source.read(SystemTime::now())?;
         let loaded = contents.load(&files)?;
         Ok(Self {
+            source,
             current: ArcSwap::from_pointee(loaded),
             look: Mutex::new(Look {
                 at: Instant::now(),
@@ -197,7 +208,7 @@ impl Credentials {
     }
 
     fn replace(&self, in_use: &mut Contents) -> Result<()> {
-        let found = Contents::read(&self.files)?;
+        let found = self.source.read(SystemTime::now())?;
         if found == *in_use {
             return Ok(());
         }
@@ -224,23 +235,31 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// The texts of the files.
-#[derive(PartialEq, Eq)]
-struct Contents {
-    authority: String,
-    own: Option<(String, String)>,
+/// Where certificates come from.
+pub(crate) trait Source: Send + Sync {
+    /// Returns those that are to be used at this time.
+    fn read(&self, now: SystemTime) -> Result<Contents>;
 }
 
-impl Contents {
-    fn read(files: &Files) -> Result<Self> {
-        let own = files.own.as_ref();
+impl Source for Files {
+    fn read(&self, _: SystemTime) -> Result<Contents> {
+        let own = self.own.as_ref();
         let own = own.map(|(certificate, key)| Ok((read_pem(certificate)?, read_key(key)?)));
-        Ok(Self {
-            authority: read_pem(&files.authority)?,
+        Ok(Contents {
+            authority: read_pem(&self.authority)?,
             own: own.transpose()?,
         })
     }
+}
 
+/// The texts in PEM format: the authorities, and the own certificate with its key.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Contents {
+    pub(crate) authority: String,
+    pub(crate) own: Option<(String, String)>,
+}
+
+impl Contents {
     fn load(&self, files: &Files) -> Result<Loaded> {
         let provider = Arc::new(provider());
         let of_authority = |reason| Error::certificate(&files.authority, reason);

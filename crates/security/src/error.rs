@@ -33,6 +33,9 @@ pub enum Error {
     /// The text is not a whole token: copy it again.
     #[error("{0}")]
     Token(&'static str),
+    /// A secret cannot be used: the reason says how to get one that can.
+    #[error("{0}")]
+    Secret(&'static str),
     /// No secure connection was made: the reason says which side must be corrected.
     #[error("{0}")]
     Handshake(String),

@@ -134,7 +134,7 @@ impl Guard {
         }
         if mode == TlsMode::Required && !caller.is_encrypted() {
             return Err(unknown(
-                "this port requires TLS: set `tls-cert`, or `tls-ca` and a token",
+                "this port requires TLS: set `secret-file`, `tls-cert`, or `tls-ca` and a token",
             ));
         }
 

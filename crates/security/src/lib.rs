@@ -25,7 +25,10 @@ mod mode;
 mod presented;
 mod refusals;
 mod replay;
+#[cfg(feature = "authority")]
+mod secret;
 mod server;
+#[cfg(feature = "authority")]
 mod settings;
 #[cfg(feature = "authority")]
 #[doc(hidden)]
@@ -49,7 +52,10 @@ pub use files::{CertificateRole, Files};
 pub use guard::{Attempts, Guard, Need};
 pub use identity::{Grant, Identity, Role};
 pub use mode::TlsMode;
+#[cfg(feature = "authority")]
+pub use secret::{Secret, Secrets};
 pub use server::ServerStream;
+#[cfg(feature = "authority")]
 pub use settings::SecuritySettings;
 pub use token::{Token, TokenHash, TokenRecord};
 pub use tokens::{Tokens, serial_number};

@@ -95,6 +95,7 @@ fn flag(setting: &Setting) -> Arg {
 
     let arg = Arg::new(setting.key.clone())
         .long(setting.key.clone())
+        .hide(setting.is_secret)
         .help(format!(
             "{}{default} [env: {}]",
             setting.meaning, setting.variable

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 
 use toml::de::DeTable;
@@ -8,7 +9,7 @@ use crate::text::bare;
 use crate::{Error, Invalid, Loaded, Origin, Schema, Setting, Settings};
 
 /// Settings from the file, the environment and the flags. Later ones override earlier ones.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Layers {
     schema: Schema,
     values: BTreeMap<String, (Value, Origin)>,
@@ -66,7 +67,7 @@ impl Layers {
 
             let read = setting.kind.read(value);
             let value = read
-                .map_err(|reason| Invalid::new(&key, reason))
+                .map_err(|reason| setting.invalid(reason))
                 .map_err(from(&origin))?;
             self.values.insert(key, (value, origin));
         }
@@ -109,12 +110,20 @@ impl Layers {
             let Some((text, origin)) = text_of(setting) else {
                 continue;
             };
+            if setting.is_secret && matches!(origin, Origin::Flag { .. }) {
+                let reason = format!(
+                    "cannot be a flag, since other users of this machine can see arguments: set {}, \
+                     or put it into a file",
+                    setting.variable
+                );
+                return Err(from(&origin)(Invalid::new(&setting.key, reason)));
+            }
             if bare(&text) != text.trim() {
                 self.quoted.push(origin.clone());
             }
             let read = setting.kind.parse(&text);
             let value = read
-                .map_err(|reason| Invalid::new(&setting.key, reason))
+                .map_err(|reason| setting.invalid(reason))
                 .and_then(|value| setting.accept(value))
                 .map_err(from(&origin))?;
 
@@ -122,7 +131,8 @@ impl Layers {
                 && matches!(origin, Origin::Environment { .. })
                 && *old != value
             {
-                self.overridden.insert(setting.key.clone(), old.clone());
+                self.overridden
+                    .insert(setting.key.clone(), setting.shown(old));
             }
             self.values.insert(setting.key.clone(), (value, origin));
         }
@@ -165,6 +175,14 @@ impl Layers {
             overridden: self.overridden,
             schema: self.schema,
         })
+    }
+}
+
+/// Shows no values, since some may be secret.
+impl fmt::Debug for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let origins = self.values.iter().map(|(key, (_, origin))| (key, origin));
+        f.debug_map().entries(origins).finish()
     }
 }
 

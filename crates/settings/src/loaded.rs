@@ -41,7 +41,7 @@ impl<T: Settings> fmt::Display for Loaded<T> {
             .iter()
             .map(|setting| {
                 let text = match table.get(&setting.key) {
-                    Some(value) => format!("{} = {value}", setting.key),
+                    Some(value) => format!("{} = {}", setting.key, setting.shown(value)),
                     None => format!("# {} is not set", setting.key),
                 };
                 (text, self.origin(&setting.key))

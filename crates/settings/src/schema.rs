@@ -11,6 +11,7 @@ use crate::{Invalid, Kind};
 /// A struct of settings. Each field is a setting, and its doc comment the description.
 /// `#[schemars(range(...))]` and `#[schemars(length(...))]` set limits;
 /// `#[schemars(extend("x-section" = "..."))]` starts a section.
+/// `#[schemars(extend("x-secret" = true))]` keeps a value out of errors, listings and arguments.
 ///
 /// Fields are texts, words (a unit enum), numbers, booleans, lists of texts, or options of these.
 /// The struct has `#[serde(default, rename_all = "kebab-case")]`.
@@ -53,6 +54,8 @@ pub struct Setting {
     pub meaning: String,
     /// The section that starts with this setting.
     pub section: Option<String>,
+    /// Whether its value must not be shown.
+    pub is_secret: bool,
 }
 
 impl Schema {
@@ -72,6 +75,7 @@ impl Schema {
                 default: defaults.get(key).cloned(),
                 meaning: one_line(&text("description").unwrap_or_default()),
                 section: text("x-section"),
+                is_secret: property.get("x-secret").is_some(),
                 key: key.clone(),
             })
         };
@@ -130,7 +134,23 @@ impl Setting {
     pub(crate) fn accept(&self, value: Value) -> Result<Value, Invalid> {
         self.kind
             .check(value)
-            .map_err(|reason| Invalid::new(&self.key, reason))
+            .map_err(|reason| self.invalid(reason))
+    }
+
+    /// Returns the error for a `reason` that quotes the value.
+    pub(crate) fn invalid(&self, reason: String) -> Invalid {
+        match self.is_secret {
+            true => Invalid::new(&self.key, format!("must be {}", self.kind)),
+            false => Invalid::new(&self.key, reason),
+        }
+    }
+
+    /// Returns a value as it may be shown.
+    pub(crate) fn shown(&self, value: &Value) -> Value {
+        match self.is_secret && self.default.as_ref() != Some(value) {
+            true => "(hidden)".into(),
+            false => value.clone(),
+        }
     }
 
     /// The flag, including its dashes.

@@ -39,6 +39,7 @@ impl ForeignNode {
         let address = world.host(place, |host| host.address().to_owned());
         let around = Surroundings {
             engine: Arc::new(MemoryEngine::new(Family::CLUSTER)),
+            folder_identity: None,
             sync_mode: SyncMode::Manual,
             random_seed: world.draw_seed(),
             wall_clock: crate::host::wall_clock(move || clock.now(), &Arc::default()),

@@ -44,6 +44,8 @@ pub struct Host {
     clock_skew_ms: Arc<AtomicI64>,
     /// An older copy of the disk, made while the node ran.
     pub(crate) backup: Option<Disk>,
+    /// Changes when older files take the place of the disk. A block device that goes back keeps it.
+    folder_identity: u128,
     /// A copy of the disk as the last clean stop left it.
     pub(crate) cold_copy: Option<Disk>,
     /// Whether the node refuses to start on this disk, because the disk is too old or damaged.
@@ -102,6 +104,7 @@ impl Host {
             running: None,
             clock_skew_ms: Arc::default(),
             backup: None,
+            folder_identity: 0,
             cold_copy: None,
             turned_away: false,
             clone: false,
@@ -262,6 +265,7 @@ impl Host {
         let clock = Arc::clone(world);
         let around = Surroundings {
             engine: Arc::clone(&plug) as Arc<dyn Engine>,
+            folder_identity: Some(self.folder_identity),
             sync_mode: SyncMode::Manual,
             random_seed,
             wall_clock: wall_clock(move || clock.now(), &self.clock_skew_ms),
@@ -432,6 +436,7 @@ impl Host {
         if let Some(backup) = self.backup.take() {
             self.disk = backup;
             self.outrun = true;
+            self.folder_identity += u128::from(!self.config.require_catch_up);
         }
     }
 
@@ -520,8 +525,8 @@ pub(crate) fn config(plan: &Plan, place: usize) -> NodeConfig {
         // What is in memory would hide what is wrong on the disk.
         config.cache_mib = 0;
     }
-    // The manual asks for this where a disk may go back without `restore`.
-    config.require_catch_up = plan.has(Fault::OlderDisk);
+    // The manual asks for this where a node cannot see that its disk has gone back.
+    config.require_catch_up = plan.rolls_back_devices();
 
     config.bootstrap = place == 0;
     if place != 0 {

@@ -185,10 +185,10 @@ limits! {
     FewMembers: "guides/scaling.md",
         "Keep at least N members, or each key has fewer than N copies.";
 
-    /// What a node knows that has an old disk or a running copy. Runs that reset a disk after a
-    /// crash set `require-catch-up`.
+    /// What a node knows that has an old disk or a running copy. Runs that roll a block device
+    /// back set `require-catch-up`.
     OldDisk: "guides/recovery.md",
-        "A node that starts on an old copy of its disk cannot tell that writes are missing";
+        "A node that starts on an old copy of its disk cannot tell which writes are missing";
 
     /// A node does not stay away for long while a copy of it has run.
     OutdatedDisk: "guides/recovery.md",

@@ -536,6 +536,11 @@ impl Plan {
         Dice::new(self.seed, "unsparing").chance(100)
     }
 
+    /// Returns whether disks go back as block devices do. In other runs, older files are copied.
+    pub fn rolls_back_devices(&self) -> bool {
+        self.has(Fault::OlderDisk) && Dice::new(self.seed, "devices").chance(500)
+    }
+
     /// Returns the limits that shape the whole run.
     pub(crate) fn limits(&self) -> impl Iterator<Item = Limit> {
         let expiring = [Fault::Expiry, Fault::Crdts, Fault::KeyExpiry];

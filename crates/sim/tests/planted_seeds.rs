@@ -102,8 +102,11 @@ const CAUGHT_ELSEWHERE: [Bug; 13] = [
     Bug::UnseenValuesIgnored,
 ];
 
-/// `left_behind.rs`, `aborts.rs`, `carts.rs` and `sites.rs` in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 36] = [
+/// The tests in `fast/scripted` catch these.
+const CAUGHT_BY_SCRIPTS: [Bug; 39] = [
+    Bug::FullReplicaCounted,
+    Bug::FullOwnersBypassed,
+    Bug::CopyTrusted,
     Bug::ProgressIgnored,
     Bug::FullReceiverAwaited,
     Bug::ReserveNotLent,

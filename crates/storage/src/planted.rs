@@ -292,6 +292,12 @@ bugs! {
     EndedStringExtended = "ended-string-extended",
     /// A node that is offered a state by its hash declines it if it has any state of the key.
     AnyHashAccepted = "any-hash-accepted",
+    /// Full replicas alone make up the quorum of a read.
+    FullReplicaCounted = "full-replica-counted",
+    /// A write that all owners have refused for lack of room goes to stand-ins.
+    FullOwnersBypassed = "full-owners-bypassed",
+    /// A node votes from a copy of its data directory as it does after a crash.
+    CopyTrusted = "copy-trusted",
     /// Background work gives up after a fixed time, although its bytes move.
     ProgressIgnored = "progress-ignored",
     /// A join waits for a full member to copy the few partitions that it gains.

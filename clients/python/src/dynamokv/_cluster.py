@@ -304,7 +304,7 @@ class Cluster:
 
             rest = pause(attempt)
             if exchange.is_foreign:
-                # Later rounds stay quick, since a change of cluster needs many answers.
+                # Later rounds stay quick, so that a change of cluster comes soon.
                 rest = 0.0 if attempt + 1 < len(order) else pause(min(attempt, 3))
             if not calls or monotonic() + rest + least > deadline:
                 return

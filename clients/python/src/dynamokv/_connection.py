@@ -7,7 +7,15 @@ from urllib.parse import urlsplit
 
 import h11
 
-from ._http import CLUSTER_HEADER, MEMBERS_HEADER, MISDIRECTED, Reply, Request, decode
+from ._http import (
+    CLUSTER_HEADER,
+    MEMBERS_HEADER,
+    MISDIRECTED,
+    PREDECESSOR_HEADER,
+    Reply,
+    Request,
+    decode,
+)
 
 # Room for the largest context.
 HEAD_BYTES_MAX = 1 << 20
@@ -45,6 +53,8 @@ class Exchange:
         # The ids in the request and in the response; empty if that names none.
         self.asked_cluster = request.headers.get(CLUSTER_HEADER, "")
         self.cluster = ""
+        # The cluster that the one of the response replaces, if a refusal names that.
+        self.predecessor = ""
         # Of the addresses that a probe has listed, those at which that cluster has members.
         self.members: list[str] = []
         self.replies: list[Reply] = []
@@ -91,6 +101,7 @@ class Exchange:
                 headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
                 if re.fullmatch("[0-9a-f]{16}", named := headers.get(CLUSTER_HEADER, "")):
                     self.cluster = named
+                self.predecessor = headers.get(PREDECESSOR_HEADER, "")
                 self.members = re.findall("[^,]+", headers.get(MEMBERS_HEADER, ""))
                 self.replies = decode(self._op, head.status_code, headers, b"".join(self._chunks))
                 return

@@ -56,6 +56,7 @@ CRDT_ANSWERS = {"number", "elements", "count", "types"}
 WRONG_SERVER = "wrong_server"
 WRONG_CLUSTER = "wrong_cluster"
 CLUSTER_HEADER = "dynamokv-cluster"
+PREDECESSOR_HEADER = "dynamokv-predecessor"
 MEMBERS_HEADER = "dynamokv-members"
 # The status of a reply after which only another address can help.
 MISDIRECTED = 421

@@ -3,8 +3,8 @@
 Answers name their cluster, and a node refuses a request that names another one. A client with one
 address takes the first id. With several it surveys them, and takes the id that most of them name.
 If only a minority answers, it passes over a cluster that has a member at just one address, and
-takes another one until a majority names its own. Otherwise it changes cluster only when all
-addresses keep naming the same new one.
+takes another one until a majority names its own. Otherwise it changes only to a cluster that
+replaces its own, as a restore records, and only when its own has stopped answering.
 
 A call keeps the id under which it began, so no write is applied in two clusters.
 """
@@ -13,7 +13,6 @@ import logging
 import os
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from time import monotonic
 
 from ._addresses import PROBE_TIMEOUT_S, Health
@@ -23,23 +22,11 @@ from ._http import Reply
 
 # How long a survey waits for the other addresses, after its first answer.
 SURVEY_S = 1.0
-# Least time and number of answers before a change. One address may be a load balancer, whose
-# foreign backend can answer several times in a row.
+# Least time without an answer of the own cluster before a change. One address may be a load
+# balancer, whose other backend can answer several times in a row.
 CHANGE_S = 2.0
-CHANGE_ANSWERS = 16
 
 log = logging.getLogger("dynamokv")
-
-
-@dataclass
-class Streak:
-    """The answers since all addresses have named the same other cluster."""
-
-    id: str
-    began: float
-    answers: int = 0
-    # Those that have answered after `CHANGE_S`: an earlier answer may be long out of date.
-    confirmed: set[Address] = field(default_factory=set)
 
 
 class Identity:
@@ -51,7 +38,8 @@ class Identity:
         # By the last answer: empty if a proxy has dropped the id, None after a failure without one.
         self._named: dict[Address, str | None] = dict.fromkeys(addresses)
         self._reported: set[tuple[Address, str]] = set()
-        self._streak: Streak | None = None
+        # Since when a cluster that replaces this one has answered, and this one has not.
+        self._replaced_since: float | None = None
         # The clusters that have a member at only one of the addresses, which has told so itself.
         self._strangers: set[str] = set()
         # Whether the id is only that of a minority of the addresses.
@@ -113,7 +101,7 @@ class Identity:
             self._strangers.discard(exchange.cluster)
 
         if self.id:
-            self._follow(address, named)
+            self._follow(address, named, exchange.predecessor)
         elif not self.needs_survey or (is_nameless and not exchange.is_probe):
             self.end_survey()
         else:
@@ -127,7 +115,7 @@ class Identity:
         if not self.id or self.id in votes or not any(votes):
             return None
 
-        rule = f"until all its addresses have named the same new one for {CHANGE_S:g} s"
+        rule = "until another one is restored from it, or the client is made anew"
         return f"the client stays with the cluster {self.id} {rule}: {self._answers()}"
 
     def refusal(self) -> str | None:
@@ -172,15 +160,21 @@ class Identity:
             self._first_id = self._first_id or chosen
             self.id = self.id or self._first_id
 
-    def _follow(self, address: Address, named: str | None) -> None:
-        """Reports a foreign address, and changes cluster at the end of a streak."""
+    def _follow(self, address: Address, named: str | None, predecessor: str) -> None:
+        """Reports a foreign address, and changes to a cluster that has replaced the own one."""
         if self._is_doubtful and named and named in self._majority():
             self._is_doubtful = False
             if named != self.id:
                 self._change(named)
 
+        if any(each in ("", self.id) for each in self._named.values()):
+            self._replaced_since = None
+        elif named and predecessor == self.id:
+            self._replaced_since = self._replaced_since or monotonic()
+            if monotonic() >= self._replaced_since + CHANGE_S:
+                self._change(named)
+
         if not named or named == self.id:
-            self._streak = None
             return
 
         if (address, named) not in self._reported:
@@ -188,25 +182,11 @@ class Identity:
             text = "%s belongs to the cluster %s, not to %s: check the client's addresses"
             log.warning(text, address.authority, named, self.id)
 
-        if set(self._named.values()) != {named}:
-            self._streak = None
-            return
-
-        streak = self._streak
-        if not streak or streak.id != named:
-            streak = self._streak = Streak(named, monotonic())
-        streak.answers += 1
-        if monotonic() >= streak.began + CHANGE_S:
-            streak.confirmed.add(address)
-
-        if streak.answers >= CHANGE_ANSWERS and len(streak.confirmed) == len(self._named):
-            self._change(named)
-
     def _change(self, new_id: str) -> None:
         # The clock first, or another thread could take the old one for a call of the new cluster.
         self.clock = ClusterClock()
         old_id, self.id = self.id, new_id
-        self._streak = None
+        self._replaced_since = None
         self._reported.clear()
         if old_id != new_id:
             text = "changed from the cluster %s to %s, which the addresses now name"

@@ -1,11 +1,13 @@
-//! What the restore of a whole backup adds beside its keyspaces: tokens and cluster settings.
+//! What a restore adds beside its keyspaces: denied certificates, and the name of the cluster that it
+//! replaces. That of a whole backup also adds tokens and cluster settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_gossip_core::ClusterSettings;
 
+use super::RestoreOptions;
 use crate::manifest::CERTIFICATE;
-use crate::{Catalog, Cluster, Manifest, Repository};
+use crate::{Catalog, Cluster, Description, Manifest, Repository};
 
 /// Takes the place of the hash in the record of a token.
 const REVOKED: &str = "revoked";
@@ -14,19 +16,25 @@ const REVOKED: &str = "revoked";
 pub(super) struct Additions {
     pub(super) settings: BTreeMap<String, String>,
     pub(super) tokens: Vec<String>,
+    /// The id of the backup's cluster, if this one takes its place.
+    predecessor: Option<String>,
 }
 
 impl Additions {
     pub(super) fn of(
         cluster: &impl Cluster,
         repository: &Repository,
+        options: &RestoreOptions,
         backup: &Manifest,
-        present: &Catalog,
+        present: &Description,
     ) -> Self {
+        let is_whole = options.keyspaces.is_empty();
+        let is_move = backup.cluster_id != present.id;
+
         let mut readable = Vec::new();
         for (name, found) in repository.all() {
             readable.extend(found.manifest());
-            if found.manifest().is_none() && backup.catalog.tokens.is_some() {
+            if is_whole && found.manifest().is_none() && backup.catalog.tokens.is_some() {
                 cluster.tell(&format!(
                     "warning: backup {name} cannot be read; access tokens whose revocation is \
                      recorded only there are valid again"
@@ -35,16 +43,51 @@ impl Additions {
         }
 
         let mut settings = settings(&readable, backup);
-        settings.retain(|name, _| !present.settings.contains_key(name));
-        let tokens = tokens(&readable, backup, cluster.now_ms() / 1_000);
-        Self { settings, tokens }
+        settings.retain(|name, _| {
+            let is_wanted = is_whole || is_move && name.starts_with(CERTIFICATE);
+            is_wanted && !present.catalog.settings.contains_key(name)
+        });
+        let tokens = match is_whole {
+            true => tokens(&readable, backup, cluster.now_ms() / 1_000),
+            false => Vec::new(),
+        };
+
+        // A copy under another name serves no client of the old cluster.
+        let keeps_names = options.keyspaces.iter().all(|(old, new)| old == new);
+        let replaces = is_move && keeps_names && present.catalog.has_format_11();
+        Self {
+            settings,
+            tokens,
+            predecessor: replaces.then(|| backup.cluster_id.clone()),
+        }
     }
 
+    /// Must precede the first record, which a denied certificate could otherwise read.
+    pub(super) async fn deny_certificates<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
+        self.set(cluster, |name| name.starts_with(CERTIFICATE))
+            .await
+    }
+
+    /// Adds the other settings, and the tokens.
     pub(super) async fn restore<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
-        for (name, value) in &self.settings {
+        self.set(cluster, |name| !name.starts_with(CERTIFICATE))
+            .await?;
+        cluster.add_tokens(&self.tokens).await
+    }
+
+    /// Lets the running clients of the backup's cluster change to this one.
+    pub(super) async fn name_predecessor<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
+        match &self.predecessor {
+            Some(id) => cluster.set(ClusterSettings::PREDECESSOR, id).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn set<C: Cluster>(&self, cluster: &C, is_due: fn(&str) -> bool) -> Result<(), C::Error> {
+        for (name, value) in self.settings.iter().filter(|(name, _)| is_due(name)) {
             cluster.set(name, value).await?;
         }
-        cluster.add_tokens(&self.tokens).await
+        Ok(())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Restores a backup.
 //!
 //! 1. It makes the [`choice`] of the backup, and decides for each of the [`targets`] how it is written.
-//! 2. It checks every file of data, creates the keyspaces, and leaves its [`claim`] with each.
+//! 2. It checks every file of data, denies certificates, creates the keyspaces, and leaves its
+//!    [`claim`] with each.
 //! 3. It writes every record, also if it continues itself: any key may have changed since.
 //! 4. It checks the account and its claims, makes the [`additions`], and ends the claims.
 //!
@@ -11,6 +12,7 @@
 mod additions;
 mod choice;
 mod claim;
+mod revival;
 mod targets;
 
 use std::collections::BTreeMap;
@@ -40,6 +42,8 @@ pub struct RestoreOptions {
     pub keyspaces: Vec<(String, String)>,
     /// How the records meet those that a keyspace has.
     pub mode: Mode,
+    /// Whether a merge may bring back keys whose deletes the cluster has forgotten.
+    pub revive_deleted: bool,
     /// Whether an unfinished restore is replaced instead of continued.
     pub anew: bool,
     /// Whether a backup that is damaged or incomplete is restored as far as it goes.
@@ -109,13 +113,12 @@ impl Restore {
         let manifest = chosen.backup.manifest();
         let mut targets = targets::of(&options, manifest, &present)?;
         targets::examine(cluster, &mut targets, &claims).await?;
+        if options.mode == Mode::Merge && !options.revive_deleted {
+            revival::refuse(cluster, &targets, &claims, manifest, &present).await?;
+        }
         targets::warn(cluster, &targets, manifest, &present.catalog);
 
-        let additions = if options.keyspaces.is_empty() {
-            Additions::of(cluster, &repository, manifest, &present.catalog)
-        } else {
-            Additions::default()
-        };
+        let additions = Additions::of(cluster, &repository, &options, manifest, &present);
 
         Ok(Self {
             options,
@@ -163,6 +166,7 @@ impl Restore {
             self.backup.read_files(&[Kind::Data], passed).await?;
         }
 
+        self.additions.deny_certificates(cluster).await?;
         let mut outcome = Outcome {
             account: Account::default(),
             lost: 0,
@@ -191,6 +195,7 @@ impl Restore {
 
         self.additions.restore(cluster).await?;
         if outcome.is_final() {
+            self.additions.name_predecessor(cluster).await?;
             claim::end(cluster, self.claims().keys(), "finished").await?;
         }
         Ok(outcome)

@@ -55,7 +55,7 @@ impl Target {
         }
 
         // Clients may have written since the plan.
-        if scan(cluster, vec![name.clone()]).await?.is_empty() {
+        if !has_records(cluster, name).await? {
             return created;
         }
         cluster.tell(&format!(
@@ -220,6 +220,11 @@ pub(super) async fn examine<C: Cluster>(
         }
     }
     Ok(())
+}
+
+/// Returns whether a keyspace has a value or a tombstone.
+pub(super) async fn has_records<C: Cluster>(cluster: &C, name: &str) -> Result<bool, C::Error> {
+    Ok(!scan(cluster, vec![name.to_owned()]).await?.is_empty())
 }
 
 /// Reads each keyspace up to its first value.

@@ -154,6 +154,7 @@ impl Cluster for Map {
     async fn describe(&self) -> Result<Description> {
         self.call()?;
         let mut described = Description::default();
+        described.tombstone_grace = Duration::MAX;
         if self.bug != Some(Bug::DropUnnoticed) {
             described.catalog.incarnations = self.incarnations.borrow().clone();
         }

@@ -115,6 +115,10 @@ pub(crate) struct RestoreBackupArgs {
     /// Merge into keyspaces that have data, keeping writes and deletes made since the backup
     #[arg(long)]
     pub(crate) merge: bool,
+    /// With --merge, accept that deleted keys come back. Needed for linearizable keyspaces, and for a
+    /// backup that is older than `tombstone-grace-s`
+    #[arg(long, requires = "merge")]
+    pub(crate) revive_deleted: bool,
     /// Give every key in the backup its backed-up value, undoing later writes and deletes
     #[arg(long, conflicts_with = "merge")]
     pub(crate) overwrite: bool,

@@ -173,12 +173,12 @@ impl<T: Settings> Flags<T> {
     pub(crate) fn settings(
         &self,
         screen: &Screen,
-        adapt: fn(&mut Loaded<T>) -> Vec<String>,
+        adapt: fn(&mut Loaded<T>) -> Result<Vec<String>>,
     ) -> Result<Option<T>> {
         let invalid = |error: dynamokv_settings::Error| Error::Usage(error.to_string());
         let mut loaded = cli::load::<T>(&self.0).map_err(invalid)?;
 
-        for warning in adapt(&mut loaded) {
+        for warning in adapt(&mut loaded)? {
             note(&format!("warning: {warning}"));
         }
         for key in loaded.overridden.keys() {
@@ -216,7 +216,7 @@ impl<T: Settings> Args for Flags<T> {
         // Newcomers mistake the raw store for `--single`. The manual lists its settings.
         cli::flags::<T>(command).mut_args(|arg| {
             let is_raw = matches!(arg.get_long(), Some("standalone" | "families"));
-            arg.hide(is_raw)
+            if is_raw { arg.hide(true) } else { arg }
         })
     }
 

@@ -32,7 +32,7 @@ const COMMON: &[Group] = &[
     },
     Group {
         heading: "Security",
-        commands: &["certs", "token"],
+        commands: &["secret", "token", "certs"],
     },
 ];
 

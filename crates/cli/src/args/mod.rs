@@ -17,6 +17,7 @@ mod lookup;
 mod parse;
 mod profile;
 mod rows;
+mod secret;
 mod status;
 mod suggest;
 mod time;
@@ -47,6 +48,7 @@ pub(crate) use keyspace::{
 };
 pub(crate) use parse::{NoCommand, command_line, parse};
 pub(crate) use rows::{ExportArgs, ImportArgs, ImportSource};
+pub(crate) use secret::SecretCommand;
 pub(crate) use status::{Check, StatusArgs};
 pub(crate) use token::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 pub(crate) use watch::{WatchArgs, WatchType};
@@ -255,6 +257,11 @@ pub(crate) enum Command {
     ///
     /// A gateway stores no data. It forwards each request to a replica of the key.
     Gateway(Flags<GatewayConfig>),
+    /// Creates the secret that secures a cluster
+    ///
+    /// Nodes and gateways that share a secret use TLS, without any certificate files.
+    #[command(subcommand)]
+    Secret(SecretCommand),
     /// Issues, renews and denies TLS certificates
     #[command(subcommand)]
     Certs(CertsCommand),

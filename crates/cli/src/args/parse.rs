@@ -17,7 +17,7 @@ use super::suggest::with_suggestion;
 use super::{Cli, Keyspace, profile, variables};
 use crate::error::Error;
 use crate::node::Connect;
-use crate::security::{refuse_visible_token, without_passwords};
+use crate::security::{refuse_visible_credential, without_passwords};
 
 /// Why there is no command to run.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,7 @@ pub(crate) fn parse(args: &[OsString]) -> Result<Cli, NoCommand> {
     let levels = levels(&first, &matches);
     levels
         .iter()
-        .try_for_each(|(_, matches)| refuse_visible_token(matches))?;
+        .try_for_each(|(_, matches)| refuse_visible_credential(matches))?;
     let Some(((command, own), outer)) = levels.split_last() else {
         unreachable!("the program itself is a level");
     };
@@ -71,9 +71,10 @@ pub(crate) fn parse(args: &[OsString]) -> Result<Cli, NoCommand> {
     variables::check(&plain, &matches)?;
     let leading = leading_options(outer, command)?;
     // A node must start whatever its user's home contains.
-    let profile = match option(command, "node") {
-        Some(_) => profile::load(&plain)?,
-        None => Defaults::new(),
+    let is_client = option(command, "node").is_some() || command.get_name() == "ca";
+    let profile = match is_client {
+        true => profile::load(&plain)?,
+        false => Defaults::new(),
     };
     let mut second = map_args(plain, &|arg| {
         let arg = bare_variable(with_default(arg, &profile));

@@ -77,7 +77,7 @@ fn default_of(
     check(arg, &text)?;
 
     let is_token = key == "token" && text.starts_with(Token::PREFIX);
-    if is_token && is_readable_by_others(profile) {
+    if (is_token || key == "secret") && is_readable_by_others(profile) {
         return Err("is a secret, and others can read the file: chmod 600".to_owned());
     }
 

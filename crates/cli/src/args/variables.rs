@@ -2,7 +2,7 @@
 //!
 //! An unknown variable only warns, since scripts may use the prefix for themselves. But a command
 //! that deletes or overwrites stops at a near miss, which would send it to the default cluster or
-//! keyspace.
+//! keyspace. No command takes another cluster or credential because a variable is empty.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -24,6 +24,16 @@ const DESTRUCTIVE: &[&str] = &[
     "put", "touch", "delete", "set", "remove", "expire", "import", "bench", "revoke", "deny",
 ];
 
+/// The variables that choose the cluster or the credential.
+const CONNECTION: &[&str] = &[
+    profile::VARIABLE,
+    "DYNAMOKV_NODES",
+    "DYNAMOKV_SECRET",
+    "DYNAMOKV_SECRET_FILE",
+    "DYNAMOKV_TLS_CERT",
+    "DYNAMOKV_TOKEN",
+];
+
 /// Warns of each unknown variable, or fails if the command must not run with it.
 pub(super) fn check(program: &Command, matches: &ArgMatches) -> Result<()> {
     let mut known = BTreeSet::from([profile::VARIABLE.to_owned()]);
@@ -31,17 +41,15 @@ pub(super) fn check(program: &Command, matches: &ArgMatches) -> Result<()> {
 
     // A script that has misspelt its own variable passes an empty one.
     let levels = levels(program, matches);
-    let connects = levels
-        .last()
-        .is_some_and(|(it, _)| option(it, "token").is_some());
     for name in known
         .iter()
         .filter(|name| env::var_os(name).is_some() && !is_set(name))
     {
-        if could_harm_without(name, &levels) || (connects && name == "DYNAMOKV_TOKEN") {
-            note(&format!(
-                "warning: {name} is empty, so the profile or the default applies"
-            ));
+        let chooses_cluster = CONNECTION.contains(&name.as_str()) && falls_back(name, &levels);
+        if chooses_cluster || could_harm_without(name, &levels) {
+            let reason = format!("{name} is empty, so the profile or the default would apply");
+            return Err(Error::Usage(reason)
+                .with_hint("give the variable a value, or unset it; nothing was changed"));
         }
     }
 
@@ -112,21 +120,31 @@ fn could_harm_without(variable: &str, levels: &[(&Command, &ArgMatches)]) -> boo
     let Some((command, _)) = levels.last() else {
         return false;
     };
-    let is_given = |arg: &Arg| {
-        levels.iter().any(|(_, matches)| {
-            let id = matches.ids().find(|id| *id == arg.get_id());
-            id.and_then(|id| matches.value_source(id.as_str())) == Some(ValueSource::CommandLine)
-        })
-    };
 
     let is_destructive =
         DESTRUCTIVE.contains(&command.get_name()) || option(command, "yes").is_some();
-    let is_preview = option(command, "dry-run").is_some_and(is_given);
+    let is_preview = option(command, "dry-run").is_some_and(|arg| is_given(arg, levels));
+    is_destructive && !is_preview && falls_back(variable, levels)
+}
+
+/// Returns whether the command would take a default in place of `variable`.
+fn falls_back(variable: &str, levels: &[(&Command, &ArgMatches)]) -> bool {
+    let Some((command, _)) = levels.last() else {
+        return false;
+    };
+
     let affected = match variable {
         profile::VARIABLE => option(command, "node"),
         _ => command
             .get_arguments()
             .find(|arg| arg.get_env().is_some_and(|name| name == variable)),
     };
-    is_destructive && !is_preview && !is_set(variable) && affected.is_some_and(|it| !is_given(it))
+    !is_set(variable) && affected.is_some_and(|arg| !is_given(arg, levels))
+}
+
+fn is_given(arg: &Arg, levels: &[(&Command, &ArgMatches)]) -> bool {
+    levels.iter().any(|(_, matches)| {
+        let id = matches.ids().find(|id| *id == arg.get_id());
+        id.and_then(|id| matches.value_source(id.as_str())) == Some(ValueSource::CommandLine)
+    })
 }

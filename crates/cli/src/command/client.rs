@@ -9,7 +9,7 @@ use super::failure::failure;
 use crate::args::{Key, KeyBytes, Quorum};
 use crate::error::{Error, Result};
 use crate::log;
-use crate::node::{Connect, warn_if_exposed};
+use crate::node::{Connect, refuse_exposure};
 use crate::output::note;
 
 /// Returns a client for the object, and its key there.
@@ -95,7 +95,7 @@ async fn connected_with(connect: &Connect, attempt_min: Duration) -> Result<Clie
             let topology = client.topology();
             connect.bind_to(&topology);
             let addresses = topology.nodes().iter().map(|node| node.address.as_str());
-            warn_if_exposed(&security, addresses.filter(|address| !address.is_empty()));
+            refuse_exposure(&security, addresses.filter(|address| !address.is_empty()))?;
             Ok(client)
         }
         Err(error) => Err(connection_error(connect, &error).await),

@@ -27,6 +27,7 @@ mod outcome;
 mod playground;
 mod remove;
 mod room;
+mod secret;
 mod serve;
 mod shell;
 mod snapshot;
@@ -54,6 +55,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Keys(args) => keys::keys(&args, screen).await,
         Command::Range(args) => data::range(&args, screen).await,
         Command::Watch(args) => watch::watch(&args, screen).await,
+        Command::Secret(command) => secret::secret(&command, screen),
         Command::Certs(command) => certs::certs(&command, screen).await,
         Command::Token(command) => token::token(&command, screen).await,
         Command::Bench(args) => bench::bench(&args, screen).await,

@@ -7,6 +7,7 @@ use std::sync::Once;
 use dynamokv::{NodeConfig, StopSignal, ring};
 use dynamokv_gateway::{Gateway, GatewayConfig};
 use dynamokv_rpc::pb::{Member, PlannedNode, PreviewChangeRequest};
+use dynamokv_security::{Role, SecuritySettings};
 use dynamokv_settings::Loaded;
 
 use super::change::Plan;
@@ -27,10 +28,10 @@ pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<
 
 /// Runs a gateway.
 pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Result<()> {
-    let Some(config) = flags.settings(screen, |_| Vec::new())? else {
+    let Some(config) = flags.settings(screen, check_gateway)? else {
         return Ok(());
     };
-    let filter = with_audit(&config.log, config.tls_cert.is_some());
+    let filter = with_audit(&config.log, config.security().has_tls());
     let _log = Log::start(&filter, config.log_json)?;
     let mut stop = StopSignal::new().map_err(|error| with_hint(&error))?;
     dynamokv::raise_open_files_limit();
@@ -171,13 +172,25 @@ fn planned(config: &NodeConfig, dead: Option<&Member>) -> PlannedNode {
     }
 }
 
-fn adapt(loaded: &mut Loaded<NodeConfig>) -> Vec<String> {
-    NodeConfig::derive_defaults(loaded);
-    NodeConfig::ineffective(loaded)
+fn adapt(loaded: &mut Loaded<NodeConfig>) -> Result<Vec<String>> {
+    NodeConfig::derive_defaults(loaded).map_err(|error| Error::Usage(error.to_string()))?;
+    refuse_open_ports(&loaded.settings.security(), Role::Node)?;
+    Ok(NodeConfig::ineffective(loaded))
+}
+
+fn check_gateway(loaded: &mut Loaded<GatewayConfig>) -> Result<Vec<String>> {
+    refuse_open_ports(&loaded.settings.security(), Role::Gateway)?;
+    Ok(Vec::new())
+}
+
+/// The start checks this too, but `--print-config` must not pass what the start would refuse.
+fn refuse_open_ports(security: &SecuritySettings, role: Role) -> Result<()> {
+    let checked = security.refuse_open_ports(role);
+    checked.map_err(|(key, reason)| Error::Usage(format!("`{key}` {reason}")))
 }
 
 async fn run(config: NodeConfig) -> Result<()> {
-    let filter = with_audit(&config.log, config.tls_cert.is_some());
+    let filter = with_audit(&config.log, config.security().has_tls());
     let log = Log::start(&filter, config.log_json)?;
 
     // The first message comes when the store is open and all ports listen.

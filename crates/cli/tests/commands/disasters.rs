@@ -107,7 +107,7 @@ async fn a_lost_majority_is_reported_until_it_is_accepted() {
     set_keyspace(&nodes, "exact", "linearizable").await;
 
     lose_disks(&mut nodes[..2]).await;
-    await_service(&nodes, &shell).await;
+    await_refusal(&shell).await;
     await_report(&nodes).await;
     eventually("it is an event", async || {
         shell.text(&["events"]).await.contains("lost their disks")
@@ -115,7 +115,7 @@ async fn a_lost_majority_is_reported_until_it_is_accepted() {
     .await;
 
     restart(&mut nodes).await;
-    await_service(&nodes, &shell).await;
+    await_refusal(&shell).await;
     let status = shell.text(&["status"]).await;
     assert!(
         status.contains("n1, n2") && status.contains(ACCEPT[1]),
@@ -126,6 +126,7 @@ async fn a_lost_majority_is_reported_until_it_is_accepted() {
         2
     );
     accept(&nodes, &shell).await;
+    await_service(&nodes, &shell).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,9 +9,9 @@ use crate::keyspaces::stderr;
 use crate::program::Dynamokv;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locate_and_clear_warn_of_writes_that_full_replicas_lack() {
+async fn locate_and_clear_warn_of_writes_that_replicas_lack() {
     let disks = [(); 5].map(|()| FaultEngine::new(Family::CLUSTER));
-    let nodes = cluster_with(5, |number, _| Arc::new(disks[number - 1].clone())).await;
+    let mut nodes = cluster_with(5, |number, _| Arc::new(disks[number - 1].clone())).await;
     let shell = Dynamokv::through([nodes[0].address()]);
 
     // The three replicas are listed first, and then the stand-ins.
@@ -24,19 +24,35 @@ async fn locate_and_clear_warn_of_writes_that_full_replicas_lack() {
 
     set_full(true);
     let stand_in = nodes[places[3]].client();
-    stand_in.put("cart", "tea", b"").await.unwrap();
+    let refused = stand_in.put("cart", "tea", b"").await.unwrap_err();
+    assert!(refused.message().contains("is full"), "{refused}");
 
     let replica = Dynamokv::through([nodes[places[0]].address()]);
-    let warnings = async || {
-        let located = replica.text(&["locate", "cart"]).await;
+    let clear_warns = async || {
         let preview = stderr(&replica, "keyspace clear default --dry-run", 0).await;
-        [
-            located.contains("reads can miss"),
-            preview.contains("much larger"),
-        ]
+        preview.contains("much larger")
     };
-    eventually("both warn", async || warnings().await == [true; 2]).await;
-
+    eventually("clear warns", async || clear_warns().await).await;
     set_full(false);
-    eventually("neither warns", async || warnings().await == [false; 2]).await;
+    eventually("clear does not warn", async || !clear_warns().await).await;
+
+    // Only with its replicas down does a key live on stand-ins alone.
+    let shell = Dynamokv::through([nodes[places[3]].address()]);
+    let locate_warns = async || {
+        shell
+            .text(&["locate", "cart"])
+            .await
+            .contains("reads can miss")
+    };
+    for at in &places[..3] {
+        nodes[*at].stop().await;
+    }
+    let is_written = async || stand_in.put("cart", "tea", b"").await.is_ok();
+    eventually("stand-ins take the write", is_written).await;
+    assert!(locate_warns().await);
+
+    for at in &places[..3] {
+        nodes[*at].restart().await.unwrap();
+    }
+    eventually("locate does not warn", async || !locate_warns().await).await;
 }

@@ -16,7 +16,7 @@ fn member(text: &str) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_file_writes_nothing_and_a_damaged_pipe_warns() {
+async fn a_damaged_file_or_pipe_writes_nothing() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     let value = "v".repeat(100);
@@ -30,19 +30,13 @@ async fn a_damaged_file_writes_nothing_and_a_damaged_pipe_warns() {
     let named = shell.run(&["import", file.path().to_str().unwrap()]).await;
     let mut redirected = shell.command(&["import"]);
     redirected.stdin(File::open(&file).unwrap());
-    for output in [named, redirected.output().await.unwrap()] {
+    let piped = shell.run_with_input(&["import"], &packed).await;
+    for output in [named, redirected.output().await.unwrap(), piped] {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains("nothing was written"), "{said}");
         assert_eq!(exit(&output), 1);
     }
     assert_eq!(shell.text(&["export"]).await, "");
-
-    for (option, warns) in [("--dry-run", false), ("--rate=0", true)] {
-        let piped = shell.run_with_input(&["import", option], &packed).await;
-        let said = String::from_utf8_lossy(&piped.stderr);
-        let has_warned = said.contains("written records may be wrong");
-        assert_eq!((exit(&piped), has_warned), (1, warns), "{said}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

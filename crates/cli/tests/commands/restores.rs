@@ -50,7 +50,9 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
             .await
     };
 
-    let merged = &run(&shell, &format!("{restore} --merge")).await["records"];
+    let (code, said) = fails(&shell, &format!("{restore} --merge")).await;
+    assert!(code == 6 && said.contains("--revive-deleted"), "{said}");
+    let merged = &run(&shell, &format!("{restore} --merge --revive-deleted")).await["records"];
     assert_eq!(
         [&merged["kept"], &merged["unchanged"], &merged["total"]],
         [3, 4, 4]
@@ -73,6 +75,42 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_beyond_the_grace_time_is_merged_only_into_what_was_emptied() {
+    let (_folder, place) = place();
+    let mut nodes = [single().await];
+    let shell = through(&nodes);
+    run_all(&shell, &["put k v", &format!("backup create --to {place}")]).await;
+    let merge = format!("backup restore --from {place} --yes --merge");
+    run(&shell, &merge).await;
+
+    nodes[0].stop().await;
+    nodes[0].ahead = std::time::Duration::from_secs(11 * 24 * 3_600);
+    nodes[0].restart().await.unwrap();
+    let (code, said) = fails(&shell, &merge).await;
+    assert!(code == 6 && said.contains("tombstone-grace-s"), "{said}");
+
+    run_all(&shell, &["keyspace clear default --yes", &merge, "get k"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_of_one_keyspace_keeps_denials_and_names_the_old_cluster() {
+    let (_folder, place) = place();
+    let clusters = [[single().await], [single().await]];
+    let [old, new] = [0, 1].map(|at| through(&clusters[at]));
+    let backup = format!("backup create --to {place}");
+    run_all(&old, &["put k v", "certs deny 1a2b", &backup]).await;
+    let old_id = clusters[0][0].client().status().await.cluster_id;
+
+    let restore = format!("backup restore --from {place} --yes --keyspaces default");
+    run(&new, &format!("{restore}=copy")).await;
+    let settings = new.text(&["settings"]).await;
+    assert!(settings.contains("certificate/1a2b") && !settings.contains(&old_id));
+
+    run(&new, &restore).await;
+    assert!(new.text(&["settings"]).await.contains(&old_id));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
     let (_folder, place) = place();
     let clusters = [cluster(3).await, cluster(3).await];
@@ -85,7 +123,7 @@ async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
     run(&new, &restore).await;
     run_all(&old, &["put -k app ada 2 --ttl 1h", &backup]).await;
 
-    let (code, said) = fails(&new, &format!("{restore} --merge")).await;
+    let (code, said) = fails(&new, &format!("{restore} --merge --revive-deleted")).await;
     assert!(
         code == 1 && said.contains("--overwrite --reset-leases"),
         "{said}"
@@ -93,7 +131,7 @@ async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
     assert!(!said.contains("clients have written"), "{said}");
 
     run(&new, "put -k app ada 3 --ttl 1h").await;
-    let (code, said) = fails(&new, &format!("{restore} --merge")).await;
+    let (code, said) = fails(&new, &format!("{restore} --merge --revive-deleted")).await;
     assert!(code == 0 && said.contains("clients have written"), "{said}");
 }
 
@@ -297,8 +335,11 @@ async fn a_second_merge_replaces_what_only_a_restore_has_written() {
 
     let earlier = format!(" --backup {}", first["name"].as_str().unwrap());
     for choice in ["", &earlier] {
-        let (code, said) = fails(&new, &format!("{restore} --merge{choice}")).await;
-        assert!(code == 0 && said.contains("keyspace clear stock"), "{said}");
+        let merge = format!("{restore} --merge{choice}");
+        let (code, said) = fails(&new, &merge).await;
+        assert!(code == 6 && said.contains("clear it first"), "{said}");
+
+        run(&new, &format!("{merge} --revive-deleted")).await;
         assert_eq!(new.text(&["get", "-k", "stock", "pots"]).await, "3\n");
         assert_eq!(new.text(&["get", "-k", "stock", "pans"]).await, "7\n");
     }

@@ -185,17 +185,97 @@ async fn a_token_is_refused_where_others_can_see_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_in_plain_text_gets_a_warning_beyond_loopback() {
+async fn a_token_leaves_the_machine_in_plain_text_only_on_request() {
     let node = single().await;
     let token = dynamokv_security::Token::create(7).unwrap();
     // No loopback address, but it reaches the node all the same.
     let beyond = node.address().replace("127.0.0.1", "0.0.0.0");
-    for (address, warnings) in [(node.address(), 0), (&beyond, 1)] {
-        for args in [&["status"][..], &["get", "cart"]] {
-            let mut command = Dynamokv::through([address]).command(args);
-            let output = command.env("DYNAMOKV_TOKEN", token.secret()).output().await;
-            let said = String::from_utf8(output.unwrap().stderr).unwrap();
-            assert_eq!(said.matches("in plain text").count(), warnings, "{said}");
-        }
+    for (address, args, code) in [
+        (node.address(), &["keys"][..], 0),
+        (&beyond, &["keys"], 2),
+        (&beyond, &["members"], 2),
+        (&beyond, &["keys", "--tls", "off"], 0),
+    ] {
+        let mut command = Dynamokv::through([address]).command(args);
+        let output = command.env("DYNAMOKV_TOKEN", token.secret()).output().await;
+        let output = output.unwrap();
+        let is_refused = String::from_utf8_lossy(&output.stderr).contains("in plain text");
+        assert_eq!((exit(&output), is_refused), (code, code == 2), "{output:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_check_of_settings_refuses_an_open_port() {
+    let shell = Dynamokv::through([]);
+    for line in [
+        "serve --single --listen 0.0.0.0:7070 --print-config",
+        "gateway --seeds 127.0.0.1:1 --http-listen 0.0.0.0:8080 --print-config",
+    ] {
+        let mut words = Vec::from_iter(line.split(' '));
+        assert_eq!(exit(&shell.run(&words).await), 2, "{line}");
+        words.push("--insecure");
+        shell.text(&words).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secret_secures_a_cluster_and_is_never_shown() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let file = path("secret");
+    let anywhere = Dynamokv::through(["127.0.0.1:1"]);
+    anywhere.text(&["secret", "create", &file]).await;
+    assert_eq!(exit(&anywhere.run(&["secret", "create", &file]).await), 1);
+    let secret = std::fs::read_to_string(&file).unwrap().trim().to_owned();
+
+    let mut config = config("n1");
+    config.single = true;
+    config.secret_file = Some(file.clone().into());
+    let node = TestNode::start(config).await;
+    let shell = Dynamokv::through([node.address()]);
+    let as_admin = async |line: &str| {
+        let words = line.split(' ').chain(["--secret-file", &file]);
+        shell.text(&Vec::from_iter(words)).await
+    };
+
+    as_admin("put cart tea").await;
+    std::fs::write(path("ca.crt"), as_admin("secret ca").await).unwrap();
+    let token = as_admin("token create shop --role read").await;
+    std::fs::write(path("token"), token).unwrap();
+    let (authority, token) = (path("ca.crt"), path("token"));
+    let get = ["get", "cart", "--tls-ca", &authority, "--token", &token];
+    assert_eq!(shell.text(&get).await.trim(), "tea");
+
+    let settings = path("node.toml");
+    std::fs::write(&settings, format!("secret = ['{secret}', 5]")).unwrap();
+    for (args, code) in [
+        (&["serve", "--print-config"][..], 0),
+        (&["serve", "--help"], 0),
+        (&["status", "--help"], 0),
+        (&["serve", "--config", &settings], 2),
+        (&["serve", "--secret", &secret], 2),
+        (&["status", "--secret", &secret], 2),
+        (&["status", "--secret-file", &secret], 2),
+    ] {
+        let mut command = shell.command(args);
+        let output = command.env("DYNAMOKV_SECRET", &secret).output().await;
+        let output = output.unwrap();
+        assert_eq!(exit(&output), code, "{output:?}");
+        assert!(!format!("{output:?}").contains(&secret), "{output:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_variable_chooses_no_other_cluster_or_credential() {
+    let node = single().await;
+    for name in ["NODES", "PROFILE", "TOKEN", "SECRET", "TLS_CERT"] {
+        let mut command = Dynamokv::through([node.address()]).command(&["keys"]);
+        let output = command.env(format!("DYNAMOKV_{name}"), "").output().await;
+        let output = output.unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            exit(&output) == 2 && said.contains("is empty"),
+            "{output:?}"
+        );
     }
 }

@@ -53,6 +53,29 @@ async fn a_service_starts_without_its_peers_and_outlives_a_hangup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_with_keys_does_not_become_an_empty_member() {
+    let root = tempfile::tempdir().unwrap();
+    let as_member = async || {
+        let mut command = service(root.path(), "seeds = ['127.0.0.1:1']");
+        command.arg("--print-config").output().await.unwrap()
+    };
+
+    for (line, code) in [(&["keys"][..], 0), (&["put", "k", "v"], 2)] {
+        let mut single = service(root.path(), "single = true");
+        single.env("DYNAMOKV_DATA_DIR", root.path().join("dynamokv-single"));
+        let mut node = Process::run(&mut single).await;
+        Dynamokv::through([node.address.as_str()]).text(line).await;
+        node.child.kill().await.unwrap();
+
+        assert_eq!(exit(&as_member().await), code);
+    }
+
+    let folder = root.path().join("dynamokv-single");
+    fs::rename(&folder, folder.with_extension("old")).unwrap();
+    assert_eq!(exit(&as_member().await), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_service_follows_its_data_into_the_configured_folder() {
     for own in ["dynamokv", "dynamokv-single"] {
         let root = tempfile::tempdir().unwrap();

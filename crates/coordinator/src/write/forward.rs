@@ -1,7 +1,8 @@
 //! Forwards a write to the owners of its key, until one of them has coordinated it.
 //!
 //! 1. The write goes to one live owner. If that fails or is silent, the next one gets the same
-//!    write, and after the last one this node coordinates it.
+//!    write, and after the last one this node coordinates it. It does not if all owners are full:
+//!    they go on answering reads, which would never look for the write on stand-ins.
 //! 2. Silent attempts stay open, and the first success is the answer. An error that every node
 //!    would give, such as an invalid request, stops further attempts.
 //! 3. Without a success, the outcome is unknown if any attempt may have been applied.
@@ -25,11 +26,12 @@ use dynamokv_quorum::Wait;
 use dynamokv_quorum::zones::ZoneQuorum;
 use dynamokv_replication::Config;
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::crdt;
 use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{Error as StorageError, crdt};
 use futures_util::future::{BoxFuture, Either, ready, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use smallvec::SmallVec;
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -83,6 +85,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             has_marks,
             crosses_zones: self.crosses_zones(&view, &request, admitted.terms),
             owners,
+            with_room: view.read_ring().owners(request.key.token()).into(),
             permit: Some(admitted.permit),
             open: Vec::new(),
             answers: FuturesUnordered::new(),
@@ -185,6 +188,19 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 }
 
+/// Returns whether an owner has refused a write because its disk or memory is full.
+fn lacks_room(error: &Error) -> bool {
+    let is_full = match error {
+        Error::Reported { reason, .. } => matches!(&**reason, "disk_full" | "memory_full"),
+        Error::Storage(error) => matches!(
+            error,
+            StorageError::DiskFull { .. } | StorageError::MemoryFull { .. }
+        ),
+        _ => false,
+    };
+    is_full && !planted::is(Bug::FullOwnersBypassed)
+}
+
 /// An attempt that was sent to an owner.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct OwnerAttempt {
@@ -223,6 +239,8 @@ struct Forwarding<'a, M, T, H> {
     crosses_zones: bool,
     /// The owners that were not asked yet.
     owners: VecDeque<NodeId>,
+    /// The owners that have not refused the write for lack of room.
+    with_room: SmallVec<NodeId, 4>,
     /// The admission of the write, which the attempt on this node uses up. `None` once no further
     /// attempt may be made.
     permit: Option<OwnedSemaphorePermit>,
@@ -264,6 +282,13 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
                 {
                     self.ask(attempt.owner, Some(clock_ms));
                     continue;
+                }
+                (error, Some(attempt)) if lacks_room(&error) => {
+                    self.with_room.retain(|owner| *owner != attempt.owner);
+                    if self.with_room.is_empty() && self.owners.is_empty() {
+                        self.permit = None;
+                        refusal = error;
+                    }
                 }
                 // This owner has done nothing, and the next node may succeed.
                 (_, Some(_)) => {}

@@ -41,6 +41,8 @@ impl ClusterSettings {
 
     /// Name of the setting for the seconds after which a feature is switched on automatically.
     pub const FEATURE_DELAY: &str = "feature-delay-s";
+    /// Name of the setting for the id of the cluster that this one replaces.
+    pub const PREDECESSOR: &str = "predecessor";
 
     /// Name of the setting for the number of copies of each key (N).
     pub const REPLICAS: &str = "replicas";

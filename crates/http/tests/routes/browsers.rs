@@ -43,10 +43,15 @@ async fn status(allowed: &[&str], path: &str, host: &str, origin: &str) -> u16 {
 
 #[tokio::test]
 async fn foreign_origins_and_hosts_are_refused() {
-    let any = &[][..];
+    let none = &[][..];
+    let any = &["*"][..];
     let listed = &["kv.test"][..];
     let keys = "/v1/keyspaces/default/keys";
     for (allowed, host, origin, expected) in [
+        (none, "other.test", "", 403),
+        (none, "other.test:80", "http://other.test:80", 403),
+        (none, "gateway:80", "", 200),
+        (none, "192.0.2.1:80", "", 200),
         (any, "other.test", "", 200),
         (any, "kv.test:80", "http://KV.test:80", 200),
         (any, "localhost:80", "http://other.test", 403),

@@ -15,14 +15,14 @@ impl NodeConfig {
         }
 
         let folder = path::absolute(&self.data_dir).ok()?;
-        folder.ancestors().find_map(free_bytes)
+        free_bytes(folder.ancestors().find(|folder| folder.exists())?)
     }
 }
 
 #[cfg(unix)]
 fn free_bytes(folder: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(folder).ok()?;
-    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+    (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 #[cfg(not(unix))]

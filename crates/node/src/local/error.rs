@@ -149,11 +149,11 @@ pub enum Error {
         /// Their release, and what to do.
         reason: &'static str,
     },
-    /// This node has created a cluster although another one of the same name exists. The data
+    /// This node has created or joined a new cluster although another one of the same name exists. The data
     /// directory is kept, but cannot be used again.
     #[error(
         "a cluster named {cluster:?} exists already, with a node at {address}, and this node \
-         has created a second one: start it with an empty data directory, without \
+         belongs to a second one: start it with an empty data directory, without \
          `--bootstrap`, with `--seed {address}`, and with `--replace ID` if it was a member \
          before (`dynamokv members` shows its old id)"
     )]

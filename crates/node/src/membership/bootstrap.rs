@@ -4,6 +4,9 @@
 //! nodes may have the same settings: only the first seed creates the cluster, and only when all
 //! others have answered that they know none. Otherwise a first seed that has lost its disk would
 //! create a second cluster beside its old one.
+//!
+//! All seeds may have lost their disks, while other members run on. Those keep calling the nodes that
+//! they miss, so the first seed listens for a while, and creates nothing after such a call.
 
 use std::time::Duration;
 
@@ -19,6 +22,10 @@ use crate::{Error, NodeConfig};
 /// Gossip intervals after the creation in which this node stops if it meets an older cluster of the
 /// same name. Later it holds data that must not be given up for such a report.
 const YOUNG: u32 = 60;
+/// Gossip intervals for which the first seed listens for an older cluster.
+const LISTENS: u32 = 10;
+/// Gossip intervals after which the call of another cluster is no longer reported.
+const CALL_REPORTED: u32 = 60;
 
 /// Whether this node creates a cluster, and when.
 #[derive(Debug)]
@@ -26,7 +33,17 @@ pub(crate) struct Bootstrap {
     plan: Plan,
     /// When this node created a cluster, if it did so since its start.
     founded: Mutex<Option<Instant>>,
-    young: Duration,
+    /// The last call that a cluster of this name has meant for another node at this address.
+    overheard: Mutex<Option<Call>>,
+    started: Instant,
+    interval: Duration,
+}
+
+#[derive(Debug, Clone)]
+struct Call {
+    from: String,
+    cluster: u64,
+    at: Instant,
 }
 
 #[derive(Debug, PartialEq)]
@@ -51,7 +68,9 @@ impl Bootstrap {
         Ok(Self {
             plan: Plan::new(config, me, address, random_seed)?,
             founded: Mutex::default(),
-            young: config.gossip_interval() * YOUNG,
+            overheard: Mutex::default(),
+            started: Instant::now(),
+            interval: config.gossip_interval(),
         })
     }
 
@@ -65,10 +84,33 @@ impl Bootstrap {
 
     /// Returns the cluster to create now that all seeds have answered.
     pub(crate) fn due(&self, gossip: &Gossip) -> Option<&ClusterFacts> {
+        let has_listened = self.started.elapsed() >= self.interval * LISTENS;
+        let is_first = has_listened && self.overheard.lock().is_none();
         match &self.plan {
-            Plan::After(others, facts) if gossip.may_bootstrap(others) => Some(facts),
+            Plan::After(others, facts) if is_first && gossip.may_bootstrap(others) => Some(facts),
             _ => None,
         }
+    }
+
+    /// Records that a member of a cluster of this name has called another node at this address.
+    pub(crate) fn overhear(&self, from: &str, cluster: u64) {
+        *self.overheard.lock() = Some(Call {
+            from: from.to_owned(),
+            cluster,
+            at: Instant::now(),
+        });
+    }
+
+    /// Returns the member of a cluster other than `own` that has lately called a node at this address.
+    pub(crate) fn called_by_other(&self, own: u64) -> Option<String> {
+        let call = self.overheard.lock().clone()?;
+        let is_recent = call.at.elapsed() < self.interval * CALL_REPORTED;
+        (is_recent && own != 0 && call.cluster != own).then_some(call.from)
+    }
+
+    /// Returns whether the cluster is created by the agreement of several seeds.
+    pub(crate) fn asks_seeds(&self) -> bool {
+        matches!(self.plan, Plan::After(..))
     }
 
     /// Records that the cluster was created.
@@ -79,18 +121,31 @@ impl Bootstrap {
     /// Returns whether the cluster is so new that an older one of the same name replaces it.
     pub(crate) fn is_young(&self) -> bool {
         let founded = self.founded.lock();
-        founded.is_some_and(|at| at.elapsed() < self.young)
+        founded.is_some_and(|at| at.elapsed() < self.interval * YOUNG)
     }
 
     /// Describes what a node without a cluster waits for, beside an answer of its seeds.
     pub(crate) fn waits_for(&self, gossip: &Gossip) -> String {
         match &self.plan {
             Plan::After(others, _) => {
+                if let Some(Call { from, .. }) = &*self.overheard.lock() {
+                    return format!(
+                        "it creates none, since {from} belongs to a cluster of this name: add that \
+                         node to `seeds`, or restart this one if that cluster is gone for good"
+                    );
+                }
+
                 let silent = others.iter().filter(|seed| {
                     !matches!(gossip.contact_at(seed), Some(Contact::Answered { .. }))
                 });
                 let silent: Vec<&str> = silent.map(String::as_str).collect();
-                format!("it creates one when {} have answered", silent.join(", "))
+                match silent.join(", ").as_str() {
+                    "" => format!(
+                        "it creates one {:?} after its start, unless an older one calls",
+                        self.interval * LISTENS
+                    ),
+                    silent => format!("it creates one when {silent} have answered"),
+                }
             }
             Plan::ByOther(first) => format!(
                 "{first}, the first of `seeds`, creates it; if that means this node, write it as {}",
@@ -187,14 +242,16 @@ mod tests {
         assert!(matches!(plan(true, &["a:1"], "a:1"), Plan::AtStart(_)));
     }
 
-    #[test]
-    fn the_cluster_is_created_when_all_seeds_know_none() {
+    #[tokio::test(start_paused = true)]
+    async fn the_cluster_is_created_when_all_seeds_know_none_and_no_older_one_calls() {
         let config = NodeConfig {
             bootstrap: true,
             seeds: ["a:1", "b:1", "c:1"].map(String::from).into(),
             ..NodeConfig::default()
         };
         let bootstrap = Bootstrap::new(&config, NodeId(1), "a:1", 1).unwrap();
+        tokio::time::sleep(config.gossip_interval() * LISTENS).await;
+
         let local = LocalNode::new(NodeId(1), 1, "a:1");
         let now = Instant::now().into_std();
         let mut gossip = Gossip::new(Config::new("c"), local, Vec::new(), 1, now).unwrap();
@@ -214,6 +271,9 @@ mod tests {
                 cluster_id: Some(7)
             }
         ));
-        assert!(after("c:1", none));
+        assert!(after("c:1", none.clone()));
+
+        bootstrap.overhear("d:1", 7);
+        assert!(!after("c:1", none));
     }
 }

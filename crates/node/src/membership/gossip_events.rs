@@ -2,7 +2,7 @@
 //! if it must not continue.
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{Event, Refusal, Status};
+use dynamokv_gossip::{Event, Gossip, Refusal, Status};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -12,6 +12,9 @@ use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, joiner_copies, saved_state};
 use crate::recovery::quarantine::{self, Quarantine};
 use crate::recovery::rejoin;
+
+/// Gossip key for the address of an older cluster of the same name, to which all members give way.
+const KEY_OLDER: &str = "older-cluster";
 
 /// Runs for as long as the node does. Returns the reason why the node must stop.
 ///
@@ -92,6 +95,12 @@ fn handle_event(
         ),
         Event::OtherCluster { address } => return second_cluster(base, bootstrap, address),
         Event::ClockJumped { gap } => tracing::warn!(?gap, "process was paused"),
+        Event::StateChanged(id) => {
+            let reported = |gossip: &mut Gossip| gossip.kv(*id, KEY_OLDER).map(str::to_owned);
+            if let Some(address) = base.cluster.gossip().with(reported) {
+                return Err(give_way(base, address));
+            }
+        }
         Event::Joined(id) => {
             let name = base
                 .cluster
@@ -109,19 +118,32 @@ fn handle_event(
     Ok(())
 }
 
-/// Stops a node that has created a second cluster of the same name. That happens if the first
-/// member loses its disk and is started with `bootstrap` again.
+/// Stops a node that has just created a second cluster of the same name. That happens if the first
+/// member, or all seeds, lose their disks and are started with `bootstrap` again.
 fn second_cluster(base: &Base, bootstrap: &Bootstrap, address: &str) -> Result<(), Error> {
     let is_alone = base.cluster.view().current.members().len() == 1;
-    if !is_alone || !bootstrap.is_young() {
-        tracing::error!(%address, "another cluster with the same name contacted this node");
-        return Ok(());
+    if bootstrap.is_young() && (is_alone || bootstrap.asks_seeds()) {
+        return Err(give_way(base, address.to_owned()));
     }
 
+    tracing::error!(%address, "another cluster with the same name contacted this node");
+    Ok(())
+}
+
+/// Marks the data directory as that of a second cluster, and returns the error that stops this node.
+/// The announcement of its stop tells the other members.
+fn give_way(base: &Base, address: String) -> Error {
+    // An address is short, so this cannot fail.
+    let _ = base
+        .cluster
+        .gossip()
+        .with(|gossip| gossip.set_kv(KEY_OLDER, address.as_str()));
+
     let cluster = base.config.cluster.clone();
-    let address = address.to_owned();
-    saved_state::save_duplicate_cluster(&base.store, &address)?;
-    Err(Error::SecondCluster { cluster, address })
+    match saved_state::save_duplicate_cluster(&base.store, &address) {
+        Ok(()) => Error::SecondCluster { cluster, address },
+        Err(error) => error,
+    }
 }
 
 /// Saves that this node was removed, and returns the error that stops it. Peers remember a removed

@@ -144,8 +144,8 @@ fn obstacle(
         let awaited = awaited.join(", ");
         format!(
             "these replicas must be up and refilled, and must see that it is down: {awaited}. If \
-             one has lost its data too, set `replace = \"{twin}\"`; writes that only those two had \
-             are lost"
+             one has lost its data too, or cannot catch up without that member, as with \
+             `require-catch-up`, set `replace = \"{twin}\"`; writes that only those two had are lost"
         )
     })
 }

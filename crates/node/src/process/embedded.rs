@@ -14,6 +14,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
+use super::in_own_task;
 use crate::local::config::FORMER_SELF;
 use crate::local::engine;
 use crate::recovery::engine_restart;
@@ -152,12 +153,12 @@ impl Node {
     /// another reason why the node has [`ended`](Self::ended).
     pub async fn leave(&self, within: Duration) -> Result<(), Arc<Error>> {
         let service = self.parts.service();
-        let refused = async {
+        let refused = in_own_task(async move {
             match service.leave(pb::LeaveRequest::default()).await {
                 Ok(_) => std::future::pending().await,
                 Err(refusal) => refusal.to_string(),
             }
-        };
+        });
 
         let reason = tokio::select! {
             biased;
@@ -183,7 +184,7 @@ impl Node {
     /// engine or a network. Otherwise the error of a start that needs an operator, as after
     /// damage to the node's own metadata, of which no replica has a copy.
     pub fn recover(mut self, reason: Arc<Error>) -> BoxFuture<'static, Result<Self, Arc<Error>>> {
-        Box::pin(async move {
+        Box::pin(in_own_task(async move {
             let (Error::Storage(failure), Some(builder)) = (&*reason, self.builder.take()) else {
                 self.stop().await?;
                 return Err(reason);
@@ -193,6 +194,12 @@ impl Node {
             let local = Arc::clone(&self.local);
             let _ = self.stop().await;
             tracing::error!(%failure, "node restarts");
+
+            // If this fails, each attempt to start does too, and reports it.
+            let next = builder();
+            if let Ok((guard, _)) = next.config.load_security() {
+                let _ = next.stand_by.begin(&next.config, guard).await;
+            }
 
             let is_damaged = matches!(failure, StorageError::Corrupted { .. });
             if is_damaged {
@@ -212,7 +219,7 @@ impl Node {
             node.local = local;
             node.serve_local();
             Ok(node)
-        })
+        }))
     }
 
     pub(super) fn serve_local(&self) {

@@ -4,7 +4,7 @@
 //! the state that was saved before and starts gossip, and [`assembly`] hands each part what it
 //! uses. [`serve`] runs a node until a signal stops it, and [`standalone`] a raw store without a
 //! cluster. [`tasks`] lists the background workers, and [`console`] serves browsers. [`embedded`]
-//! has what a program does with its own node.
+//! has what a program does with its own node, and [`stand_by`] answers probes while there is none.
 
 mod assembly;
 mod console;
@@ -12,6 +12,7 @@ mod embedded;
 pub(crate) mod parts;
 pub(crate) mod serve;
 pub(crate) mod service;
+mod stand_by;
 pub(crate) mod standalone;
 pub(crate) mod startup;
 pub(crate) mod stop_signal;
@@ -33,6 +34,7 @@ use dynamokv_serve::ports::{Port, Ports, Tcp};
 use dynamokv_storage::{Engine, SyncMode};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::base::transport::{DynTransport, Transport};
@@ -44,7 +46,9 @@ use crate::local::seed::random_seed;
 use crate::membership::first_seed;
 use crate::process::embedded::LocalPort;
 use crate::process::parts::{Addresses, Parts};
+use crate::process::stand_by::StandBy;
 use crate::process::startup::Surroundings;
+use crate::recovery::copied_folder;
 use crate::services::http_addresses;
 use crate::services::scrape::Scrape;
 use crate::{EngineKind, Error, Network, NodeConfig};
@@ -57,6 +61,7 @@ pub struct NodeBuilder {
     random_seed: u64,
     wall_clock: WallClock,
     pause_clock: Option<PauseClock>,
+    stand_by: Arc<StandBy>,
     transport: Box<dyn FnOnce(Peers) -> DynTransport + Send + Sync>,
 }
 
@@ -73,6 +78,7 @@ impl NodeBuilder {
             random_seed: random_seed(),
             wall_clock: Arc::new(wall_clock_ms),
             pause_clock: None,
+            stand_by: Arc::default(),
             transport: Box::new(DynTransport::new),
         }
     }
@@ -133,7 +139,7 @@ impl NodeBuilder {
     pub fn start(self) -> BoxFuture<'static, Result<Node, Error>> {
         // Boxed here: every program that calls an `async fn` compiles its body again, and this one
         // is a whole node.
-        self.start_on_tcp().boxed()
+        in_own_task(self.start_on_tcp()).boxed()
     }
 
     /// Returns what makes the builder of a later start; `None` if the node cannot open its engine
@@ -143,11 +149,13 @@ impl NodeBuilder {
         let sync_mode = self.sync_mode;
         let wall_clock = Arc::clone(&self.wall_clock);
         let pause_clock = self.pause_clock.clone();
+        let stand_by = Arc::clone(&self.stand_by);
 
         Some(Box::new(move || Self {
             sync_mode,
             wall_clock: Arc::clone(&wall_clock),
             pause_clock: pause_clock.clone(),
+            stand_by: Arc::clone(&stand_by),
             ..Self::new(config.clone())
         }))
     }
@@ -157,11 +165,20 @@ impl NodeBuilder {
         self.config = self.config.with_plain_addresses()?;
         let limit_mib = self.config.memory_limit_mib;
         self.config.fit_memory();
-        let engine = self.open_engine()?;
+
+        // Wrong settings must stop the node before it migrates its data.
+        self.config.validate()?;
+        let (guard, security) = self.config.load_security()?;
+        let stand_by = Arc::clone(&self.stand_by);
+        stand_by.begin(&self.config, guard.clone()).await?;
+
+        let opening = self.engine_opener();
+        let opened = tokio::task::spawn_blocking(opening).await;
+        let part = "opening of the store";
+        let engine = opened.map_err(|_| Error::PartEnded { part })??;
         let memory = MemoryLimit::new(limit_mib, Arc::clone(&engine));
         self.config.connections_max = OpenFiles::share(&self.config).connections;
 
-        let (guard, security) = self.config.load_security()?;
         let port = open(&Tcp, &self.config.listen).await?;
         let address = advertised(&self.config, &port.address);
         first_seed::respell(&mut self.config, &address, &port.address).await;
@@ -185,6 +202,7 @@ impl NodeBuilder {
         node.builder = builder;
 
         node.serve_redis(&config, &Tcp).await?;
+        stand_by.end().await;
         node.serve_http(&config, &Tcp).await?;
         let http = node
             .http_address()
@@ -204,10 +222,14 @@ impl NodeBuilder {
     /// # Errors
     /// The same as those of [`start`](Self::start).
     pub async fn start_over(self, network: impl Network) -> Result<Node, Error> {
-        let config = self.config.clone();
-        let mut node = self.serve_over(network).await?;
-        node.serve_redis(&config, &Tcp).await?;
-        Ok(node)
+        in_own_task(async {
+            let config = self.config.clone();
+            config.refuse_open_redis_port()?;
+            let mut node = self.serve_over(network).await?;
+            node.serve_redis(&config, &Tcp).await?;
+            Ok(node)
+        })
+        .await
     }
 
     /// Starts the node on the virtual network of a test, with all ports but that of the console.
@@ -221,9 +243,13 @@ impl NodeBuilder {
     }
 
     async fn serve_over(mut self, network: impl Network) -> Result<Node, Error> {
-        // Other machines do not reach that network.
+        self.config.validate()?;
+        let engine = self.engine_opener()()?;
+
+        // That network has no TLS, and other machines do not reach it.
+        self.config.secret.clear();
+        self.config.secret_file = None;
         self.config.insecure = true;
-        let engine = self.open_engine()?;
         let address = self.config.listen.clone();
         let listening = network.listen(&address).await;
         let listener = listening.map_err(|reason| Error::listen(&address, reason))?;
@@ -246,12 +272,11 @@ impl NodeBuilder {
         Ok(Node::serve(parts, &config, address, listener, guard))
     }
 
-    fn open_engine(&self) -> Result<Arc<dyn Engine>, Error> {
-        self.config.validate()?;
-        match &self.engine {
-            Some(engine) => Ok(Arc::clone(engine)),
-            None => engine::open(&self.config),
-        }
+    /// Returns what opens the engine, which may block for long.
+    fn engine_opener(&self) -> impl FnOnce() -> Result<Arc<dyn Engine>, Error> + use<> {
+        let brought = self.engine.clone();
+        let config = self.config.clone();
+        move || brought.map_or_else(|| engine::open(&config), Ok)
     }
 
     fn start_parts(
@@ -266,8 +291,12 @@ impl NodeBuilder {
         if config.engine == EngineKind::Memory && !brought {
             config.replace.get_or_insert_with(|| FORMER_SELF.to_owned());
         }
+
+        let has_folder = !brought && config.engine != EngineKind::Memory;
+        let identity = has_folder.then(|| copied_folder::identity_of(&config.data_dir));
         let around = Surroundings {
             engine,
+            folder_identity: identity.transpose()?,
             sync_mode: self.sync_mode,
             random_seed: self.random_seed,
             wall_clock: self.wall_clock,
@@ -478,7 +507,7 @@ impl Node {
     /// The failure of the store. The stop then counts as unclean, and the next start numbers its
     /// writes by fresh epochs.
     pub fn shutdown(self) -> BoxFuture<'static, Result<(), Error>> {
-        self.stop().boxed()
+        in_own_task(self.stop()).boxed()
     }
 
     async fn stop(mut self) -> Result<(), Error> {
@@ -494,10 +523,28 @@ impl Node {
         }
         tokio::join!(self.local.server.close(), self.server.stop());
         let id = self.id();
-        self.parts.close().await?;
-        drop(self.admin);
+        let closed = self.parts.close().await;
+
+        // The port must be free for the next start.
+        if let Some(admin) = self.admin.take() {
+            admin.stop(Duration::ZERO).await;
+        }
+        closed?;
         tracing::info!(node = %id, "stopped");
         Ok(())
+    }
+}
+
+/// Runs work of the node in a task of its own, which ends if the future is dropped. The work may have
+/// to block its thread, and tokio forbids that in a `LocalSet` of the caller.
+async fn in_own_task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    let mut task = JoinSet::new();
+    task.spawn(work);
+    match task.join_next().await {
+        Some(Ok(output)) => output,
+        Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime shuts down, and drops the caller too.
+        _ => std::future::pending().await,
     }
 }
 

@@ -25,7 +25,8 @@ use crate::process::assembly::{Loaded, assemble};
 use crate::process::service::Service;
 use crate::process::startup::{Surroundings, load_membership, open_store, start_gossip};
 use crate::process::tasks::{self, StopReason};
-use crate::recovery::{engine_restart, power_loss, quarantine, restart_ticket};
+use crate::recovery::quarantine::{self, LastStop};
+use crate::recovery::{copied_folder, engine_restart, power_loss, restart_ticket};
 use crate::registers::catch_up;
 use crate::requests::data_path::DataPath;
 use crate::services::grpc::Services;
@@ -311,6 +312,10 @@ fn start(
     // Load what the previous start has saved.
     let (store, observers) = open_store(config, &around)?;
     power_loss::check(&store, config.durability)?;
+    let moved = match around.folder_identity {
+        Some(identity) => copied_folder::check(&store, identity)?,
+        None => None,
+    };
     let me = NodeId(store.options().node);
     let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
     let saved = load_membership(&store, me, &bootstrap)?;
@@ -363,7 +368,7 @@ fn start(
         hold,
         &service,
         saved,
-        ticket,
+        LastStop { ticket, moved },
         streaming,
         events,
         stop_reason,

@@ -30,6 +30,10 @@ pub async fn serve_with_names(
 ) -> Result<(), Arc<Error>> {
     let stop = StopSignal::new()?;
     raise_open_files_limit();
+    // The data directory may belong to another user, and then only its files can be private.
+    #[cfg(unix)]
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+
     if config.standalone {
         standalone(config, stop, say).await
     } else {
@@ -88,7 +92,7 @@ async fn member(
             "node {name} listens on {address}{admin} (cluster {cluster}, {engine})"
         ));
         if let Some(address) = node.console_address() {
-            let scheme = if config.tls_cert.is_some() {
+            let scheme = if config.security().has_tls() {
                 "https"
             } else {
                 "http"

@@ -50,6 +50,10 @@ impl<T: Transport> Store for Service<T> {
     fn cluster_id(&self) -> Option<u64> {
         self.services.gate.cluster_id()
     }
+
+    fn predecessor(&self) -> Option<u64> {
+        self.services.gate.predecessor()
+    }
 }
 
 /// Passes asynchronous methods on to [`Services`]. The inner function is not generic, so the body

@@ -40,7 +40,7 @@ impl Standalone {
         config.connections_max = OpenFiles::share(&config).connections;
         let (guard, _) = config.load_security()?;
         if !config.insecure && guard.leaves_open(&config.listen, false) {
-            let help = "set `tls-cert`, or `insecure = true` if this is intended";
+            let help = "remove `tls-clients`, or set `insecure = true` if this is intended";
             tracing::warn!(address = config.listen, help, "port open to everyone");
         }
         let Port { listener, address } = process::open(&Tcp, &config.listen).await?;

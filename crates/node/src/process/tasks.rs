@@ -20,7 +20,7 @@ use crate::local::blocking::Duty;
 use crate::membership::change_executor::ChangeExecutor;
 use crate::membership::rebalance::{self, StreamInStatus, Streaming};
 use crate::membership::{gossip_events, keyspace_creation, keyspace_drops};
-use crate::recovery::restart_ticket::Ticket;
+use crate::recovery::quarantine::LastStop;
 use crate::recovery::{incomplete_keys, quarantine};
 use crate::registers::{catch_up, sweep};
 use crate::repair::host::{ANTI_ENTROPY, CLEANUP, HASH_TREES, HINT_DELIVERY};
@@ -69,7 +69,7 @@ pub(super) fn spawn(
     hold: Hold<'_>,
     service: &Arc<Services>,
     saved: SavedMembership,
-    ticket: Option<Ticket>,
+    last_stop: LastStop,
     streaming: watch::Sender<Option<StreamInStatus>>,
     events: Receiver<Event>,
     stop_reason: &StopReason,
@@ -112,7 +112,7 @@ pub(super) fn spawn(
     workers! { |n, w|
         "gossip events", CRITICAL_WATCHDOG with events:
             gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events, &w);
-        "quarantine", CRITICAL with ticket: quarantine::run(&n.health.quarantine, ticket, &w);
+        "quarantine", CRITICAL with last_stop: quarantine::run(&n.health.quarantine, last_stop, &w);
         "wall clock", TIMER: publish_clock(&n.core, &w);
         "gossip", TIMER: endless(dynamokv_gossip::run(
             n.core.cluster.gossip().clone(), Arc::clone(&n.core.transport)), &w);

@@ -47,7 +47,8 @@ use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::migration;
 use crate::cluster::settings::{self, Metadata};
-use crate::recovery::restart_ticket::{self, Ticket};
+use crate::recovery::copied_folder::Moved;
+use crate::recovery::restart_ticket::{self, Proof, Ticket};
 use crate::registers::{Registers, lost_votes};
 
 /// How far the saved limit is ahead of the heartbeats. A copy of the disk that is older than this
@@ -92,6 +93,13 @@ pub(crate) struct Quarantine {
     is_doubt_saved: AtomicBool,
 }
 deref_to_base!(Quarantine);
+
+/// What a start must prove if the last stop was clean.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LastStop {
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) moved: Option<Moved>,
+}
 
 /// The arguments of a postponed call of [`adopt_later_start`].
 struct StaleEvidence {
@@ -279,9 +287,14 @@ pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
 
 /// Ends each quarantine when the other members have accepted the start, and writes liveness
 /// records, for as long as the node runs. Returns the reason why the node must stop.
-pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker: &Worker) -> Ended {
+pub(crate) async fn run(quarantine: &Quarantine, stop: LastStop, worker: &Worker) -> Ended {
     // `Some` after a clean stop, until its ticket (or the lack of one) has been dealt with.
-    let mut unproven = (quarantine.store.opened() == Opened::Clean).then_some(ticket);
+    let mut unproven = (quarantine.store.opened() == Opened::Clean).then_some(stop);
+
+    // A node outside the rings has no quarantine, and no votes to keep.
+    if let Some(moved) = stop.moved.filter(|_| !quarantine.cluster.is_quarantined()) {
+        moved.settle(&quarantine.registers, &quarantine.metadata, false)?;
+    }
 
     loop {
         if quarantine.cluster.is_quarantined() {
@@ -346,11 +359,17 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
 /// The same as those of [`adopt_later_start`].
 async fn adopt_later_start_if_reused(
     quarantine: &Quarantine,
-    clean_stop: Option<Option<Ticket>>,
+    clean_stop: Option<LastStop>,
 ) -> Result<bool, Error> {
     let mut is_reused = restart_ticket::prove_earlier_stop(quarantine).await;
-    if let Some(ticket) = clean_stop {
-        is_reused |= restart_ticket::prove_positions(quarantine, ticket).await;
+    if let Some(LastStop { ticket, moved }) = clean_stop {
+        let proof = restart_ticket::prove_positions(quarantine, ticket).await;
+        is_reused |= proof == Proof::Reused;
+
+        if let Some(moved) = moved {
+            let is_redeemed = proof == Proof::Redeemed;
+            moved.settle(&quarantine.registers, &quarantine.metadata, is_redeemed)?;
+        }
     }
     if is_reused {
         let why = "another process has used it, or a copy of it, since its last clean stop";

@@ -38,6 +38,17 @@ pub(crate) struct Ticket {
     pub(crate) number: u64,
 }
 
+/// What the ticket of the last clean stop has shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Proof {
+    /// No other process has run since.
+    Redeemed,
+    /// Another process has used this data directory, or a copy of it.
+    Reused,
+    /// There is no ticket, or its keeper has not answered.
+    Missing,
+}
+
 /// Leaves a ticket with a live member, before a clean stop. Returns `None` if no member keeps one.
 pub(crate) async fn leave(base: &Base) -> Option<Ticket> {
     let view = base.cluster.view();
@@ -84,15 +95,14 @@ async fn is_free(store: &ObjectStore, keeper: NodeId) -> bool {
 }
 
 /// Redeems the ticket of the last stop. Unless that succeeds, voids the positions from which the
-/// store numbers its writes. Returns whether the ticket had been redeemed before: then another
-/// process has used this data directory, or a copy of it, since that stop.
-pub(crate) async fn prove_positions(base: &Base, ticket: Option<Ticket>) -> bool {
+/// store numbers its writes.
+pub(crate) async fn prove_positions(base: &Base, ticket: Option<Ticket>) -> Proof {
     let redeemed = match ticket {
         Some(ticket) => Some(redeem(base, ticket).await),
         None => None,
     };
     if let Some(Ok(true)) = redeemed {
-        return false;
+        return Proof::Redeemed;
     }
 
     tracing::debug!("last clean stop not confirmed: writes get new epochs");
@@ -107,7 +117,10 @@ pub(crate) async fn prove_positions(base: &Base, ticket: Option<Ticket>) -> bool
         ObjectStore::stage_meta(&mut batch, PENDING, ticket.encode());
         write_pending(&base.store, batch);
     }
-    matches!(redeemed, Some(Ok(false)))
+    match redeemed {
+        Some(Ok(false)) => Proof::Reused,
+        _ => Proof::Missing,
+    }
 }
 
 /// Redeems the ticket of an earlier clean stop if its keeper is back. Returns whether it had been

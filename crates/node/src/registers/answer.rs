@@ -166,7 +166,7 @@ async fn carry_out(
             registers.cluster.check_source_of_votes(&fence)?;
             for standing in &survey.standings {
                 admit(PartitionId(standing.partition))?;
-                lost_votes::admit(registers, PartitionId(standing.partition), action)?;
+                lost_votes::admit(registers, PartitionId(standing.partition))?;
             }
             Ok(acceptor.survey(ring().as_ref(), survey)?)
         }
@@ -191,7 +191,7 @@ pub(super) fn vote(
     ballot: u64,
 ) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
     let partition = registers.cluster.view().current.partition_of(key.token());
-    lost_votes::admit(registers, partition, action)?;
+    lost_votes::admit(registers, partition)?;
 
     let usage = |slot: &Slot| Usage::of_values(key, slot.register.value());
     let mut before = Usage::default();

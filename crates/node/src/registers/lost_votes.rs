@@ -6,8 +6,8 @@
 //!
 //! 1. The node asks the other owners whether they have lost the partition too.
 //! 2. If a majority has, it [reports](majority_loss) that in the catalog.
-//! 3. With `require-catch-up` it gives no vote before that, nor until an operator has accepted the
-//!    loss or removed an owner. The keys have no quorum without it.
+//! 3. It gives no vote before that, nor until an operator has accepted the loss or removed an owner.
+//!    The keys have no quorum without it.
 //!
 //! Invariant: the node answers no survey before it has a verdict, so no owner catches up with it
 //! meanwhile. The last node of a majority to lose its disk therefore finds all the others.
@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dynamokv_coordinator::{Membership, ReplicaError, View};
-use dynamokv_register::Action;
 use dynamokv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
@@ -32,8 +31,8 @@ use crate::cluster::settings::majority_loss;
 use crate::local::problems::Kind;
 
 const UNDECIDED: &str = "it has lost its disk, and has not heard enough other replicas yet";
-const UNACCEPTED: &str = "most replicas have lost their disks; `dynamokv settings \
-                          linearizable-loss=accepted` goes on with what is left";
+const UNACCEPTED: &str = "most replicas have lost their disks, or run on copies of them; `dynamokv \
+                          settings linearizable-loss=accepted` goes on with what is left";
 const NO_CATALOG: &str =
     "before the migration has ended no key waits, and only a restart ends this report";
 
@@ -81,22 +80,16 @@ pub(crate) fn begin(registers: &Registers) -> Result<(), Error> {
     saved_state::save_disk_loss(&registers.store, true)
 }
 
-/// Checks that this node may take part in an action. Takes the lock of the partition.
-pub(super) fn admit(
-    registers: &Registers,
-    id: PartitionId,
-    action: &Action,
-) -> Result<(), ReplicaError> {
-    let must_wait = registers.config.require_catch_up;
-    let needs_verdict = must_wait || matches!(action, Action::Survey(_));
-    if !needs_verdict || !has_lost(registers, id) {
+/// Checks that this node may take part in a round or a survey. Takes the lock of the partition.
+pub(super) fn admit(registers: &Registers, id: PartitionId) -> Result<(), ReplicaError> {
+    if !has_lost(registers, id) {
         return Ok(());
     }
 
     match registers.lost_votes.verdict(id) {
         None => Err(ReplicaError::Failed(UNDECIDED.to_owned())),
-        Some(Verdict::Reported) if must_wait => Err(ReplicaError::Failed(UNACCEPTED.to_owned())),
-        Some(_) => Ok(()),
+        Some(Verdict::Reported) => Err(ReplicaError::Failed(UNACCEPTED.to_owned())),
+        Some(Verdict::Harmless | Verdict::Accepted) => Ok(()),
     }
 }
 

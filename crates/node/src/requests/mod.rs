@@ -134,6 +134,10 @@ impl Store for Gate {
         let id = self.core.cluster.view().fence.cluster;
         (id != 0 && !planted::is(Bug::ClusterIgnored)).then_some(id)
     }
+
+    fn predecessor(&self) -> Option<u64> {
+        self.core.metadata.predecessor()
+    }
 }
 
 /// What metrics and failures tell of a request.

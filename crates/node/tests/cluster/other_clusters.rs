@@ -5,7 +5,7 @@ use std::time::Duration;
 use dynamokv_client::{Client, Context, Error, Operation, Reason};
 use dynamokv_testkit::http::{self, sample};
 use dynamokv_testkit::{
-    TestNode, cluster, config, eventually, gateway_config, network, start_gateway,
+    TestNode, cluster, config, eventually, gateway_config, network, setting_changes, start_gateway,
 };
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
@@ -122,7 +122,7 @@ async fn http_names_its_cluster_and_refuses_only_requests_for_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_changes_its_cluster_only_when_no_member_answers_and_all_seeds_agree() {
+async fn a_client_changes_its_cluster_only_when_no_member_answers_and_another_one_replaces_it() {
     let mut nodes = cluster(3).await;
     let seed = nodes[0].address().to_owned();
     let client = network::connect([&seed]).await.unwrap();
@@ -132,7 +132,14 @@ async fn a_client_changes_its_cluster_only_when_no_member_answers_and_all_seeds_
     let behind = network::connect(gateway.grpc_address()).await.unwrap();
     let clients = [&client, &behind, &with_silent_seed];
 
+    let former = nodes[0].client().status().await.cluster_id;
     let restored = take_over(&mut nodes[0]).await;
+    let name_predecessor = async |id: &str| {
+        let changes = setting_changes(&[("predecessor", Some(id))]);
+        let mut admin = restored.client().admin();
+        admin.change_settings(changes).await.unwrap();
+    };
+    name_predecessor(&former).await;
     nodes[1].kill().await;
     let changes_after_calls = async || {
         for _ in 0..3 {
@@ -143,8 +150,12 @@ async fn a_client_changes_its_cluster_only_when_no_member_answers_and_all_seeds_
     };
     assert_eq!(changes_after_calls().await, [0, 0, 0]);
 
-    // This write is still being retried when the client changes.
+    name_predecessor("none").await;
     nodes[2].kill().await;
+    assert_eq!(changes_after_calls().await, [0, 0, 0]);
+
+    // This write is still being retried when the client changes.
+    name_predecessor(&former).await;
     let patient = client.with(dynamokv_client::Options {
         timeout: Some(Duration::from_secs(30)),
         ..Default::default()
@@ -154,7 +165,7 @@ async fn a_client_changes_its_cluster_only_when_no_member_answers_and_all_seeds_
         began_before,
         Err(Error::NotApplied(_) | Error::Unknown(_))
     ));
-    assert_eq!(changes_after_calls().await, [1, 1, 0]);
+    assert_eq!(changes_after_calls().await, [1, 1, 1]);
 
     let age = Some(Duration::from_secs(60));
     let repeat = client.settle("old", "attempt", age).await.unwrap_err();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv::storage::Error as StorageError;
 use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig};
 use dynamokv_testkit::{
-    PATIENCE, TestNode, cluster, cluster_with, config, eventually, memory, on_all_replicas,
+    PATIENCE, TestNode, cluster, cluster_with, config, eventually, http, memory, on_all_replicas,
     patient_clock, reserved_address, settle,
 };
 use futures_util::FutureExt;
@@ -196,4 +196,44 @@ async fn a_node_does_not_recover_with_another_engine_than_it_was_given() {
     let reason = node.recover(damage()).await.err().unwrap();
     assert!(matches!(*reason, Error::Storage(_)));
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_runs_in_a_local_set() {
+    let folder = tempfile::tempdir().unwrap();
+    let life = async {
+        let node = single(folder.path()).start().await.unwrap();
+        let created = node.create_linearizable_keyspace("locks", PATIENCE);
+        created.await.unwrap();
+        node.wait_until_next_may_go(PATIENCE).await.unwrap();
+        node.client().put("tea", "green").await.unwrap();
+        assert!(node.leave(PATIENCE).await.is_err());
+        node.shutdown().await.unwrap();
+    };
+    tokio::task::LocalSet::new().run_until(life).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_probes_are_answered_while_the_store_restarts() {
+    let folder = tempfile::tempdir().unwrap();
+    let address = reserved_address();
+    let mut config = config("n1");
+    config.single = true;
+    config.engine = EngineKind::Log;
+    config.data_dir = folder.path().to_owned();
+    config.admin_listen = Some(address.clone());
+    let node = Node::builder(config).start().await.unwrap();
+
+    let failure = Arc::new(Error::Storage(StorageError::Closed));
+    let probing = eventually("the process is alive, and not ready", async || {
+        let get = async |path| http::try_send(&address, "GET", path, &[], "").await;
+        let is_restarting = |answer: http::Answer| answer.body.contains("store is not open");
+        get("/readyz").await.is_some_and(is_restarting)
+            && get("/livez").await.is_some_and(|it| it.status == 200)
+    });
+    let (recovered, ()) = tokio::join!(node.recover(failure), probing);
+
+    let node = recovered.unwrap();
+    node.wait_until_next_may_go(PATIENCE).await.unwrap();
+    assert_eq!(http::get(&address, "/metrics").await.0, 200);
 }

@@ -95,6 +95,59 @@ async fn a_first_member_without_its_disk_stops_when_it_meets_its_old_cluster() {
     assert_eq!(nodes[1].client().values("key").await, ["value"]);
 }
 
+/// Returns five members with the same settings. The first three are the seeds, and have lost their disks.
+async fn cluster_that_has_lost_its_seeds() -> Vec<TestNode> {
+    let addresses = addresses::<5>();
+    let mut nodes = Vec::new();
+    for (number, address) in addresses.iter().enumerate() {
+        let mut config = config(&format!("n{number}"));
+        config.listen.clone_from(address);
+        config.bootstrap = true;
+        config.seeds = addresses[..3].to_vec();
+        nodes.push(TestNode::start(config).await);
+    }
+    settle(&nodes, 5).await;
+
+    for seed in &mut nodes[..3] {
+        seed.kill().await;
+        seed.replace_disk(memory());
+    }
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn seeds_without_their_disks_create_no_cluster_beside_the_other_members() {
+    let mut nodes = cluster_that_has_lost_its_seeds().await;
+    let old = nodes[4].client().status().await.cluster_id;
+    for seed in &mut nodes[..3] {
+        seed.restart().await.unwrap();
+    }
+
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    for seed in &nodes[..3] {
+        let status = seed.client().status().await;
+        assert!(!status.ready || status.cluster_id == old, "{status:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_stops_as_a_whole_when_a_member_of_the_old_one_returns() {
+    let mut nodes = cluster_that_has_lost_its_seeds().await;
+    for member in &mut nodes[3..] {
+        member.kill().await;
+    }
+    for seed in &mut nodes[..3] {
+        seed.restart().await.unwrap();
+    }
+    settle(&nodes[..3], 3).await;
+
+    nodes[4].restart().await.unwrap();
+    for seed in &nodes[..3] {
+        let ended = seed.ended().await;
+        assert!(matches!(*ended, Error::SecondCluster { .. }), "{ended}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_unreachable_seed_is_reported_with_the_reason() {
     let nobody = addresses::<2>();

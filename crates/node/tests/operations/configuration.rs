@@ -94,6 +94,8 @@ const SHARED: [&str; 17] = [
     "redis-databases",
     "redis-scripts",
     "redis-overlap-writes",
+    "secret",
+    "secret-file",
     "tls-key",
     "tls-ca",
     "tls-nodes",

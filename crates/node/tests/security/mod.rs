@@ -9,6 +9,7 @@ mod gateways;
 mod maintenance;
 mod redis;
 mod refusals;
+mod secrets;
 mod strangers;
 mod tokens;
 mod unusable;

@@ -112,11 +112,15 @@ async fn a_linearizable_keyspace_is_cleared_only_with_most_owners_of_each_partit
     let node = |id: NodeId| nodes.iter().find(|parts| parts.id() == id).unwrap();
     put(node(owners[0]), &key, "v").await;
     network.apart.lock().extend(&owners[..2]);
-    // The two go on deciding the key, so the order must not end with success.
+    // The two go on deciding the key, so the order must not end with success. It is refused once
+    // they are known to be away.
     for repeated in ["clear", "drop", "drop"] {
         let cleared = order(node(owners[2]), "locks", repeated).await;
         assert!(
-            matches!(cleared, Err(AdminError::Unknown(_))),
+            matches!(
+                cleared,
+                Err(AdminError::Unknown(_) | AdminError::Precondition(_))
+            ),
             "{cleared:?}"
         );
         assert_eq!(values(node(owners[0]), &key).await.unwrap(), 1);

@@ -4,7 +4,7 @@ use dynamokv_quorum::{ReadOp, Silences, Wait};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Coordinator, Shared, is_answered};
-use crate::{Hints, Membership, Merge, NodeId, ReplicaError, Transport, View};
+use crate::{Hints, Membership, Merge, NodeId, QuorumMode, ReplicaError, Transport, View};
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
     /// Records the end of a call to another node. `wait` is its kind, if it has a usual round trip.
@@ -48,6 +48,23 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
             });
         }
         owners.sort_by_key(|node| self.membership.is_avoided(*node));
+    }
+
+    /// Returns the owners whose writes go to stand-ins for lack of room.
+    pub(super) fn full_owners(
+        &self,
+        view: &View,
+        owners: &[NodeId],
+        mode: QuorumMode,
+    ) -> Vec<NodeId> {
+        let is_full = |owner: &NodeId| self.membership.is_full(*owner);
+        let has_stand_ins =
+            || mode == QuorumMode::Sloppy && view.read_ring().members().len() > owners.len();
+
+        if !owners.iter().any(is_full) || !has_stand_ins() {
+            return Vec::new();
+        }
+        owners.iter().copied().filter(is_full).collect()
     }
 
     /// Lets a read ask further owners in place of quiet ones, as far as the budget allows.

@@ -75,7 +75,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let mut plan = self.plan_read(view, token, &Options { mode, ..*options });
         plan.first.sort_by_key(|owner| self.scan_rank(view, *owner));
 
-        TimedRead::start(plan, options.degrade, Instant::now())
+        let full = self.shared.full_owners(view, &plan.owners, options.mode);
+        TimedRead::start(plan, full, options.degrade, Instant::now())
     }
 
     async fn run_range<Q: Scan>(

@@ -115,8 +115,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let is_near = |node: &NodeId| view.shares_zone(*node);
         let probes = is_probe_due && (!is_local || plan.first.iter().take(needed + 1).all(is_near));
 
+        let full = self.shared.full_owners(view, &plan.owners, plan.mode);
         let mut attempt = ReadAttempt {
-            read: TimedRead::start(plan, get.options.degrade, began),
+            read: TimedRead::start(plan, full, get.options.degrade, began),
             get,
             known: None,
         };

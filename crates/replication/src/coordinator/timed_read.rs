@@ -34,7 +34,13 @@ pub(super) struct TimedRead<V> {
 }
 
 impl<V: Merge> TimedRead<V> {
-    pub(super) fn start(mut plan: ReadPlan, degrade: Degrade, began: Instant) -> Self {
+    /// `full` are the [full owners](Shared::full_owners).
+    pub(super) fn start(
+        mut plan: ReadPlan,
+        full: Vec<NodeId>,
+        degrade: Degrade,
+        began: Instant,
+    ) -> Self {
         plan.fallbacks.include_coordinator();
         let mut read = Self {
             needed: plan.quorum,
@@ -44,6 +50,7 @@ impl<V: Merge> TimedRead<V> {
             refused_by: None,
         };
 
+        read.op.set_full(full);
         read.op.set_degrade(degrade);
         read.op.start();
         read

@@ -33,6 +33,8 @@ pub(super) struct Walk {
     /// The lists of these messages, from the outermost.
     counts: Vec<Count>,
     size: Size,
+    /// The number of open groups of proto2. prost skips their fields.
+    groups: usize,
     /// The bytes that are read, or are still `to_skip`.
     position: usize,
     to_skip: usize,
@@ -84,6 +86,7 @@ impl Walk {
             around: Vec::new(),
             counts: Vec::new(),
             size: Size::default(),
+            groups: 0,
             position: 0,
             to_skip: 0,
             expected: Expected::Key,
@@ -143,6 +146,7 @@ impl Walk {
     fn take_key(&mut self, key: u64) -> Result<(), Status> {
         let shape = self.scope.shape;
         let field = shape.iter().find(|field| field.number == key >> 3);
+        let field = field.filter(|_| self.groups == 0);
         match WireType::try_from(key & 7) {
             Ok(WireType::LengthDelimited) => {
                 self.expected = Expected::Length(field);
@@ -151,7 +155,9 @@ impl Walk {
             Ok(WireType::Varint) => self.expected = Expected::Value,
             Ok(WireType::SixtyFourBit) => self.skip(8)?,
             Ok(WireType::ThirtyTwoBit) => self.skip(4)?,
-            _ => return Err(malformed("a field has no wire type of proto3")),
+            Ok(WireType::StartGroup) => self.groups += 1,
+            Ok(WireType::EndGroup) if self.groups > 0 => self.groups -= 1,
+            _ => return Err(malformed("a field has an invalid wire type")),
         }
 
         let list = field.and_then(|field| field.list.as_ref());

@@ -118,6 +118,7 @@ pub(crate) fn topology() -> pb::Topology {
             ..Default::default()
         }],
         front: false,
+        predecessor: None,
     }
 }
 

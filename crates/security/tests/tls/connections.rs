@@ -173,7 +173,7 @@ async fn strangers_get_an_error_that_says_why() {
     .await;
     assert_eq!(
         error.unwrap_err(),
-        "certificate of the server: it was not signed by a trusted authority"
+        "certificate of the server: it was not signed by a trusted authority, or is from another secret"
     );
     // Trusts this cluster, but has the certificate of another one.
     let certificate = foreign.issue("thief node", &[], lifetime());

@@ -75,8 +75,8 @@ impl<'a> Progress<'a> {
             next.is_some_and(|next| next.replicas_wanted() != view.current.replicas_wanted())
         });
 
-        // With `require-catch-up`, a node that has restarted needs the other owners, and for the
-        // catalog most of the other members. One that has missed a change reports a refill.
+        // On a copy of its disk, or with `require-catch-up`, a node that has restarted needs the other
+        // owners, and for the catalog most other members. One that has missed a change reports a refill.
         let is_learner = |node: &Admin| {
             let has_restarted = self
                 .world

@@ -14,9 +14,11 @@ macro_rules! check {
 
 mod aborts;
 mod carts;
+mod copied_folders;
 mod dead_ends;
 mod fifty_nodes;
 mod frozen_node;
+mod full_replicas;
 mod left_behind;
 mod one_member_away;
 mod repair_calls;

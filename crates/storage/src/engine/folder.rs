@@ -7,7 +7,7 @@ use super::{Engine, Family, LogEngine, draft};
 use crate::{Error, Result};
 
 /// Creates a private folder and its missing parents, and makes their names durable. A folder that
-/// exists keeps its mode.
+/// exists, such as a mount point, is [closed to other users](shut_out_others).
 pub(super) fn create_folder(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|at| !at.exists()).count();
@@ -15,9 +15,37 @@ pub(super) fn create_folder(path: &Path) -> io::Result<()> {
     // The parents are not private: the folder may be given to another user.
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     private_folder().recursive(true).create(&path)?;
+    #[cfg(unix)]
+    shut_out_others(&path)?;
 
     let mut parents = path.ancestors().skip(1).take(missing);
     parents.try_for_each(sync_folder)
+}
+
+/// Takes the rights of other users from a folder. If it is shared, as `/tmp` is, or belongs to another
+/// user, they are taken from its files instead. The group keeps its rights.
+#[cfg(unix)]
+fn shut_out_others(folder: &Path) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+    const OTHERS: u32 = 0o007;
+    const SHARED: u32 = 0o1000;
+
+    let shut = |path: &Path, mode: u32| match mode & OTHERS {
+        0 => Ok(()),
+        _ => fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHERS)),
+    };
+    let mode = folder.metadata()?.permissions().mode();
+    if mode & SHARED == 0 && shut(folder, mode).is_ok() {
+        return Ok(());
+    }
+
+    for entry in fs::read_dir(folder)?.flatten() {
+        if let Some(file) = entry.metadata().ok().filter(fs::Metadata::is_file) {
+            // It may belong to another user too, or its file system may have no modes.
+            let _ = shut(&entry.path(), file.permissions().mode());
+        }
+    }
+    Ok(())
 }
 
 /// The mode of a folder that only its owner can enter.

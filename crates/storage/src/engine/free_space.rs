@@ -159,11 +159,12 @@ impl FreeSpaceGuard {
     }
 }
 
-/// Bytes on the disk of a folder that this process can use.
+/// Bytes on the disk of a folder that this process can use. A file system without a size, such as
+/// ramfs, reports zeros.
 #[cfg(unix)]
 pub(super) fn free_bytes(path: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(path).ok()?;
-    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+    (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 #[cfg(not(unix))]

@@ -1,5 +1,5 @@
-//! A path in a bucket of an S3-compatible store. `object_store` signs requests, and follows the
-//! pages of listings. Files are small enough for one request.
+//! A path in a bucket of an S3-compatible store. `object_store` signs the requests.
+//! Files are small enough for one request.
 
 mod credentials;
 mod failure;
@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3ConfigKey, Checksum};
-use object_store::{Error, ObjectStore, ObjectStoreExt, path};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::{Error, ObjectStoreExt, path};
 
 use self::failure::Failure;
 use self::retry::Retry;
@@ -167,16 +168,33 @@ impl Path {
     }
 
     pub(super) async fn list(&self) -> Result<Listing, String> {
-        let list = || self.bucket.client.list_with_delimiter(Some(&self.path));
-        let listed = self.bucket.retry.run(list).await?;
-
+        let prefix = (!self.path.is_root()).then(|| format!("{}/", self.path));
         let name = |path: &path::Path| path.filename().map(str::to_owned);
-        let files = listed.objects.iter();
-        let files = files.filter_map(|object| Some((name(&object.location)?, object.size)));
-        Ok(Listing {
-            files: files.collect(),
-            folders: listed.common_prefixes.iter().filter_map(name).collect(),
-        })
+        let mut listing = Listing::default();
+        let mut page_token = None;
+
+        // Each page has attempts of its own, or a long listing might never pass without a failure.
+        loop {
+            let options = PaginatedListOptions {
+                delimiter: Some(path::DELIMITER.into()),
+                page_token,
+                ..PaginatedListOptions::default()
+            };
+            let client = &self.bucket.client;
+            let list = || client.list_paginated(prefix.as_deref(), options.clone());
+            let page = self.bucket.retry.run(list).await?;
+
+            let files = page.result.objects.iter();
+            let files = files.filter_map(|object| Some((name(&object.location)?, object.size)));
+            listing.files.extend(files);
+            let folders = page.result.common_prefixes.iter().filter_map(name);
+            listing.folders.extend(folders);
+
+            page_token = page.page_token;
+            if page_token.is_none() {
+                return Ok(listing);
+            }
+        }
     }
 }
 

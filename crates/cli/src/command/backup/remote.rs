@@ -124,6 +124,7 @@ impl Cluster for Remote<'_> {
         described.name.clone_from(&status.cluster_name);
         described.id.clone_from(&status.cluster_id);
         described.replicas = status.replicas;
+        described.tombstone_grace = Duration::from_secs(state.tombstone_grace_s);
         described.restoring.extend(state.restoring);
 
         let catalog = &mut described.catalog;

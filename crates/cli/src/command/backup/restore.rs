@@ -26,7 +26,7 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
         printed(screen.show(&shown))?;
     }
     if restore.manifest().cluster_id != nodes.status.cluster_id {
-        warn_of_move(&restore, args);
+        warn_of_tokens(&restore, args);
     }
     if args.dry_run {
         return Ok(());
@@ -96,21 +96,8 @@ fn check_leases(skipped: u64, args: &RestoreBackupArgs) -> Result<()> {
     )))
 }
 
-/// Names what a restore does not bring from another cluster.
-fn warn_of_move(restore: &Restore, args: &RestoreBackupArgs) {
-    // Without `--node`, the advice could clear the cluster that the backup comes from.
-    let nodes = Vec::from_iter(args.connect.nodes().map(String::as_str)).join(",");
-    for target in restore.targets().values() {
-        if target.mode == Mode::Merge && target.is_linearizable && target.creation.is_none() {
-            let name = &target.name;
-            note(&format!(
-                "warning: a backup has no deletes of linearizable keys, so keyspace {name:?} keeps \
-                 those of an earlier restore that the other cluster has deleted since, unless you \
-                 have run `dynamokv keyspace clear {name} --node {nodes}` in between"
-            ));
-        }
-    }
-
+/// Warns if the restore does not bring the access tokens of another cluster.
+fn warn_of_tokens(restore: &Restore, args: &RestoreBackupArgs) {
     let catalog = &restore.manifest().catalog;
     if args.keyspaces.is_empty() && catalog.tokens.is_none() && catalog.valid_tokens > 0 {
         note(
@@ -129,6 +116,7 @@ fn options(args: &RestoreBackupArgs, backup: Option<String>) -> RestoreOptions {
     let mut options = RestoreOptions::default();
     options.backup = backup;
     options.keyspaces.clone_from(&args.keyspaces);
+    options.revive_deleted = args.revive_deleted;
     options.anew = args.anew;
     options.salvage = args.salvage;
     options.random = random();

@@ -15,6 +15,7 @@ use crate::args::{ClientCertArgs, CreateArgs, NodeCertsArgs, RenewArgs};
 use crate::command::token::days;
 use crate::error::{Error, Result};
 use crate::output::{Ink, View, note};
+use crate::security;
 
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const ADMIN_VALID_FOR: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -22,9 +23,7 @@ const ADMIN_VALID_FOR: Duration = Duration::from_secs(365 * 24 * 3_600);
 pub(super) fn create(args: &CreateArgs) -> Result<Certificates> {
     let folder = &args.folder.path;
     let authority = Authority::create(folder, valid_for(args.expires)).map_err(failed)?;
-    let grants = [Role::Write, Role::Operate].map(|role| Grant::new(role, None, b""));
-    let grants: Result<Vec<_>, _> = grants.into_iter().collect();
-    let admin = Identity::new("admin", grants.map_err(failed)?).map_err(failed)?;
+    let admin = security::admin().map_err(failed)?;
     let expires = args.expires.min(ADMIN_VALID_FOR);
     let issued = authority.issue(&admin, &[], valid_for(expires));
     Ok(Certificates {

@@ -9,37 +9,35 @@ use flate2::bufread::GzDecoder;
 
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// The text of a file or a pipe.
-pub(super) struct Unpacked {
-    pub(super) text: Box<dyn Read + Send>,
-    /// Whether it is the gzip of a pipe, whose text may be wrong until it has been read to its end.
-    pub(super) is_unchecked: bool,
+/// Returns the text of a file or a pipe, after it has checked all of a gzip. The content decides what
+/// is gzip, since earlier releases have exported plain text as `.gz`.
+pub(super) fn unpacked(mut file: File) -> io::Result<Box<dyn Read + Send>> {
+    let mut start = Vec::new();
+    (&file).take(MAGIC.len() as u64).read_to_end(&mut start)?;
+    if start != MAGIC {
+        return Ok(Box::new(Cursor::new(start).chain(file)));
+    }
+
+    // A pipe cannot be read twice. The copy has no name, so nobody else can read it.
+    if !file.metadata()?.is_file() {
+        let mut copy = tempfile::tempfile().map_err(without_room)?;
+        io::copy(&mut file, &mut copy).map_err(without_room)?;
+        copy.rewind()?;
+        file = copy;
+    }
+
+    let after_magic = file.stream_position()?;
+    io::copy(&mut Members::after_magic(&file), &mut io::sink())?;
+    file.seek(SeekFrom::Start(after_magic))?;
+    Ok(Box::new(Members::after_magic(file)))
 }
 
-impl Unpacked {
-    /// Checks a whole gzip file before it returns. The content decides what is gzip, since earlier
-    /// releases have exported plain text as `.gz`.
-    pub(super) fn of(mut file: File) -> io::Result<Self> {
-        let mut start = Vec::new();
-        (&file).take(MAGIC.len() as u64).read_to_end(&mut start)?;
-        if start != MAGIC {
-            return Ok(Self {
-                text: Box::new(Cursor::new(start).chain(file)),
-                is_unchecked: false,
-            });
-        }
-
-        let can_rewind = file.metadata()?.is_file();
-        if can_rewind {
-            let after_magic = file.stream_position()?;
-            io::copy(&mut Members::after_magic(&file), &mut io::sink())?;
-            file.seek(SeekFrom::Start(after_magic))?;
-        }
-        Ok(Self {
-            text: Box::new(Members::after_magic(file)),
-            is_unchecked: !can_rewind,
-        })
-    }
+fn without_room(error: io::Error) -> io::Error {
+    let folder = std::env::temp_dir();
+    io::Error::other(format!(
+        "cannot copy the gzip data to {} for its check: {error}; name a file, or set TMPDIR",
+        folder.display()
+    ))
 }
 
 /// Returns whether reading has failed because the gzip data is damaged.

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::ROW_BYTES_MAX;
 use super::duplicates::Duplicates;
-use super::gzip::{self, Unpacked};
+use super::gzip;
 use super::key_expiry::KeyExpiry;
 use super::row::Row;
 use crate::args::ImportArgs;
@@ -26,9 +26,6 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 const NOT_READ: &str = "the rest of the input is not read; correct it, and retry the command";
 const DAMAGED: &str = "nothing was written; get a sound copy, which passes `gzip -t`";
-const UNCHECKED: &str = "the rest of the input is not read, and written records may be wrong, \
-    since gzip has its checksum at the end; if `gzip -t` finds the source damaged, delete them or \
-    clear the keyspace before you retry, since their keys may be wrong too";
 
 pub(super) struct Input {
     /// The name in messages.
@@ -40,8 +37,6 @@ pub(super) struct Input {
     pub(super) duplicates: Duplicates,
     /// The cause for which the rows have ended before the input has.
     pub(super) failure: Option<Error>,
-    /// What to do after such a failure.
-    advice: &'static str,
     key_expiry: KeyExpiry,
     messages: mpsc::Receiver<Message>,
 }
@@ -65,9 +60,8 @@ impl Input {
         options.quoted_bytes_max = Some(ROW_BYTES_MAX);
         let has_delimiter = options.delimiter.is_some();
 
-        let unpacked = begin(&name, move || Ok(Unpacked::of(file)?)).await?;
-        let may_write_wrong = unpacked.is_unchecked && !args.dry_run;
-        let reader = begin(&name, move || Reader::new(unpacked.text, &options)).await?;
+        let text = begin(&name, move || Ok(gzip::unpacked(file)?)).await?;
+        let reader = begin(&name, move || Reader::new(text, &options)).await?;
         if reader.skipped_lines() > 0 {
             note(&format!(
                 "warning: {name}: lines above the header are left out: {}",
@@ -88,7 +82,6 @@ impl Input {
             header: reader.header(),
             duplicates: Duplicates::default(),
             failure: None,
-            advice: if may_write_wrong { UNCHECKED } else { NOT_READ },
             key_expiry: KeyExpiry::default(),
             messages,
         };
@@ -118,7 +111,7 @@ impl Input {
                 self.duplicates.summarize(&self.name);
 
                 let failure = failure.map(|error| unreadable(&self.name, error));
-                self.failure = failure.map(|error| error.with_hint(self.advice));
+                self.failure = failure.map(|error| error.with_hint(NOT_READ));
             }
             None => self.failure = Some(Error::Failed(format!("{}: reading failed", self.name))),
         }

@@ -26,7 +26,7 @@ fn features_of(event: Event) -> &'static str {
             "Call.list_keys Call.list_partition_keys Call.list_keys_with_types CrdtRequest.kinds"
         }
         Event::Restore => "--from --keyspaces --yes",
-        Event::Merge => "--merge",
+        Event::Merge => "--merge --revive-deleted",
         Event::Overwrite => "--overwrite",
         Event::Quota => "--keys-max --bytes-max",
         Event::SetTtl => "--ttl",

@@ -166,7 +166,7 @@ async fn restore(keys: &Trial<'_>) {
 }
 
 async fn merge(keys: &Trial<'_>) {
-    let merge = format!("{RESTORE} --merge");
+    let merge = format!("{RESTORE} --merge --revive-deleted");
     let overwrite = format!("{RESTORE} --overwrite");
     keys.operate(BACK_UP).await;
     keys.operate("export -k KEYSPACE --to FOLDER/rows.jsonl")

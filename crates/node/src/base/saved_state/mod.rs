@@ -276,6 +276,14 @@ fn stage_lost_votes(batch: &mut Batch) {
     ObjectStore::stage_meta_removal(batch, CATALOG_VOTER);
 }
 
+/// Saves what [`stage_lost_votes`] stages. Not synced.
+pub(crate) fn save_lost_votes(store: &ObjectStore) -> Result<(), Error> {
+    let mut batch = Batch::new();
+    stage_lost_votes(&mut batch);
+    store.write(batch)?;
+    Ok(())
+}
+
 /// Saves whether this node lacks votes that it has lost with its disk. Not synced.
 pub(crate) fn save_disk_loss(store: &ObjectStore, is_lost: bool) -> Result<(), Error> {
     let mut batch = Batch::new();

@@ -370,7 +370,9 @@ impl Membership for ViewPublisher {
     }
 
     fn is_full(&self, node: NodeId) -> bool {
-        self.has_full.load(Ordering::Acquire) && self.full.load().contains(&node)
+        self.has_full.load(Ordering::Acquire)
+            && self.full.load().contains(&node)
+            && !planted::is(Bug::FullReplicaCounted)
     }
 
     fn suspect(&self, node: NodeId) {

@@ -1,5 +1,6 @@
 //! The cluster settings, and the values that they allow.
 
+use dynamokv_api::cluster_id;
 use dynamokv_gossip::ClusterSettings;
 
 use super::names::{OFF, ON};
@@ -13,6 +14,7 @@ pub(crate) const ADOPTED_RANK: u64 = 1;
 
 /// The same limit as that of a ring.
 pub(crate) const REPLICAS_MAX: usize = 16;
+const NONE: &str = "none";
 const YEAR_S: u64 = 365 * 24 * 3_600;
 
 /// A cluster setting.
@@ -33,9 +35,10 @@ pub(crate) enum Kind {
     Flag,
     Replicas,
     Seconds,
+    ClusterId,
 }
 
-pub(crate) const DEFINITIONS: [Definition; 4] = [
+pub(crate) const DEFINITIONS: [Definition; 5] = [
     Definition {
         name: ClusterSettings::FEATURE_DELAY,
         kind: Kind::Seconds,
@@ -49,6 +52,13 @@ pub(crate) const DEFINITIONS: [Definition; 4] = [
         default: OFF,
         meaning: "on: nodes of 0.1.1 can no longer take part, and refuse the data directories; \
                   cannot be switched off",
+    },
+    Definition {
+        name: ClusterSettings::PREDECESSOR,
+        kind: Kind::ClusterId,
+        default: NONE,
+        meaning: "id of the cluster that this one replaces, whose running clients and gateways \
+                  change to this one; a restore sets it",
     },
     Definition {
         name: ClusterSettings::REPLICAS,
@@ -85,6 +95,10 @@ impl Definition {
             Kind::Seconds => (
                 number.is_some_and(|seconds| seconds <= YEAR_S),
                 "must be a number of seconds, at most 31536000 (one year)",
+            ),
+            Kind::ClusterId => (
+                value == NONE || cluster_id::parse(value.as_bytes()).is_some(),
+                "must be the id of a cluster, 16 hexadecimal digits, or `none`",
             ),
         };
         if is_valid { Ok(()) } else { Err(rule) }

@@ -8,8 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use dynamokv_api::cluster_id;
 use dynamokv_gossip::ClusterSettings;
 use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
@@ -37,6 +39,8 @@ pub(crate) struct InForce {
     pub(crate) create_now: Notify,
     /// Wakes the worker that deletes the data of dropped keyspaces.
     pub(crate) purge_now: Notify,
+    /// The setting `predecessor`, or 0. Each response reads it.
+    predecessor: AtomicU64,
     cluster: Arc<ViewPublisher>,
     listed: Mutex<Listed>,
 }
@@ -78,6 +82,7 @@ impl InForce {
             restores: Restores::default(),
             create_now: Notify::new(),
             purge_now: Notify::new(),
+            predecessor: AtomicU64::default(),
             cluster,
             listed: Mutex::default(),
         }
@@ -87,6 +92,11 @@ impl InForce {
     pub(crate) fn crdt_ttl(&self, keyspace: &Keyspace) -> Option<Duration> {
         let ttl_s = self.keyspaces.by_name(keyspace.as_str()).crdt_ttl_s;
         ttl_s.map(Duration::from_secs)
+    }
+
+    /// The id of the cluster that this one replaces, if there is one.
+    pub(crate) fn predecessor(&self) -> Option<u64> {
+        Some(self.predecessor.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
 
     /// The serial numbers of the denied certificates.
@@ -207,6 +217,10 @@ impl InForce {
 
     /// Acts on the switches of a record, and gossips it.
     fn publish(&self, record: &ClusterSettings) {
+        let predecessor = record.get(ClusterSettings::PREDECESSOR);
+        let id = predecessor.and_then(|id| cluster_id::parse(id.as_bytes()));
+        self.predecessor.store(id.unwrap_or(0), Ordering::Relaxed);
+
         let gossip = self.cluster.gossip();
         if record.is_on(FORMAT_11) {
             gossip.with(|gossip| gossip.require_feature(FORMAT_11));

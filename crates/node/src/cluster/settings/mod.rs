@@ -27,6 +27,7 @@ pub(crate) mod keyspace_entry;
 pub(crate) mod majority_loss;
 pub(crate) mod names;
 pub(crate) mod origin;
+pub(crate) mod predecessor;
 mod restores;
 pub(crate) mod rules;
 pub(crate) mod stranding;
@@ -134,6 +135,7 @@ impl Metadata {
         if !has_settings && saved_state::is_founder(store)? {
             metadata.found(base)?;
         }
+        predecessor::declare(base, &metadata)?;
 
         // A token may have been revoked while this node was down.
         metadata.tokens.valid.set_current(false);

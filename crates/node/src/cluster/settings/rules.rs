@@ -128,7 +128,7 @@ fn check_setting(base: &Base, change: Change<'_>, entry: &Entry) -> Result<bool,
         Kind::Switch if is_on && value != Some(ON) => return Err(broken("cannot be switched off")),
         Kind::Switch if !is_on && value == Some(ON) => check_support(base, name)?,
         Kind::Replicas => check_replicas(base, value.and_then(|value| value.parse().ok()))?,
-        Kind::Switch | Kind::Flag | Kind::Seconds => {}
+        Kind::Switch | Kind::Flag | Kind::Seconds | Kind::ClusterId => {}
     }
     Ok(true)
 }

@@ -1,15 +1,16 @@
 //! Defaults that come from the surroundings of a process: its machine, its systemd unit, and the
 //! member that it replaces.
 
+use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{env, fs};
 
 use dynamokv_ring::Member;
 use dynamokv_settings::{Loaded, Origin};
-use dynamokv_storage::FolderKind;
+use dynamokv_storage::{Family, FolderKind, open_folder_read_only};
 
-use crate::{EngineKind, NodeConfig};
+use crate::{ConfigError, EngineKind, NodeConfig};
 
 /// A file that marks the store in a folder of the unit as outdated. The node must not return to it
 /// when the disk of `data-dir` is missing.
@@ -26,14 +27,18 @@ pub(crate) struct Derived {
 
 impl NodeConfig {
     /// Derives the defaults of a node that is a process of its own.
+    ///
+    /// # Errors
+    /// The packaged single node is to become a member, which would start without its keys.
     #[doc(hidden)]
-    pub fn derive_defaults(loaded: &mut Loaded<Self>) {
+    pub fn derive_defaults(loaded: &mut Loaded<Self>) -> Result<(), ConfigError> {
         Self::grow_caches(loaded);
         loaded.settings.derived.is_zone_unset = *loaded.origin("zone") == Origin::Default;
         loaded.settings.derived.is_weight_unset = *loaded.origin("weight") == Origin::Default;
 
         if let Some(unit) = Unit::find() {
             unit.choose_data_dir(loaded);
+            unit.refuse_to_leave_keys(&loaded.settings)?;
             if let Some(original) = original_certificate(&loaded.settings) {
                 loaded.settings.tls_cert = Some(original);
             }
@@ -44,6 +49,7 @@ impl NodeConfig {
         if config.snapshot_dir.is_none() && config.engine != EngineKind::Memory {
             config.snapshot_dir = Some(config.data_dir.join("snapshots"));
         }
+        Ok(())
     }
 
     /// Returns whether a replacement takes anything from the member that it replaces.
@@ -83,15 +89,18 @@ impl Unit {
 
     /// Makes the unit's folder a default below the settings file. The node stays there while that
     /// folder has the newer data, since it would otherwise start empty or outdated.
-    fn choose_data_dir(self, loaded: &mut Loaded<NodeConfig>) {
+    fn choose_data_dir(&self, loaded: &mut Loaded<NodeConfig>) {
         let given = loaded.settings.data_dir.clone();
         let (found, configured) = match loaded.origin("data-dir") {
-            Origin::Default => (self.member, None),
-            Origin::File { .. } => (self.member, Some(given)),
+            Origin::Default => (self.member.clone(), None),
+            Origin::File { .. } => (self.member.clone(), Some(given)),
             // The variable comes from `single.env`.
             Origin::Environment { .. } if given == self.single => {
                 let in_file = loaded.overridden.remove("data-dir");
-                (self.single, in_file.and_then(|path| path.try_into().ok()))
+                (
+                    self.single.clone(),
+                    in_file.and_then(|path| path.try_into().ok()),
+                )
             }
             _ => return,
         };
@@ -118,6 +127,40 @@ impl Unit {
             format!("the node uses {new}, and {old} has an unused copy")
         });
     }
+
+    /// Refuses the first start as a member while the single node has keys. The cluster would answer
+    /// at the same address, and lack them.
+    fn refuse_to_leave_keys(&self, config: &NodeConfig) -> Result<(), ConfigError> {
+        let is_new_member = !config.seeds.is_empty() && FolderKind::of(&config.data_dir).is_none();
+        if !is_new_member || !has_keys(&self.single) {
+            return Ok(());
+        }
+
+        let folder = self.single.display();
+        let reason = format!(
+            "would start this node empty, but it has keys as a single node. To keep them, start it \
+             with its earlier settings, run `systemctl start dynamokv-backup`, and restore that \
+             backup into the cluster. In any case, then set its folder aside: `systemctl stop \
+             dynamokv && mv {folder} {folder}.old`"
+        );
+        Err(ConfigError::new("seeds", reason))
+    }
+}
+
+/// Returns whether `folder` has a store with keys. One that cannot be read may have some.
+fn has_keys(folder: &Path) -> bool {
+    let is_empty = || {
+        let engine = open_folder_read_only(folder)?;
+        // A store that is only read knows no family without a record.
+        if !engine.families().contains(&Family::OBJECTS) {
+            return Ok(true);
+        }
+
+        let snapshot = engine.snapshot();
+        let mut records = snapshot.range(&Family::OBJECTS, (Unbounded, Unbounded))?;
+        Ok::<_, dynamokv_storage::Error>(records.next().is_none())
+    };
+    FolderKind::of(folder).is_some() && !is_empty().unwrap_or(false)
 }
 
 /// Returns when a file of the store in `folder` last changed; `None` if there is no store.

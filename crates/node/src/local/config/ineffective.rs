@@ -22,7 +22,12 @@ impl NodeConfig {
     #[doc(hidden)]
     pub fn ineffective(loaded: &Loaded<Self>) -> Vec<String> {
         let config = &loaded.settings;
-        let rules: [(&[&str], bool, &str); 7] = [
+        let rules: [(&[&str], bool, &str); 8] = [
+            (
+                &["secret", "secret-file"],
+                config.tls_cert.is_some(),
+                "with `tls-cert`",
+            ),
             (OF_CLUSTERS, config.standalone, "with `standalone`"),
             (&["families"], !config.standalone, "without `standalone`"),
             (

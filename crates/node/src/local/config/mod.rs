@@ -8,6 +8,7 @@ mod defaults;
 mod ineffective;
 mod quorums;
 
+use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,8 +16,8 @@ use std::time::Duration;
 use dynamokv_coordinator::repair;
 use dynamokv_handoff::HintBounds;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::{PeersConfig, ServerConfig};
-use dynamokv_security::{ClientSecurity, Guard, Role, SecuritySettings, TlsMode};
+use dynamokv_rpc::{PeersConfig, ServerConfig, host_port};
+use dynamokv_security::{ClientSecurity, Guard, Role, Secret, SecuritySettings, TlsMode};
 use dynamokv_settings::{Layers, Schema};
 use dynamokv_storage::{Family, Part};
 use schemars::JsonSchema;
@@ -124,9 +125,15 @@ pub struct NodeConfig {
     pub log: String,
     /// Write the log as JSON, one object per line.
     pub log_json: bool,
-    /// Path of this node's certificate in PEM format. Setting it enables TLS on all ports and
-    /// between nodes. The node reloads the file when it changes.
-    #[schemars(extend("x-section" = "Security"))]
+    /// Secret that all nodes and gateways of the cluster share, made by `dynamokv secret create`. It
+    /// enables TLS on all ports, without certificate files. Of several secrets, the first signs and
+    /// all are trusted. It cannot be a flag.
+    #[schemars(extend("x-section" = "Security", "x-secret" = true))]
+    pub secret: Vec<Secret>,
+    /// Path of a file that has the secrets instead, one on each line. It is read again when it changes.
+    pub secret_file: Option<PathBuf>,
+    /// Path of this node's certificate in PEM format, in place of a secret. Setting it enables TLS on
+    /// all ports and between nodes. The node reloads the file when it changes.
     pub tls_cert: Option<PathBuf>,
     /// Path of the certificate's private key. Defaults to `tls-cert` with the extension `.key`.
     pub tls_key: Option<PathBuf>,
@@ -134,20 +141,21 @@ pub struct NodeConfig {
     /// directory of `tls-cert`.
     pub tls_ca: Option<PathBuf>,
     /// Whether nodes must use TLS and authenticate to each other. Use `optional` while you switch a
-    /// running cluster to TLS. Defaults to `required` if `tls-cert` is set, and otherwise to `off`.
+    /// running cluster to TLS. Defaults to `required` with a secret or `tls-cert`, and otherwise
+    /// to `off`.
     pub tls_nodes: Option<TlsMode>,
-    /// Whether clients must use TLS and authenticate. Defaults to `required` if `tls-cert` is set,
-    /// and otherwise to `off`.
+    /// Whether clients must use TLS and authenticate. Defaults to `required` with a secret or
+    /// `tls-cert`, and otherwise to `off`.
     pub tls_clients: Option<TlsMode>,
     /// Roles for certificates that contain no role, such as those from your own CA. Each entry maps
     /// a DNS name to a role as `NAME=ROLE`, for example `*.kv.example.org=node`.
     pub tls_roles: Vec<String>,
-    /// Host names that HTTP requests may use, in addition to `localhost` and IP addresses. If set,
-    /// ports without authentication refuse all other names, which protects against DNS rebinding.
-    /// The console refuses other names even if the list is empty.
+    /// Further host names by which clients reach this node. They go into the certificate that it issues
+    /// from a secret. HTTP ports without authentication refuse other names with a dot, which protects
+    /// against DNS rebinding; `*` allows all.
     pub allowed_hosts: Vec<String>,
-    /// Silence the warning about ports that other machines can reach without authentication. Set it
-    /// only on a network that you trust.
+    /// Start although other machines can reach a port without authentication. Set it only on a
+    /// network that you trust.
     pub insecure: bool,
     /// Directory where the node stores its data. Each node needs its own. For the systemd service,
     /// the default is `/var/lib/dynamokv`.
@@ -238,8 +246,9 @@ pub struct NodeConfig {
     #[schemars(range(min = 1, max = 86_400))]
     pub idempotency_window_s: Option<u64>,
     /// Keep a restarted replica from voting on linearizable keys until it has caught up with the
-    /// other replicas, even if requests fail as a result. Set it on all nodes if a disk might be
-    /// rolled back without `dynamokv restore`, for example to a snapshot of a virtual machine.
+    /// other replicas, even if requests fail as a result. Set it on all nodes if your platform
+    /// might roll back a block device, for example to a snapshot of a virtual machine. A node
+    /// detects a copy of its files without this setting.
     pub require_catch_up: bool,
     /// Number of siblings (concurrent values of one key) at which the node logs a warning.
     pub siblings_soft: usize,
@@ -334,6 +343,8 @@ impl Default for NodeConfig {
             redis_scripts: true,
             redis_overlap_writes: false,
             http_listen: None,
+            secret: Vec::new(),
+            secret_file: None,
             tls_cert: None,
             tls_key: None,
             tls_ca: None,
@@ -501,19 +512,48 @@ impl NodeConfig {
 
     /// The names under which the HTTP ports are reached.
     pub(crate) fn hosts(&self) -> Result<dynamokv_http::AllowedHosts, ConfigError> {
-        let hosts = dynamokv_http::AllowedHosts::new(&self.allowed_hosts);
+        let mut names = self.allowed_hosts.clone();
+        let advertised = self.advertise.as_ref().unwrap_or(&self.listen);
+        names.extend(host_port(advertised).ok().filter(|it| !is_unspecified(it)));
+
+        let hosts = dynamokv_http::AllowedHosts::new(&names);
         hosts.map_err(|reason| ConfigError::new("allowed-hosts", reason))
+    }
+
+    /// The ports that the node opens: the name of each setting, and its address.
+    pub(crate) fn ports(&self) -> Vec<(&'static str, String)> {
+        let of_members = [
+            ("http-listen", &self.http_listen),
+            ("admin-listen", &self.admin_listen),
+            ("console-listen", &self.console_listen),
+            ("redis-listen", &self.redis_listen),
+        ];
+        let of_members = of_members.into_iter().filter(|_| !self.standalone);
+        let given = of_members.filter_map(|(key, address)| Some((key, address.as_ref()?)));
+
+        // An invalid address has an error of its own.
+        let all = [("listen", &self.listen)].into_iter().chain(given);
+        all.filter_map(|(key, address)| Some((key, host_port(address).ok()?)))
+            .collect()
     }
 
     /// Certificates and rules.
     pub fn security(&self) -> SecuritySettings {
+        let mut hosts = self.hosts().unwrap_or_default().names();
+        hosts.extend(gethostname::gethostname().into_string());
+
         SecuritySettings {
+            secret: self.secret.clone(),
+            secret_file: self.secret_file.clone(),
             certificate: self.tls_cert.clone(),
             key: self.tls_key.clone(),
             authority: self.tls_ca.clone(),
             nodes: self.tls_nodes,
             clients: self.tls_clients,
             roles: self.tls_roles.clone(),
+            insecure: self.insecure,
+            ports: self.ports(),
+            hosts,
         }
     }
 
@@ -521,6 +561,19 @@ impl NodeConfig {
     /// nodes.
     pub(crate) fn load_security(&self) -> Result<(Guard, ClientSecurity), ConfigError> {
         let loaded = self.security().load_as(Role::Node);
+        loaded.map_err(|(key, reason)| ConfigError::new(key, reason))
+    }
+
+    /// Refuses a port for Redis clients beyond this machine, for a node that has no TLS there.
+    pub(crate) fn refuse_open_redis_port(&self) -> Result<(), ConfigError> {
+        let mut ports = self.ports();
+        ports.retain(|(key, _)| *key == "redis-listen");
+        let settings = SecuritySettings {
+            insecure: self.insecure,
+            ports,
+            ..SecuritySettings::default()
+        };
+        let loaded = settings.load().map(drop);
         loaded.map_err(|(key, reason)| ConfigError::new(key, reason))
     }
 
@@ -591,6 +644,12 @@ impl NodeConfig {
         config.transfer.page_bytes = page.unwrap_or(NonZeroUsize::MIN);
         config
     }
+}
+
+/// Returns whether an address stands for all interfaces, as `0.0.0.0:7070` does.
+fn is_unspecified(address: &str) -> bool {
+    let address = address.parse::<SocketAddr>();
+    address.is_ok_and(|address| address.ip().is_unspecified())
 }
 
 /// The value of `replace` for the member whose data directory this node has lost.

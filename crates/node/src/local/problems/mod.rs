@@ -117,11 +117,13 @@ kinds! {
         => "check the disk (`dmesg`); stop the node, and run `dynamokv verify` to find damaged data"
     CertificateExpired "certificate-expired" NotReady after 0:
         "a certificate in the chain of this node has expired: TLS connections to the node fail"
-        => "replace the certificate files; the node reloads them without a restart"
+        => "replace the certificate files, or correct `secret-file`; the node reloads them without a \
+         restart"
     CertificateUsage "certificate-usage" NotReady after 0:
         "the certificate of this node lacks the extended key usage serverAuth: TLS connections to \
          the node fail"
-        => "replace the certificate files; the node reloads them without a restart"
+        => "replace the certificate files, or correct `secret-file`; the node reloads them without a \
+         restart"
     DiskFull "disk-full" Degraded after 0:
         "the disk is full: this node refuses writes other than deletes until there is room. If \
          all replicas of a key are full, reads and deletes miss the writes that wait on stand-ins"
@@ -151,10 +153,10 @@ kinds! {
         => "write or delete each key (`dynamokv put`, `dynamokv delete`), or restore a \
          backup or snapshot; the log names all keys"
     LinearizableLoss "linearizable-loss" Observed after 0:
-        "most replicas of some linearizable keys have lost their disks or were removed: \
-         acknowledged writes may be undone"
+        "most replicas of some linearizable keys have lost their disks, run on copies of them, or \
+         were removed: acknowledged writes may be undone"
         => "check the locks and counters of your applications, then run \
-         `dynamokv settings linearizable-loss=accepted`; with `require-catch-up`, these keys are \
+         `dynamokv settings linearizable-loss=accepted`; keys on lost or copied disks are \
          unavailable until you do"
     Compaction "compaction" Degraded after 3:
         "compaction does not advance, so the data directory grows"
@@ -170,12 +172,15 @@ kinds! {
          and start it again"
     Seeds "seeds" Observed after 1:
         "a seed cannot be reached"
-        => "correct `seeds`, or start the missing node; if it is far away, raise \
+        => "correct `seeds` or the secret, or start the missing node; if it is far away, raise \
          `connect-timeout-ms`"
     Bootstrap "bootstrap" Observed after 0:
         "this node would create a second cluster if it lost its disk"
         => "write its present `cluster` and `data-dir` into its settings, add other members to \
          `seeds`, remove `single` if it is set, and restart the node"
+    OlderCluster "older-cluster" Degraded after 0:
+        "an older cluster of the same name still runs, and had a member at this node's address"
+        => "this cluster may lack its data; stop the nodes of the cluster that you do not want"
     Settings "settings" Observed after 0:
         "a setting has no effect"
         => "remove the setting from this node; the value stored in the cluster takes precedence"
@@ -188,14 +193,16 @@ kinds! {
         => "give all nodes and gateways the same value, and restart those that you change, one at a time"
     Certificate "certificate" Observed after 3:
         "the certificate of this node needs attention"
-        => "replace the certificate files; the node reloads them without a restart"
+        => "replace the certificate files, or correct `secret-file`; the node reloads them without a \
+         restart"
     Token "token" Observed after 0:
         "access tokens expire soon, and have no successor"
         => "`dynamokv token list` shows them; create a token of the same name and deploy it, or \
          revoke a token that is no longer needed"
     OpenPort "open-port" Observed after 0:
         "a port that other machines can reach is open to everyone"
-        => "set `tls-cert`, or `insecure = true` if this is intended"
+        => "finish the change to TLS by removing `tls-nodes` and `tls-clients`, or set \
+         `insecure = true` if this is intended"
     Clock "clock" Degraded after 3:
         "the clock of this node is wrong"
         => "correct the clock, and keep it synchronised (`timedatectl`, `chronyc tracking`)"

@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use dynamokv_storage::{Engine, Loss, ObjectStore, StoreOptions};
 
+use super::copied_folder;
 use crate::base::saved_state::{self, LivenessRecord};
+use crate::cluster::settings::predecessor;
 use crate::{EngineKind, Error, NodeConfig};
 
 pub use folder::restore;
@@ -75,6 +77,7 @@ pub fn restore_on(engine: Arc<dyn Engine>, request: &Restore) -> Result<(), Erro
 
     // The seed serves to draw epochs, and none is drawn here.
     let store = ObjectStore::open(engine, StoreOptions::new(node, request.now_ms))?;
+    copied_folder::forget(&store)?;
     match request.new_cluster {
         None => {
             check_age(&store, request)?;
@@ -149,6 +152,7 @@ fn move_to_new_cluster(
         ));
     }
 
+    predecessor::save(store, facts.cluster_id)?;
     facts.cluster_id = cluster.get();
     saved_state::save_restored_cluster(store, &facts)
 }

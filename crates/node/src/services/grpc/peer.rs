@@ -254,6 +254,12 @@ impl PeerService for Services {
     fn overhear_gossip(&self, message: &Message) {
         let gossip = self.core.cluster.gossip();
         gossip.with(|gossip| gossip.overhear(message));
+
+        let header = message.header();
+        let is_namesake = header.cluster_name == self.core.config.cluster;
+        if let Some(cluster) = header.cluster_id.filter(|_| is_namesake) {
+            self.health.bootstrap.overhear(&header.address, cluster);
+        }
     }
 
     async fn restart_ticket(

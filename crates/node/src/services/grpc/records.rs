@@ -124,6 +124,7 @@ impl RecordService for Services {
 
         let mut state = pb::ClusterState::default();
         state.now_ms = core.clock.now_ms();
+        state.tombstone_grace_s = core.config.tombstone_grace_s;
         state.restoring = metadata.restores.unfinished(&core.keyspaces);
 
         for (name, defined) in &core.keyspaces.table().by_name {

@@ -14,18 +14,20 @@ use super::admin_format::count;
 #[derive(Default)]
 pub(crate) struct CachedTopology {
     phase: u64,
+    predecessor: Option<u64>,
     topology: Option<Arc<Topology>>,
 }
 
 impl Services {
-    /// Returns `None` while this node is no member. Rebuilt only when the view has changed.
+    /// Returns `None` while this node is no member. Rebuilt only after a change.
     pub(crate) fn current_topology(&self) -> Option<Arc<Topology>> {
         let view = self.core.cluster.view();
         let made = self.topology.load();
-        if made.phase == view.phase {
+        let predecessor = self.core.metadata.predecessor();
+        if made.phase == view.phase && made.predecessor == predecessor {
             return made.topology.clone();
         }
-        let fresh = Arc::new(describe(&view, self.core.cluster.gossip()));
+        let fresh = Arc::new(describe(&view, predecessor, self.core.cluster.gossip()));
         self.topology.store(Arc::clone(&fresh));
         fresh.topology.clone()
     }
@@ -33,7 +35,7 @@ impl Services {
 
 /// Describes the ring that reads use. Its owners take writes in every stage of a membership change
 /// too.
-fn describe(view: &View, gossip: &GossipHandle) -> CachedTopology {
+fn describe(view: &View, predecessor: Option<u64>, gossip: &GossipHandle) -> CachedTopology {
     let ring = view.read_ring();
     let topology = view.has_member(view.me).then(|| {
         let change = match &view.next {
@@ -52,10 +54,12 @@ fn describe(view: &View, gossip: &GossipHandle) -> CachedTopology {
             fingerprint: ring.fingerprint(),
             nodes,
             front: false,
+            predecessor,
         }))
     });
     CachedTopology {
         phase: view.phase,
+        predecessor,
         topology,
     }
 }

@@ -45,17 +45,8 @@ pub(super) fn open_ports(health: &HealthChecks) -> Vec<(&'static str, String)> {
     let Some(guard) = health.guard.get().filter(|_| !config.insecure) else {
         return Vec::new();
     };
-    let ports = [
-        ("listen", Some(&config.listen), true),
-        ("http-listen", config.http_listen.as_ref(), false),
-        ("admin-listen", config.admin_listen.as_ref(), false),
-        ("console-listen", config.console_listen.as_ref(), false),
-        ("redis-listen", config.redis_listen.as_ref(), false),
-    ];
+
+    let mut ports = config.ports();
+    ports.retain(|(key, address)| guard.leaves_open(address, *key == "listen"));
     ports
-        .into_iter()
-        .filter_map(|(key, address, serves_nodes)| Some((key, address?, serves_nodes)))
-        .filter(|(_, address, serves_nodes)| guard.leaves_open(address, *serves_nodes))
-        .map(|(key, address, _)| (key, address.clone()))
-        .collect()
 }

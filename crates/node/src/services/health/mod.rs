@@ -245,8 +245,8 @@ fn membership(health: &HealthChecks, view: &View) {
     problems.replace(Kind::Settings, unheeded);
 }
 
-/// Checks whether this node would create a second cluster after the loss of its disk. A cluster on
-/// loopback addresses is an experiment.
+/// Checks whether this node would create a second cluster after the loss of its disk, or belongs to
+/// one. A cluster on loopback addresses is an experiment.
 fn bootstrap(health: &HealthChecks, view: &View) {
     let gossip = health.cluster.gossip();
     let address = gossip.with(|gossip| gossip.local().profile.address.parse::<SocketAddr>());
@@ -260,6 +260,10 @@ fn bootstrap(health: &HealthChecks, view: &View) {
         format!("cluster {}, data in {folder}", health.config.cluster)
     });
     health.problems.replace(Kind::Bootstrap, own(details));
+
+    let caller = health.bootstrap.called_by_other(view.fence.cluster);
+    let details = caller.map(|address| format!("it has a node at {address}"));
+    health.problems.replace(Kind::OlderCluster, own(details));
 }
 
 /// Checks why this node is in no ring of its cluster: it has not joined yet, or is leaving.

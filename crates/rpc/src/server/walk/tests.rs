@@ -98,3 +98,15 @@ proptest! {
         let _ = walk(&field(1, &bytes));
     }
 }
+
+#[test]
+fn a_group_is_skipped_as_prost_skips_it() {
+    let mut calls = Vec::new();
+    encode_key(99, WireType::StartGroup, &mut calls);
+    calls.extend(gets(5, 1));
+    encode_key(99, WireType::EndGroup, &mut calls);
+    calls.extend(gets(2, 1));
+
+    assert_eq!(pb::Calls::decode(&calls[..]).unwrap().calls.len(), 2);
+    assert_eq!(walk(&calls).unwrap().outermost, 2);
+}
