@@ -22,6 +22,7 @@ COPY --from=binaries /out/dynamokv /usr/local/bin/dynamokv
 # folders below its source.
 COPY --from=binaries --chown=65532:65532 /out/image /
 USER 65532:65532
+# Other machines can reach these ports, so a node needs DYNAMOKV_SECRET, or DYNAMOKV_INSECURE=true.
 ENV DYNAMOKV_LISTEN=0.0.0.0:7070 \
     DYNAMOKV_ADMIN_LISTEN=0.0.0.0:9100 \
     DYNAMOKV_DATA_DIR=/data

@@ -1,13 +1,22 @@
-# Five nodes and a gateway on a private network: `docker compose up --build`.
+# Five nodes and a gateway on a private network. They need DYNAMOKV_SECRET in the file .env beside this one.
 # HTTP (8080), the Redis protocol (6379) and the console (7080) are published on localhost only.
 # ${DYNAMOKV_HTTP_PORT}, ${DYNAMOKV_REDIS_PORT} and ${DYNAMOKV_CONSOLE_PORT} change these ports.
-# To use an image that is already built, name it in ${DYNAMOKV_IMAGE} and leave out `--build`.
+# ${DYNAMOKV_IMAGE} names another image.
 #
 # Each node has its own volume. `docker compose down` keeps the data; `down --volumes` deletes it.
-# See docs/guides/containers.md for backups, upgrades, further nodes and TLS.
+# See docs/guides/containers.md for the first steps, backups, upgrades and further nodes.
+
+# These take their values from .env. The commands in the containers use the secret too.
+x-security: &security
+  DYNAMOKV_SECRET:
+  DYNAMOKV_INSECURE:
+  DYNAMOKV_TLS_NODES:
+  DYNAMOKV_TLS_CLIENTS:
+
 x-node: &node
   image: ${DYNAMOKV_IMAGE:-dynamokv}
   environment: &environment
+    <<: *security
     # The first seed creates the cluster if none exists.
     DYNAMOKV_BOOTSTRAP: "true"
     DYNAMOKV_SEEDS: first:7070,second:7070,third:7070
@@ -15,8 +24,6 @@ x-node: &node
     DYNAMOKV_REPLACE: former-self
     # For commands in the container.
     DYNAMOKV_NODES: 127.0.0.1:7070
-    # TLS is off, because only the containers in this file can reach the nodes.
-    DYNAMOKV_INSECURE: "true"
   networks: [cluster]
   # Docker's ten seconds may be too short for a node to end its requests and sync.
   stop_grace_period: 60s
@@ -65,12 +72,15 @@ services:
       DYNAMOKV_GATEWAY_REDIS_LISTEN: 0.0.0.0:6379
       DYNAMOKV_GATEWAY_ADMIN_LISTEN: 0.0.0.0:9100
       DYNAMOKV_GATEWAY_SEEDS: first:7070,second:7070,third:7070
-      # Prevents DNS rebinding by web pages. localhost is always allowed.
+      # The name by which other containers know it, for its certificate.
       DYNAMOKV_GATEWAY_ALLOWED_HOSTS: gateway
-      # Only these containers and this machine can reach the gateway.
-      DYNAMOKV_GATEWAY_INSECURE: "true"
+      DYNAMOKV_GATEWAY_SECRET: ${DYNAMOKV_SECRET:-}
+      DYNAMOKV_GATEWAY_INSECURE: ${DYNAMOKV_INSECURE:-}
+      DYNAMOKV_GATEWAY_TLS_NODES: ${DYNAMOKV_TLS_NODES:-}
+      DYNAMOKV_GATEWAY_TLS_CLIENTS: ${DYNAMOKV_TLS_CLIENTS:-}
+      # For the health check.
+      DYNAMOKV_SECRET:
     # A gateway has no node status, so check that a request through it succeeds.
-    # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/guides/containers.md shows.
     healthcheck:
       test: [CMD, /usr/local/bin/dynamokv, keys, --limit, "1", --wait-ms, "2000"]
     networks: [cluster]
@@ -87,6 +97,7 @@ services:
     command: [create, --to, /data, --verify]
     environment:
       DYNAMOKV_NODES: first:7070,second:7070,third:7070
+      DYNAMOKV_SECRET:
     # A folder of the host outlives `down --volumes`. Docker creates it for root.
     volumes: ["${BACKUP_FOLDER:-./backups}:/data"]
     user: "0:0"

@@ -3,10 +3,10 @@
 #   kubectl create secret generic dynamokv-backup-place --from-literal=PLACE=s3://BUCKET/PATH \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=... --from-literal=AWS_REGION=...
 #
-# If the nodes use TLS, add DYNAMOKV_TLS_CERT=/certs/tls.crt to it; certificates.yaml has that certificate.
+# If the nodes use certificates, add DYNAMOKV_TLS_CERT=/certs/tls.crt to it; certificates.yaml has that certificate.
 #
 # Backups include revocations but not access tokens, so after a restore into a new cluster, clients
-# need new ones. To keep them, add --tokens below, and give the certificate the role `operate`.
+# need new ones. To keep them, add --tokens below. A certificate then needs the role `operate`.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -36,6 +36,8 @@ spec:
                 - secretRef: {name: dynamokv-backup-place}
               env:
                 - {name: DYNAMOKV_NODES, value: "dynamokv-0.dynamokv:7070,dynamokv-1.dynamokv:7070,dynamokv-2.dynamokv:7070"}
+                - name: DYNAMOKV_SECRET
+                  valueFrom: {secretKeyRef: {name: dynamokv, key: secret, optional: true}}
               resources: &resources
                 requests: {cpu: 100m, memory: 256Mi}
                 limits: {memory: 512Mi}

@@ -1,5 +1,5 @@
-# Certificates for dynamokv.yaml, made and renewed by cert-manager (https://cert-manager.io): a
-# CA, and one certificate each for the nodes, the gateways, an operator and the backup job.
+# Certificates in place of the secret of dynamokv.yaml, renewed by cert-manager (https://cert-manager.io):
+# a CA, and one certificate each for the nodes, the gateways, an operator and the backup job.
 # `kubectl apply -f deploy/kubernetes/certificates.yaml`
 #
 # Roles are URIs in the certificates: dynamokv://NAME/ROLE. Browsers, curl and Redis clients check

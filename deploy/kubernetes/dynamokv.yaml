@@ -1,5 +1,5 @@
-# Five nodes as a StatefulSet, and two gateways, for Kubernetes 1.30 or later:
-# `kubectl apply -f deploy/kubernetes/dynamokv.yaml`
+# Five nodes as a StatefulSet, and two gateways, for Kubernetes 1.30 or later. They need the secret
+# `dynamokv`. Apply this file through kustomization.yaml, as docs/guides/containers.md says.
 #
 # The headless service names the pods, so a node keeps its address over restarts; its identity is in
 # its volume. The names include the namespace, so that clients in other namespaces can use them.
@@ -71,6 +71,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: DYNAMOKV_NAME, value: $(POD)}
             - {name: DYNAMOKV_ADVERTISE, value: "$(POD).dynamokv.$(NAMESPACE).svc:7070"}
+            # Optional only for a cluster that has certificates, or sets DYNAMOKV_INSECURE.
+            - name: DYNAMOKV_SECRET
+              valueFrom: {secretKeyRef: {name: dynamokv, key: secret, optional: true}}
             # The first seed creates the cluster if none exists.
             - {name: DYNAMOKV_BOOTSTRAP, value: "true"}
             - name: DYNAMOKV_SEEDS
@@ -92,7 +95,7 @@ spec:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 10
             failureThreshold: 6
-          # Rollouts and drains stop the next pod once this passes, so it waits for the node's data.
+          # A rollout goes on once the pod that it has updated passes this, so it waits for the node's data.
           readinessProbe:
             httpGet: {path: /rolloutz, port: admin}
             periodSeconds: 2
@@ -107,7 +110,7 @@ spec:
             - {name: data, mountPath: /data}
             - {name: certs, mountPath: /certs, readOnly: true}
       volumes:
-        # To enable TLS, set DYNAMOKV_TLS_CERT=/certs/tls.crt.
+        # To use certificates in place of the secret, set DYNAMOKV_TLS_CERT=/certs/tls.crt.
         - {name: certs, secret: {secretName: dynamokv-node, optional: true}}
   volumeClaimTemplates:
     - metadata: {name: data}
@@ -159,6 +162,11 @@ spec:
             - {name: DYNAMOKV_GATEWAY_HTTP_LISTEN, value: "0.0.0.0:8080"}
             - {name: DYNAMOKV_GATEWAY_REDIS_LISTEN, value: "0.0.0.0:6379"}
             - {name: DYNAMOKV_GATEWAY_ADMIN_LISTEN, value: "0.0.0.0:9100"}
+            - name: DYNAMOKV_GATEWAY_SECRET
+              valueFrom: {secretKeyRef: {name: dynamokv, key: secret, optional: true}}
+            # The names of its service, for its certificate.
+            - name: DYNAMOKV_GATEWAY_ALLOWED_HOSTS
+              value: "dynamokv-gateway,dynamokv-gateway.$(NAMESPACE),dynamokv-gateway.$(NAMESPACE).svc,dynamokv-gateway.$(NAMESPACE).svc.cluster.local"
             - name: DYNAMOKV_GATEWAY_SEEDS
               value: "dynamokv-0.dynamokv.$(NAMESPACE).svc:7070,dynamokv-1.dynamokv.$(NAMESPACE).svc:7070,dynamokv-2.dynamokv.$(NAMESPACE).svc:7070"
           ports:
@@ -186,7 +194,7 @@ spec:
           volumeMounts:
             - {name: certs, mountPath: /certs, readOnly: true}
       volumes:
-        # To enable TLS, set DYNAMOKV_GATEWAY_TLS_CERT=/certs/tls.crt.
+        # To use certificates in place of the secret, set DYNAMOKV_GATEWAY_TLS_CERT=/certs/tls.crt.
         - {name: certs, secret: {secretName: dynamokv-gateway, optional: true}}
 ---
 apiVersion: v1

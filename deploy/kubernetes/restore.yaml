@@ -24,6 +24,8 @@ spec:
             - secretRef: {name: dynamokv-backup-place}
           env:
             - {name: DYNAMOKV_NODES, value: "dynamokv-0.dynamokv:7070,dynamokv-1.dynamokv:7070,dynamokv-2.dynamokv:7070"}
+            - name: DYNAMOKV_SECRET
+              valueFrom: {secretKeyRef: {name: dynamokv, key: secret, optional: true}}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
             limits: {memory: 512Mi}

@@ -51,7 +51,10 @@ on n1 systemctl start dynamokv-backup
 say "a new node listens on loopback only, has a console, and is backed up"
 
 for machine in "${machines[@]}"; do
-    on "$machine" sed -Ei 's/^#(bootstrap|seeds|listen|redis-listen) /\1 /' /etc/dynamokv/dynamokv.toml
+    on "$machine" sed -Ei 's/^#(bootstrap|seeds|listen|redis-listen) /\1 /; 1i insecure = true' /etc/dynamokv/dynamokv.toml
+    ! on "$machine" systemctl restart dynamokv 2>/dev/null || fail "$machine has left its keys behind"
+    on "$machine" test -e /etc/dynamokv/single.env || fail "$machine cannot be a single node again"
+    on "$machine" sh -c 'systemctl stop dynamokv && mv /var/lib/dynamokv-single /var/lib/dynamokv-single.old'
     on "$machine" systemctl restart dynamokv
 done
 until_so 90 "the three are one cluster" is_formed
@@ -99,6 +102,8 @@ expect active property n3 ActiveState dynamokv-backup.timer
 expect :3 beside n3 redis 127.0.0.1:6379 INCR visits
 say "a removal stops the node; installed again, it is the same member"
 
+# After a purge the node is single again, so give it back the folder that was set aside.
+on n3 mv --no-target-directory /var/lib/dynamokv-single{.old,}
 on n3 dpkg --purge dynamokv >/dev/null
 expect "" on n3 find /etc /usr /var/lib/systemd/deb-systemd-helper-enabled -name '*dynamokv*'
 on n3 find /var/lib/dynamokv/ -type f | grep . >/dev/null || fail "a purge deletes the data"

@@ -12,6 +12,13 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 unchecked() { echo "not checked: $1, there is no $2"; }
 
+# has PROGRAM PACKAGE: fetches a missing program from conda-forge.
+has() {
+    command -v "$1" >/dev/null && return
+    micromamba create --yes --quiet --prefix "$work/$2" --channel conda-forge "$2" >/dev/null 2>&1 &&
+        PATH=$PATH:$work/$2/bin
+}
+
 compose=docker-compose.yml
 kubernetes=deploy/kubernetes/dynamokv.yaml
 jobs=(deploy/kubernetes/{backup,restore}.yaml)
@@ -41,6 +48,19 @@ else
     unchecked "$compose" docker-compose
 fi
 
+# The changes that the guide has users make must reach every image, and the number of nodes only.
+if has kubectl kubernetes-client; then
+    cp -r deploy/kubernetes "$work/changed"
+    sed -i 's/newName: dynamokv/newName: own/; s/count: 5/count: 7/; s/# - backup/- backup/' "$work/changed/kustomization.yaml"
+    kubectl kustomize "$work/changed" >"$work/applied.yaml"
+    values() { sed -n "s/^[ -]*$1: //p" "$work/applied.yaml" | sort | xargs; }
+    expect "own:latest own:latest own:latest own:latest" values image
+    expect "2 7" values replicas
+    echo "deploy/kubernetes/kustomization.yaml: passed"
+else
+    unchecked deploy/kubernetes/kustomization.yaml kubectl
+fi
+
 # The schemas come with the package.
 if python3 -m venv "$work/venv" >/dev/null 2>&1 && "$work/venv/bin/pip" install --quiet kubernetes-validate >/dev/null 2>&1; then
     for version in 1.30 1.35; do
@@ -65,9 +85,7 @@ else
     unchecked deploy/systemd systemd-analyze
 fi
 
-PATH=$PATH:$work/conda/bin
-if command -v actionlint >/dev/null ||
-    micromamba create --yes --quiet --prefix "$work/conda" --channel conda-forge actionlint >/dev/null 2>&1; then
+if has actionlint actionlint; then
     actionlint .github/workflows/*.yml
     echo ".github/workflows: passed"
 else

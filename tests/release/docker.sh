@@ -22,7 +22,8 @@ daemon=
 DYNAMOKV_HTTP_PORT=$(cd tests && python3 -c 'from harness.processes import free_address; print(free_address().split(":")[1])')
 export COMPOSE_PROJECT_NAME=$project DYNAMOKV_IMAGE=$project DYNAMOKV_HTTP_PORT DYNAMOKV_REDIS_PORT=0 DYNAMOKV_CONSOLE_PORT=0
 export DOCKER_BUILDKIT=1 COMPOSE_ANSI=never
-unset BACKUP_FOLDER COMPOSE_FILE
+# Compose would prefer these to the file .env.
+unset BACKUP_FOLDER COMPOSE_FILE DYNAMOKV_SECRET DYNAMOKV_INSECURE DYNAMOKV_TLS_NODES DYNAMOKV_TLS_CLIENTS
 
 # The recipes write their files here.
 mkdir "$work/checkout"
@@ -182,7 +183,16 @@ until_so 60 "a container of another user is healthy" is_healthy
 docker exec "$project" dynamokv put drink tea >/dev/null
 remove_single
 
-single "$DYNAMOKV_IMAGE"
+single "$DYNAMOKV_IMAGE" serve --single
+expect 2 timeout 60 docker wait "$project"
+say "a container without a secret refuses to start"
+remove_single
+
+single --env "DYNAMOKV_SECRET=$(docker run --rm "$DYNAMOKV_IMAGE" secret create)" "$DYNAMOKV_IMAGE" serve --single
+until_so 60 "a container with a secret is healthy" is_healthy
+remove_single
+
+single --env DYNAMOKV_INSECURE=true "$DYNAMOKV_IMAGE"
 await_that 60 "the node answers" docker exec "$project" dynamokv status
 until_so 60 "a node without a cluster is not healthy" check_has_failed
 ! is_healthy || fail "a node without a cluster is healthy"
@@ -228,12 +238,28 @@ all_there() {
 }
 
 published() { docker port "$(container "$1")" "$2/tcp"; }
+
+# The recipe has saved the CA.
+ca=$work/checkout/ca.crt
+token=$(ask token create test --role write)
+# https SERVICE PORT PATH [OPTION...]
+https() {
+    curl --silent --cacert "$ca" --header "Authorization: Bearer $token" "${@:4}" "https://$(published "$1" "$2")$3"
+}
+# Prints the first line of the reply to a command, which follows the reply to AUTH.
+redis_tls() {
+    printf '%s\r\n' "AUTH $token" "$*" QUIT |
+        timeout 20 openssl s_client -quiet -verify_return_error -CAfile "$ca" -connect "$(published gateway 6379)" 2>/dev/null |
+        sed -n '2s/\r$//p'
+}
 # The first write creates the keyspace, which may outlast its timeout.
-redis_writes() { [ "$(redis "$(published gateway 6379)" SET started yes)" = +OK ]; }
+redis_writes() { [ "$(redis_tls SET started yes)" = +OK ]; }
 await_that 60 "the Redis port takes writes" redis_writes
-expect :1 redis "$(published gateway 6379)" INCR visits
-expect 200 console "$(published first 7080)"
-say "the Redis port and the console answer"
+expect :1 redis_tls INCR visits
+status=(--output /dev/null --write-out '%{http_code}')
+expect 200 https first 7080 /api/cluster --header 'x-dynamokv-console: page' "${status[@]}"
+expect 401 curl --silent --cacert "$ca" "${status[@]}" "https://$(published gateway 8080)/v1/keyspaces/default/keys/drink"
+say "the Redis port and the console answer, and the gateway needs a credential"
 
 write 40
 network=${project}_cluster
@@ -278,7 +304,7 @@ write 20
 all_there
 
 for ((key = 0; key < written; key += 10)); do
-    expect "value-$key" curl --silent --fail "http://$(published gateway 8080)/v1/keyspaces/default/keys/key-$key"
+    expect "value-$key" https gateway 8080 "/v1/keyspaces/default/keys/key-$key" --fail
 done
 say "the gateway has them too"
 
@@ -287,11 +313,14 @@ compose run --rm -T backup >/dev/null
 compose down --volumes --timeout 2
 recipe "Restore"
 all_there
-expect :2 redis "$(published gateway 6379)" INCR visits
+# The backup has no access tokens.
+token=$(ask token create test --role write)
+await_that 60 "the gateway knows the new access token" redis_writes
+expect :2 redis_tls INCR visits
 
-# -- TLS
+# -- Certificates
 
-recipe "Enable TLS in Compose"
+recipe "Use certificates in Compose"
 settled 5
 certs=$work/checkout/certs
 expect "ca.crt first.crt first.key" bash -c "docker cp $(container first):/certs - | tar -t | grep -o '[^/]*$' | sort | xargs"
@@ -318,6 +347,6 @@ recipe "Back up"
 compose down --volumes --timeout 2
 compose up --wait
 settled 5
-recipe "Restore with TLS"
+recipe "Restore with certificates"
 all_there
 say "passed"

@@ -3,9 +3,9 @@
 
 tests/release/recipes.py HEADING
 
-The blocks follow the rules of tests/manual/README.md, and no command may print a warning. Only
-names and a port differ from the page, so that the test can share an engine with other containers.
-They come from the variables that Compose reads.
+The blocks follow the rules of tests/manual/README.md, and no command may print an unexpected
+warning. Only names and a port differ from the page, so that the test can share an engine with other
+containers. They come from the variables that Compose reads.
 """
 
 import os
@@ -22,6 +22,8 @@ from shell import Outcome, Shell
 GUIDE = ROOT / "docs/guides/containers.md"
 MARKER = "<!-- not run: needs Docker; tests/release/docker.sh runs it -->"
 PATIENCE_S = 240
+# The guide leaves access tokens out of its backups, and says to create new ones.
+NO_TOKENS = "the backup was made without --tokens"
 
 
 class WatchfulShell(Shell):
@@ -31,7 +33,8 @@ class WatchfulShell(Shell):
 
     def run(self, command: str, patience_s: float) -> Outcome:
         outcome = super().run(command, patience_s)
-        self.warnings = re.findall(r"(?im)^.*\bwarn.*", outcome.printed())
+        warnings = re.findall(r"(?im)^.*\bwarn.*", outcome.printed())
+        self.warnings = [each for each in warnings if NO_TOKENS not in each]
         return outcome
 
     def close(self) -> None:
@@ -42,7 +45,7 @@ class WatchfulShell(Shell):
 def renamed(text: str) -> str:
     project = os.environ["COMPOSE_PROJECT_NAME"]
     names = {
-        r"\bdynamokv(?= serve| certs)": os.environ["DYNAMOKV_IMAGE"],
+        r"\bdynamokv(?= serve| certs| secret create)": os.environ["DYNAMOKV_IMAGE"],
         r"\bdynamokv_": f"{project}_",
         r"\bkv\b": project,
         r"(?<=localhost:|127\.0\.0\.1:)8080": os.environ["DYNAMOKV_HTTP_PORT"],
