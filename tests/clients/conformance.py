@@ -200,7 +200,7 @@ class Run:
 
     def usurp(self, index: int) -> None:
         """Kills a node, and gives its HTTP address to its cluster's successor until the next restart."""
-        former = self.nodes.json("status")["cluster_id"]
+        former = self.nodes.json("status")["nodes"][0]["cluster_id"]
         self.nodes.stop(index)
         folder = Path(self.strangers.enter_context(tempfile.TemporaryDirectory()))
         http = [self.ways["nodes"]["addresses"][index]]

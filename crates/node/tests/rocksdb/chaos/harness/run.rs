@@ -145,5 +145,5 @@ fn is_of_store(name: &str) -> bool {
     let begins = ["MANIFEST-", "OPTIONS-", "LOG", "log-", "index-"];
     let temporary = name.ends_with("dbtmp") || name.ends_with(".new");
     let begins = begins.iter().any(|begin| name.starts_with(begin)) && !temporary;
-    ends || begins || ["CURRENT", "IDENTITY", "LOCK", "SYNCED"].contains(&name)
+    ends || begins || ["CURRENT", "IDENTITY", "LOCK", "ORIGINAL", "SYNCED"].contains(&name)
 }
