@@ -36,7 +36,7 @@ pub async fn send(
     answer.expect("a whole answer")
 }
 
-/// Returns `None` if the connection was closed before the whole response had arrived.
+/// Returns `None` if the connection was refused, or closed before the whole response had arrived.
 pub async fn try_send(
     address: &str,
     method: &str,
@@ -52,10 +52,10 @@ pub async fn try_send(
     let request = format!(
         "{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
     );
-    let mut stream = dial(address).await.unwrap();
-    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut stream = dial(address).await.ok()?;
+    stream.write_all(request.as_bytes()).await.ok()?;
     let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
+    stream.read_to_end(&mut answer).await.ok()?;
     let answer = String::from_utf8(answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n")?;
     let answer = Answer {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dynamokv_client::{
     Change, Client, ClientConfig, Context, Increment, ItemRange, Lock, Operation, Result, Transport,
 };
-use dynamokv_testkit::{TestNode, eventually};
+use dynamokv_testkit::{TestNode, eventually, network};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, TryStreamExt};
 use tokio::sync::oneshot;
@@ -172,7 +172,15 @@ async fn check_other_calls(client: &Client<impl Transport>) {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_is_interrupted_at_any_wait_harms_no_other() {
     let (nodes, ..) = linearizable().await;
-    let client = crate::patient(&nodes).await.in_keyspace("locks");
+
+    // A write waits for the deadline of a cancelled one, and the nodes gossip all that while.
+    let config = ClientConfig {
+        timeout: 10 * LIMIT,
+        attempt_timeout: 2 * LIMIT,
+        ..ClientConfig::default()
+    };
+    let client = network::connect_with(config, nodes.iter().map(TestNode::address)).await;
+    let client = client.unwrap().in_keyspace("locks");
     let rival = Lock::acquire(&client, "LockOfRival", "", HOUR);
     let rival = rival.await.unwrap();
 
