@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
+use dynamokv_rpc::AdminService;
 use dynamokv_storage::engine::log::Upkeep;
 use dynamokv_storage::{Family, LogEngine, LogOptions};
-use dynamokv_testkit::{Pipes, TestNode, loopback};
+use dynamokv_testkit::{Pipes, TestNode, loopback, setting_changes};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
@@ -16,7 +17,9 @@ use crate::Result;
 
 /// Paused time in which the nodes join and finish the work of their start.
 const START: Duration = Duration::from_secs(20);
-const START_STEP: Duration = Duration::from_millis(50);
+/// Paused time in which a setting reaches all nodes.
+const SETTING_SPREADS: Duration = Duration::from_secs(5);
+const STEP: Duration = Duration::from_millis(50);
 
 pub(super) struct Cluster {
     members: Vec<Member>,
@@ -37,14 +40,31 @@ impl Cluster {
         let members = members.map(|(id, host)| runtime.block_on(start(id, host, pipes)));
         let members = members.collect::<Result<_>>()?;
         let cluster = Self { members, runtime };
-        for _ in 0..START.as_millis() / START_STEP.as_millis() {
-            cluster.run();
-            cluster.runtime.block_on(async { sleep(START_STEP).await });
-        }
+        cluster.run_for(START);
         if !cluster.members.iter().all(Member::has_joined) {
             return Err(format!("the nodes have formed no cluster within {START:?}").into());
         }
+
+        cluster.open_default_to_redis()?;
         Ok(cluster)
+    }
+
+    /// Lets Redis clients write to `default`, a keyspace with siblings.
+    fn open_default_to_redis(&self) -> Result {
+        let change = setting_changes(&[("keyspace/default", Some("update redis-siblings"))]);
+        let service = self.members[0].node.running().parts().service();
+        let changed = (self.runtime).spawn(async move { service.change_settings(change).await });
+
+        self.run_for(SETTING_SPREADS);
+        self.runtime.block_on(changed)??;
+        Ok(())
+    }
+
+    fn run_for(&self, time: Duration) {
+        for _ in 0..time.as_millis() / STEP.as_millis() {
+            self.run();
+            self.runtime.block_on(async { sleep(STEP).await });
+        }
     }
 
     /// Runs the nodes until they have nothing to do. They sync whenever all of them wait.
