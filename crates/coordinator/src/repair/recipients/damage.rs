@@ -15,7 +15,7 @@ use crate::{ReplicaAnswer, ReplicaError, ReplicaRead, View};
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replaces the records of `keys` by what the owners have, so that they can be sent as usual.
-/// Returns whether all owners have answered.
+/// Returns whether all owners have answered, once the new records are durable.
 ///
 /// A record stays as it is until all owners have answered, since a write may be at only one.
 ///
@@ -25,6 +25,7 @@ pub async fn replace(repair: &Repair, view: &View, keys: &[ObjectKey]) -> Result
     // Owners that an operator has asked to remove are not asked, since they may never answer.
     let gone = repair.host.removals();
     let mut all_answered = true;
+    let mut newest = None;
     let is_needed = |key: &&ObjectKey| !repair.host.has_ended(key);
 
     for key in keys.iter().filter(is_needed) {
@@ -50,9 +51,14 @@ pub async fn replace(repair: &Repair, view: &View, keys: &[ObjectKey]) -> Result
                 && !copy.state.is_empty()
                 && is_needed(&key)
             {
-                repair.store.join(key, &copy.state, |_| {})?;
+                newest = Some(repair.store.join(key, &copy.state, |_| {})?.seq);
             }
         }
+    }
+
+    // An idle node syncs nothing, so its copy would count as mended and not outlast a power loss.
+    if let Some(newest) = newest {
+        repair.store.wait_durable(newest).await?;
     }
     Ok(all_answered)
 }
