@@ -6,7 +6,7 @@ use std::time::Duration;
 use dynamokv_replication::{Found, Merge, Read, Transport, Write};
 use dynamokv_ring::NodeId;
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Delta, Incoming, ObjectKey, State, StateHash};
 use futures_util::{FutureExt, Stream, StreamExt};
 
@@ -136,7 +136,7 @@ fn object_write(request: Write<ObjectKey, Object>) -> ReplicaWrite {
     // Only repairs send a state. The planted bug marks them by a hint for the receiver itself.
     #[cfg(feature = "planted-bugs")]
     let hint_for = match request.value {
-        Object::State(_) if planted::is(Bug::RepairOverwrites) => request.to,
+        Object::State(_) if planted::is("repair-overwrites") => request.to,
         _ => hint_for,
     };
     ReplicaWrite {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dynamokv_replication::{Found, Hints, Read, Store, StoreError};
 use dynamokv_ring::{NodeId, Token, TokenRange};
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Batch, Error, Incoming, ObjectKey, ObjectStore, StateHash, WriteSeq};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -71,7 +71,7 @@ impl<H: HintSink> Objects<H> {
         async move {
             let wait = wait?;
             #[cfg(feature = "planted-bugs")]
-            if planted::is(Bug::FallbackNotDurable) && role != LocalRole::Owner {
+            if planted::is("fallback-not-durable") && role != LocalRole::Owner {
                 return Ok(());
             }
             // Yielding lets other tasks write first, so that they share this sync.
@@ -134,7 +134,7 @@ impl<H: HintSink> Objects<H> {
 
         #[cfg(feature = "planted-bugs")]
         for (key, object) in changes {
-            if planted::is(Bug::RepairOverwrites) && object.delta().is_none() {
+            if planted::is("repair-overwrites") && object.delta().is_none() {
                 self.store
                     .update_locked(key, |_, update| update.drop_record())?;
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dynamokv_replication::{Found, Read, Write};
 use dynamokv_ring::{NodeId, PartitionId, Token};
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{
     Applied, Batch, Delta, ObjectKey, ObjectStore, StateHash, Value, WriteOrder, WriteSeq,
 };
@@ -225,7 +225,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
 fn general_write(request: ReplicaWrite) -> Write<ObjectKey, Object> {
     let object = Object::Delta(request.delta);
     #[cfg(feature = "planted-bugs")]
-    let object = match planted::is(Bug::RepairOverwrites) && request.hint_for.is_some() {
+    let object = match planted::is("repair-overwrites") && request.hint_for.is_some() {
         true => object.into_state().into(),
         false => object,
     };

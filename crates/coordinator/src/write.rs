@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use dynamokv_replication::batch::{self, Progress};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use futures_util::{Stream, StreamExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -150,7 +150,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         };
 
         let clock_ms = (self.shared.wall_clock)();
-        if clock_ms >= deadline_ms && !planted::is(Bug::DeadlineIgnored) {
+        if clock_ms >= deadline_ms && !planted::is("deadline-ignored") {
             return Err(Error::DeadlinePassed { clock_ms });
         }
         Ok(())

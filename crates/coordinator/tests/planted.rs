@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::{Config, Error};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{
     Family, FaultEngine, ObjectStore, StoreOptions, SyncMode, Value, visible_values,
 };
@@ -18,7 +18,7 @@ use support::{Cluster, Fault, get, key, nothing_seen, put};
 use tokio::time::sleep;
 
 /// Runs `scenario` in paused time with `bug` planted.
-fn run<R>(bug: Option<Bug>, scenario: impl AsyncFnOnce() -> R) -> R {
+fn run<R>(bug: Option<&'static str>, scenario: impl AsyncFnOnce() -> R) -> R {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -55,7 +55,7 @@ async fn put_with_one_node_in_reach() -> Result<usize, Error> {
 fn w_acknowledgements_are_w_copies_unless_a_node_counts_twice() {
     let outcome = run(None, put_with_one_node_in_reach);
     assert!(matches!(outcome, Err(Error::Unknown { needed: 2, .. })));
-    let copies = run(Some(Bug::NodeCountedTwice), put_with_one_node_in_reach);
+    let copies = run(Some("node-counted-twice"), put_with_one_node_in_reach);
     assert_eq!(copies.unwrap(), 1, "acknowledged with W = 2");
 }
 
@@ -75,7 +75,7 @@ async fn copies_after_a_put_with_context() -> Vec<Vec<String>> {
 fn replicas_drop_superseded_values_unless_the_delta_lacks_its_context() {
     let copies = run(None, copies_after_a_put_with_context);
     assert_eq!(copies, [["new"], ["new"], ["new"]]);
-    let bug = Some(Bug::DeltaWithoutContext);
+    let bug = Some("delta-without-context");
     let copies = run(bug, copies_after_a_put_with_context);
     assert_eq!(copies[0], ["new"], "the coordinator itself");
     assert_eq!(copies[1..], [["new", "old"], ["new", "old"]]);
@@ -113,7 +113,7 @@ async fn copy_after_a_write_and_a_repair() -> Vec<String> {
 fn a_repair_keeps_what_was_written_meanwhile_unless_it_overwrites() {
     let copy = run(None, copy_after_a_write_and_a_repair);
     assert_eq!(copy, ["repaired", "written meanwhile"]);
-    let copy = run(Some(Bug::RepairOverwrites), copy_after_a_write_and_a_repair);
+    let copy = run(Some("repair-overwrites"), copy_after_a_write_and_a_repair);
     assert_eq!(copy, ["repaired"]);
 }
 
@@ -143,6 +143,6 @@ async fn copies_after_a_power_loss() -> Result<usize, Error> {
 fn an_acknowledged_write_survives_a_power_loss_unless_a_fallback_does_not_wait_for_its_sync() {
     let outcome = run(None, copies_after_a_power_loss);
     assert!(matches!(outcome, Err(Error::Unknown { needed: 2, .. })));
-    let copies = run(Some(Bug::FallbackNotDurable), copies_after_a_power_loss);
+    let copies = run(Some("fallback-not-durable"), copies_after_a_power_loss);
     assert_eq!(copies.unwrap(), 0, "acknowledged with W = 2");
 }

@@ -21,7 +21,7 @@ use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
 use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::rpc::{AdminService, PeerService};
-use dynamokv::storage::planted::{self, Bug};
+use dynamokv::storage::planted;
 use dynamokv::storage::{
     Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, visible_values,
 };
@@ -142,7 +142,7 @@ async fn a_register_outlasts_removals(at_once: bool) -> bool {
     values == Some(1)
 }
 
-fn run(bug: Option<Bug>, promise: impl Future<Output = bool>) -> bool {
+fn run(bug: Option<&'static str>, promise: impl Future<Output = bool>) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -154,35 +154,35 @@ fn run(bug: Option<Bug>, promise: impl Future<Output = bool>) -> bool {
 #[test]
 fn a_deleted_value_stays_deleted_unless_only_owners_are_asked() {
     assert!(run(None, the_deleted_value_stays_deleted()));
-    let bug = Some(Bug::MemberNotAsked);
+    let bug = Some("member-not-asked");
     assert!(!run(bug, the_deleted_value_stays_deleted()));
 }
 
 #[test]
 fn an_unseen_value_stays_replaced_unless_only_seen_ones_are_awaited() {
     assert!(run(None, the_unseen_value_stays_replaced()));
-    let bug = Some(Bug::UnseenValuesIgnored);
+    let bug = Some("unseen-values-ignored");
     assert!(!run(bug, the_unseen_value_stays_replaced()));
 }
 
 #[test]
 fn a_ticket_is_redeemed_once_unless_it_is_not_struck_out() {
     assert!(run(None, a_ticket_is_redeemed_once()));
-    let bug = Some(Bug::TicketRedeemedTwice);
+    let bug = Some("ticket-redeemed-twice");
     assert!(!run(bug, a_ticket_is_redeemed_once()));
 }
 
 #[test]
 fn a_register_outlasts_removals_unless_its_loss_is_accepted_unasked() {
     assert!(run(None, a_register_outlasts_removals(false)));
-    let bug = Some(Bug::LossAcceptedUnasked);
+    let bug = Some("loss-accepted-unasked");
     assert!(!run(bug, a_register_outlasts_removals(false)));
 }
 
 #[test]
 fn a_register_outlasts_two_removals_at_once_unless_each_is_checked_alone() {
     assert!(run(None, a_register_outlasts_removals(true)));
-    let bug = Some(Bug::RemovalsCheckedApart);
+    let bug = Some("removals-checked-apart");
     assert!(!run(bug, a_register_outlasts_removals(true)));
 }
 
@@ -230,7 +230,7 @@ fn a_lost_vote_decides() -> bool {
 #[test]
 fn a_lost_vote_decides_only_if_generations_are_ignored() {
     assert!(!a_lost_vote_decides());
-    let bug = Some(Bug::GenerationIgnored);
+    let bug = Some("generation-ignored");
     assert!(planted::with(bug, a_lost_vote_decides));
 }
 
@@ -250,5 +250,5 @@ fn a_late_message_revives_a_forgotten_register_only_without_the_floor() {
         accepts(10)
     };
     assert!(!is_revived());
-    assert!(planted::with(Some(Bug::FloorNotRaised), is_revived));
+    assert!(planted::with(Some("floor-not-raised"), is_revived));
 }

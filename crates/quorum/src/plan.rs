@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use dynamokv_ring::{NodeId, Token, Zone};
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use crate::zones::{ZoneQuorum, majority, missed_zone, owners_by_zone};
 use crate::{Answer, AnswerKind, QuorumError, QuorumMode, View};
@@ -114,7 +114,7 @@ impl Fallbacks {
     /// Returns whether the copy of a stand-in may count for this owner.
     pub(crate) fn may_replace(&self, node: NodeId, owner: NodeId) -> bool {
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::ForeignStandInCounted) {
+        if planted::is("foreign-stand-in-counted") {
             return true;
         }
         self.zone_quorum != Some(ZoneQuorum::EachZone) || self.zone_of(node) == self.zone_of(owner)
@@ -130,7 +130,7 @@ impl Fallbacks {
     /// was given names all stand-ins.
     pub(crate) fn spans_sets(&self) -> bool {
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::StandInsShared) {
+        if planted::is("stand-ins-shared") {
             return false;
         }
         self.source.is_some()

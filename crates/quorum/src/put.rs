@@ -26,7 +26,7 @@ use std::collections::VecDeque;
 
 use dynamokv_ring::NodeId;
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use smallvec::SmallVec;
 
 use self::slot::{CopyState, Request, Sets, Slot};
@@ -395,7 +395,7 @@ impl PutOp {
         };
 
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::NodeCountedTwice) {
+        if planted::is("node-counted-twice") {
             let asks_me = |slot: &&Slot| slot.asked.iter().any(|request| request.node == self.me);
             return counted().count() + counted().filter(asks_me).count();
         }

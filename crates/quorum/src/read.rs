@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 
 use dynamokv_ring::NodeId;
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use smallvec::SmallVec;
 
 use crate::{Answer, AnswerKind, Degrade, Fallbacks, Merge, QuorumMode, ReadPlan};
@@ -362,7 +362,7 @@ impl<V: Merge> ReadOp<V> {
     /// allows their result.
     fn has_degraded_quorum(&self) -> bool {
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::EmptyStandInIgnored) {
+        if planted::is("empty-stand-in-ignored") {
             return false;
         }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_ring::{NodeId, PartitionId, Placement, Zone};
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use smallvec::SmallVec;
 
 use crate::QuorumMode;
@@ -288,7 +288,7 @@ impl<'a> Survival<'a> {
         let fewest = fewest.map_or(0, |site| site.replicas);
         let suffice_inside = |copies: usize| {
             #[cfg(feature = "planted-bugs")]
-            let copies = copies.saturating_sub(planted::is(Bug::SurvivalOverstated).into());
+            let copies = copies.saturating_sub(planted::is("survival-overstated").into());
             match write {
                 Quorum::Copies(needed) => copies >= needed,
                 Quorum::Named(ZoneQuorum::Local) => copies >= self.local_copies(fewest),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, Token, WriteRings, Zone};
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use smallvec::SmallVec;
 
 use crate::ReplicaError;
@@ -262,7 +262,7 @@ impl View {
     #[doc(hidden)]
     pub fn outlasts_abort(&self, node: NodeId) -> bool {
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::JoinerStandsIn) {
+        if planted::is("joiner-stands-in") {
             return true;
         }
         self.next.is_none() || self.reads == ReadRing::Next || self.current.contains(node)

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use dynamokv_ring::{NodeId, Placement, Token, Zone};
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use smallvec::SmallVec;
 
 use crate::{Answer, AnswerKind, View};
@@ -62,7 +62,7 @@ impl ZoneQuorum {
         let copies = self.copies_of(zones, view.zone_of(view.me), replicas);
 
         #[cfg(feature = "planted-bugs")]
-        if self == Self::Local && planted::is(Bug::LoneLocalCopy) {
+        if self == Self::Local && planted::is("lone-local-copy") {
             let near = owners.iter().filter(|owner| view.shares_zone(**owner));
             return majority(near.count());
         }

@@ -26,7 +26,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::waiting;
 use dynamokv_storage::{
     Batch, Claim, Error, ObjectKey, ObjectStore, RegisterSpan, Result, WriteSeq,
@@ -499,7 +499,7 @@ impl Acceptor {
 
             // The floor in memory rises even if the write fails, since a failed write may still
             // take effect after a crash.
-            if !planted::is(Bug::FloorNotRaised) {
+            if !planted::is("floor-not-raised") {
                 let floor = &mut partition.saved.standing.floor;
                 *floor = promised.saturating_add(1).max(*floor);
             }
@@ -680,7 +680,7 @@ impl Acceptor {
 
                 saved.standing.partition = id.0;
                 // The disk may be an old copy, so the node is unproven until it has caught up.
-                if !planted::is(Bug::StartTrusted) {
+                if !planted::is("start-trusted") {
                     let floor = saved.standing.floor;
                     saved.standing.unproven_floor.get_or_insert(floor);
                 }

@@ -6,7 +6,7 @@
 //!
 //! Invariant: a lease may end late, but never early, or two clients would hold one lock.
 
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use prost::Message;
 
 use crate::Register;
@@ -99,7 +99,7 @@ impl Watch {
         lease: Option<Lease>,
         now: &Now,
     ) -> LeaseState {
-        if planted::is(Bug::LeaseEndedByClock) && now.ms >= expires_ms {
+        if planted::is("lease-ended-by-clock") && now.ms >= expires_ms {
             return LeaseState::Over;
         }
 

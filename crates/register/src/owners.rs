@@ -9,7 +9,7 @@
 //! its disks. So the votes of phase 1 include the last value that was chosen.
 
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use crate::{Slot, Standing};
 
@@ -77,7 +77,7 @@ impl Owners {
     pub fn chosen<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
         let latest = self.latest(votes)?;
         let agrees = |vote: &Vote| {
-            vote.slot.accepted == latest.accepted || planted::is(Bug::UndecidedValueRead)
+            vote.slot.accepted == latest.accepted || planted::is("undecided-value-read")
         };
         self.is_quorum_of(votes, agrees).then_some(latest)
     }
@@ -102,7 +102,7 @@ impl Owners {
             let mut remaining = ring.iter().filter(|node| !self.removed.contains(node));
             holders * 2 > ring.len() || holders > 0 && remaining.all(|node| has_it(&node))
         };
-        let is_chosen = self.deciding.iter().all(is_quorum) || planted::is(Bug::MinorityCopied);
+        let is_chosen = self.deciding.iter().all(is_quorum) || planted::is("minority-copied");
 
         (is_chosen && !is_outbid).then_some(latest)
     }
@@ -165,7 +165,7 @@ fn has_valid_standing(votes: &[Vote], node: NodeId, is: impl Fn(&Standing) -> bo
     own.is_some_and(|Vote { standing, .. }| {
         let knows_later =
             |other: &Vote| other.standing.generation(node) > standing.generation(node);
-        let has_forgotten = votes.iter().any(knows_later) && !planted::is(Bug::GenerationIgnored);
-        (is(standing) && !has_forgotten) || planted::is(Bug::LearnerCounted)
+        let has_forgotten = votes.iter().any(knows_later) && !planted::is("generation-ignored");
+        (is(standing) && !has_forgotten) || planted::is("learner-counted")
     })
 }

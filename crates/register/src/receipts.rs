@@ -11,7 +11,7 @@
 //! within the window.
 
 use bytes::Bytes;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use prost::Message;
 
 use crate::{Command, Now, Outcome, Verdict};
@@ -181,7 +181,7 @@ impl Receipts {
 
     /// Stores the answer to a command, in place of the last one of its slot.
     pub(crate) fn keep(&mut self, slot: u64, command: &Command, outcome: Outcome, now: &Now) {
-        if outcome.verdict() == Verdict::Settled && planted::is(Bug::SettlementNotKept) {
+        if outcome.verdict() == Verdict::Settled && planted::is("settlement-not-kept") {
             return;
         }
 

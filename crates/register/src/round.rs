@@ -13,7 +13,7 @@
 //! of the key. Its receipt is part of the same value, so both are chosen or neither.
 
 use bytes::Bytes;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use prost::DecodeError;
 
 use crate::content::Content;
@@ -95,7 +95,7 @@ impl Round {
             content.lease = None;
         }
 
-        let next_version = match planted::is(Bug::VersionsNotPromised) {
+        let next_version = match planted::is("versions-not-promised") {
             true => ballot,
             false => ballot.max(found.version.saturating_add(1)),
         };
@@ -137,7 +137,7 @@ impl Round {
             return Outcome::new(Verdict::Applied, earlier.version);
         }
         if let Some(known) = receipts.find(command, proposed.is_some(), &self.now)
-            && !planted::is(Bug::OwnWriteOverlooked)
+            && !planted::is("own-write-overlooked")
         {
             // Mark the receipt, so that eviction spares it: the first attempt may still arrive.
             self.is_changed |= command.is_repeat && receipts.note_repeat(command);

@@ -7,7 +7,7 @@
 //! That is why a ballot can be a plain number, without the id of its proposer.
 
 use bytes::Bytes;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use prost::Message;
 
 use crate::Listed;
@@ -59,7 +59,7 @@ impl Register {
     /// The ballot that an owner promises when it accepts this at `ballot`. It is above all versions,
     /// so those of later rounds and the floors are too.
     pub fn next_ballot(&self, ballot: u64) -> u64 {
-        match planted::is(Bug::VersionsNotPromised) {
+        match planted::is("versions-not-promised") {
             true => ballot.saturating_add(1),
             false => ballot.max(self.version).saturating_add(1),
         }

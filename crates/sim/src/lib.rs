@@ -50,6 +50,7 @@ mod orders;
 mod panics;
 mod phone;
 pub mod plan;
+pub mod planted;
 mod ranges;
 pub mod record;
 mod registers;

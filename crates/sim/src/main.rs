@@ -68,7 +68,7 @@ struct Options {
     /// Plant this bug into the nodes.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
-    planted: Option<dynamokv::storage::planted::Bug>,
+    planted: Option<dynamokv_sim::planted::Bug>,
     /// Go on after a failure.
     #[arg(long)]
     keep_going: bool,
@@ -94,7 +94,7 @@ impl Options {
     fn run(&self, plan: Plan, keep_trace: bool) -> Report {
         let path = if self.wire { wire::run } else { run };
         #[cfg(feature = "planted-bugs")]
-        return dynamokv::storage::planted::with(self.planted, || path(plan, keep_trace));
+        return dynamokv_sim::planted::with(self.planted, || path(plan, keep_trace));
         #[cfg(not(feature = "planted-bugs"))]
         path(plan, keep_trace)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum;
-use dynamokv::storage::planted::{self, Bug};
+use dynamokv_sim::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, Sites, run};
 
 /// A run spends a fifth of its time in the system's allocator.

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dynamokv_storage::engine::log::{Files, Upkeep};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::testing::{FAMILIES, SimDisk, folder_suite};
 use dynamokv_storage::{Batch, Engine, Error, Family, LogEngine, LogOptions, Result};
 
@@ -74,7 +74,7 @@ fn newest_log(disk: &SimDisk) -> String {
     names.rfind(|name| name.starts_with("log-")).unwrap()
 }
 
-fn holds_unless(bug: Bug, holds: impl Fn(Option<Bug>) -> bool) {
+fn holds_unless(bug: &'static str, holds: impl Fn(Option<&'static str>) -> bool) {
     assert!(planted::with(None, || holds(None)), "without {bug}");
     let planted = Some(bug);
     assert!(
@@ -107,13 +107,13 @@ fn a_log_that_was_cut_short_is_reported() {
         let engine = open(&disk);
         engine.lost_synced_writes() || (0..20).all(|key| has(&engine, key, "synced"))
     };
-    holds_unless(Bug::LogEndTrusted, |_| (0..20).all(holds));
+    holds_unless("log-end-trusted", |_| (0..20).all(holds));
 }
 
 /// Linux reports a failed sync once, so the second of two threads gets no error from the disk.
 #[test]
 fn a_sync_fails_if_one_before_it_has_failed_in_another_thread() {
-    holds_unless(Bug::LogSyncFailureMissed, |bug| {
+    holds_unless("log-sync-failure-missed", |bug| {
         let disk = SimDisk::new(1);
         let engine = open(&disk);
         write(&engine, "first", Some("lost")).unwrap();
@@ -160,7 +160,7 @@ fn no_older_value_takes_the_place_of_a_lost_one() {
             was_lost && is_lost()
         })
     };
-    holds_unless(Bug::LogLossForgotten, |_| {
+    holds_unless("log-loss-forgotten", |_| {
         holds(|disk, _| disk.replace(b"latest", b"broken"))
             && holds(|disk, log| disk.lose_file(Some(log)).is_some())
             && holds(|disk, log| disk.open(log).and_then(|file| file.truncate(1)).is_ok())
@@ -169,7 +169,7 @@ fn no_older_value_takes_the_place_of_a_lost_one() {
 
 #[test]
 fn a_deleted_value_stays_deleted_when_the_file_of_the_delete_is_compacted() {
-    holds_unless(Bug::LogDeletionDropped, |_| {
+    holds_unless("log-deletion-dropped", |_| {
         let disk = SimDisk::new(1);
         let engine = open(&disk);
         // The files of these values stay almost full, and so stay.
@@ -248,7 +248,7 @@ fn a_lack_of_descriptors_passes() {
 
 #[test]
 fn a_full_disk_takes_deletes_and_then_writes_again() {
-    holds_unless(Bug::ReserveRefused, |_| {
+    holds_unless("reserve-refused", |_| {
         let disk = SimDisk::new(1);
         disk.set_room(2 * RESERVE_BYTES);
         let engine = open(&disk);

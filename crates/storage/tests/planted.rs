@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use dynamokv_storage::crdt::Lifetime;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{
     Applied, Engine, Family, FaultEngine, ObjectKey, ObjectStore, StoreOptions, SyncMode, Value,
 };
@@ -37,7 +37,7 @@ fn siblings_after_a_put_with_context() -> usize {
 #[test]
 fn a_put_supersedes_what_its_client_had_seen_unless_contexts_are_ignored() {
     assert_eq!(planted::with(None, siblings_after_a_put_with_context), 1);
-    let bug = Some(Bug::ContextIgnored);
+    let bug = Some("context-ignored");
     assert_eq!(planted::with(bug, siblings_after_a_put_with_context), 2);
 }
 
@@ -77,7 +77,7 @@ fn no_dot_is_issued_twice_unless_epochs_are_reused() {
     for (what, loss) in LOSSES {
         let [first, sent, next] = planted::with(None, || dots_around(loss));
         assert!(next != first && next != sent, "{what}");
-        let bug = Some(Bug::EpochReused);
+        let bug = Some("epoch-reused");
         let [first, sent, next] = planted::with(bug, || dots_around(loss));
         assert!(next == first || next == sent, "{what}");
     }
@@ -104,6 +104,6 @@ fn start_after_the_string_has_ended() -> u64 {
 #[test]
 fn an_ended_string_stays_hidden_unless_the_next_life_extends_it() {
     assert!(planted::with(None, start_after_the_string_has_ended) > 5);
-    let bug = Some(Bug::EndedStringExtended);
+    let bug = Some("ended-string-extended");
     assert!(planted::with(bug, start_after_the_string_has_ended) <= 5);
 }

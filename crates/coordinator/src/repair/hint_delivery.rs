@@ -11,7 +11,7 @@ use std::time::Duration;
 use dynamokv_handoff::{Backoff, Delivered, Delivery, DeliveryJob, HintPage, PageLimits};
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::ObjectKey;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use futures_util::FutureExt;
 use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -217,7 +217,7 @@ async fn deliver_page(
     let HintPage { page, pending } = hints.batch(job, limits)?;
     damage::replace(repair, handover.view, pending.damaged_keys()).await?;
     let keeps = |key: &ObjectKey| repair.cluster.view().stores(repair.me, key.token());
-    if planted::is(Bug::HintLostBeforeAck) {
+    if planted::is("hint-lost-before-ack") {
         let all = vec![true; page.entries.len()];
         hints.acknowledge(pending.clone(), &all, keeps)?;
     }

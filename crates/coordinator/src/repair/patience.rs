@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{Coordinator, HintSink, Membership, ReplicaError, ReplicaTransport};
@@ -28,7 +28,7 @@ pub async fn unless_stalled<R>(
         }
 
         deadline = last_progress()? + patience;
-        if deadline <= Instant::now() || planted::is(Bug::ProgressIgnored) {
+        if deadline <= Instant::now() || planted::is("progress-ignored") {
             return None;
         }
     }

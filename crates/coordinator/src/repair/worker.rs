@@ -6,7 +6,7 @@ use std::time::Duration;
 use dynamokv_antientropy::HashTrees;
 use dynamokv_handoff::Entry;
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectStore, WriteSeq};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -167,7 +167,7 @@ impl Repair {
     ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
         let entries: Vec<&Entry> = entries.collect();
         let is_taken = |entry: &&&Entry| {
-            !self.host.has_ended(&entry.key) || planted::is(Bug::OldIncarnationTaken)
+            !self.host.has_ended(&entry.key) || planted::is("old-incarnation-taken")
         };
 
         let mut newest = None;

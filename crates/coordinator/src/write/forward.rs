@@ -26,7 +26,7 @@ use dynamokv_quorum::Wait;
 use dynamokv_quorum::zones::ZoneQuorum;
 use dynamokv_replication::Config;
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Error as StorageError, crdt};
 use futures_util::future::{BoxFuture, Either, ready, select};
 use futures_util::stream::FuturesUnordered;
@@ -60,7 +60,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     ) -> Verdict {
         let has_marks = self.shared.replica.store().has_marks();
         let is_addition = crdt::is_addition(&request.key, request.content_type.as_deref());
-        let is_repeatable = has_marks && !is_addition && !planted::is(Bug::ForwardedOnce);
+        let is_repeatable = has_marks && !is_addition && !planted::is("forwarded-once");
         if is_repeatable && request.idempotency_key.is_none() {
             request.idempotency_key = Some(self.issue_idempotency_key());
         }
@@ -198,7 +198,7 @@ fn lacks_room(error: &Error) -> bool {
         ),
         _ => false,
     };
-    is_full && !planted::is(Bug::FullOwnersBypassed)
+    is_full && !planted::is("full-owners-bypassed")
 }
 
 /// An attempt that was sent to an owner.
@@ -339,7 +339,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         // Without an idempotency key, an attempt beside an open one could write the value twice.
         let is_second_write = !self.open.is_empty()
             && self.request.idempotency_key.is_none()
-            && !planted::is(Bug::AdditionSentTwice);
+            && !planted::is("addition-sent-twice");
         if is_second_write || self.permit.is_none() {
             return;
         }

@@ -133,7 +133,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
 
             let delta = applied.delta;
             #[cfg(feature = "planted-bugs")]
-            let delta = dynamokv_storage::planted::sent(delta);
+            let delta = planted_delta(delta);
             Ok(Object::Delta(delta))
         };
 
@@ -202,4 +202,19 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let owners = view.read_ring().owners(token);
         owners.contains(&view.me) && self.shared.replica.is_complete(&view, token)
     }
+}
+
+/// Returns the delta that is sent: without the client's context if that bug is planted.
+#[cfg(feature = "planted-bugs")]
+fn planted_delta(delta: dynamokv_storage::Delta) -> dynamokv_storage::Delta {
+    use dynamokv_storage::{State, planted};
+
+    if !planted::is("delta-without-context") {
+        return delta;
+    }
+    let mut bare = State::new();
+    for (dot, value) in delta.values() {
+        bare.join(State::delta(*dot, value.clone(), &Default::default()));
+    }
+    bare.into()
 }

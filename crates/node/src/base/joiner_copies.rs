@@ -9,7 +9,7 @@
 use dynamokv_coordinator::View;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::Error;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use crate::base::Base;
 use crate::base::saved_state::{self, JoinStart};
@@ -29,7 +29,7 @@ pub(crate) fn note_start(base: &Base, is_in_change: bool) -> Result<(), Error> {
 /// Returns the start of the join, if this node is a former joiner with copies that it must not
 /// send. Half of the grace time is left for wrong clocks and slow messages.
 pub(crate) fn too_old(base: &Base, view: &View) -> Result<Option<JoinStart>, Error> {
-    if view.has_member(base.me) || planted::is(Bug::OldCopiesHandedOver) {
+    if view.has_member(base.me) || planted::is("old-copies-handed-over") {
         return Ok(None);
     }
     let Some(start) = saved_state::load_join_start(&base.store)? else {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{Coordinator, Membership, ReplicaError, View};
 use dynamokv_ring::{NodeId, Placement};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind};
 use futures_util::future::OptionFuture;
 
@@ -116,7 +116,7 @@ impl Base {
         let table = self.keyspaces.table();
         let has_local_writes = has_several_zones(ring)
             && table.by_name.values().any(|it| it.has_local_writes)
-            && !planted::is(Bug::LocalQuorumOverlooked);
+            && !planted::is("local-quorum-overlooked");
         if has_local_writes || !table.is_known {
             return of_nodes.min(TWO);
         }

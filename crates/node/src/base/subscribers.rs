@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use foldhash::fast::FixedState;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
@@ -71,7 +71,7 @@ impl Subscribers {
     /// Notes a change that reads can see. Without subscriptions it costs one atomic load.
     #[inline]
     pub(crate) fn changed(&self, token: Token) {
-        if self.index.contains(token.0) && !planted::is(Bug::WakeUpLost) {
+        if self.index.contains(token.0) && !planted::is("wake-up-lost") {
             self.note(token.0);
         }
     }

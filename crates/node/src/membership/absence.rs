@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::Gossip;
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -64,7 +64,7 @@ impl Absences {
 /// it would block the join that relieves it. A full node whose share grows is waited for, so that
 /// the operator can still cancel the change.
 fn is_too_full(gossip: &Gossip, view: &View, id: NodeId) -> bool {
-    let is_relieved = || gains::is_relieved(view, id) && !planted::is(Bug::FullReceiverAwaited);
+    let is_relieved = || gains::is_relieved(view, id) && !planted::is("full-receiver-awaited");
     reports(gossip, id, Kind::DiskFull)
         && reports(gossip, id, Kind::Transfers)
         && !gossip.defers_gains(id)

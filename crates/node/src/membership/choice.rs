@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dynamokv_gossip::{ClusterFacts, RingMembers};
 use dynamokv_rpc::{AdminError, decode_facts, encode_facts};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use prost::Message;
 
 use crate::base::Base;
@@ -72,7 +72,7 @@ pub(super) async fn vote(
     proposed: &ClusterFacts,
     terms: Option<Terms>,
 ) -> Result<bool, AdminError> {
-    if planted::is(Bug::ChangeNotVotedOn) {
+    if planted::is("change-not-voted-on") {
         base.cluster
             .gossip()
             .with(|gossip| gossip.set_chosen(proposed));

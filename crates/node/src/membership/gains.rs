@@ -8,7 +8,7 @@ use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::ClusterFacts;
 use dynamokv_handoff::{GainedPartition, Position, Positions, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use crate::Error;
 use crate::base::Base;
@@ -125,7 +125,7 @@ pub(super) fn with_sources(
 
         near.retain(|id| is_present(id) && near_sources.contains(id));
         match near.first() {
-            Some(only) if planted::is(Bug::OtherSourcesSkipped) => {
+            Some(only) if planted::is("other-sources-skipped") => {
                 GainedPartition::of_replaced(gain.partition(), *only)
             }
             _ => gain.beginning_with(&near),

@@ -16,7 +16,7 @@ use std::io;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Batch, Error as StorageError, ObjectStore, Opened};
 
 use crate::Error;
@@ -75,7 +75,7 @@ pub(crate) fn check(store: &ObjectStore, identity: u128) -> Result<Option<Moved>
 
     let facts = saved_state::facts_in(store.engine().as_ref())?;
     let has_others = facts.is_some_and(|facts| facts.current.members.len() > 1);
-    if saved.is_some() && has_others && !planted::is(Bug::CopyTrusted) {
+    if saved.is_some() && has_others && !planted::is("copy-trusted") {
         if store.opened() == Opened::Clean {
             return Ok(Some(Moved { identity }));
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, ReplicaError};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Batch, Error, ObjectStore};
 use parking_lot::Mutex;
 
@@ -159,7 +159,7 @@ pub(crate) async fn answer(
         if redeem && kept(&base.store, node)? != Some(number) {
             return Ok(false);
         }
-        if redeem && planted::is(Bug::TicketRedeemedTwice) {
+        if redeem && planted::is("ticket-redeemed-twice") {
             return Ok(true);
         }
 

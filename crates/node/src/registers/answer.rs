@@ -13,7 +13,7 @@ use dynamokv_coordinator::repair::node::decode_request;
 use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
 use dynamokv_register::{Action, Register, Request, Response, Slot};
 use dynamokv_ring::PartitionId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
 use prost::Message;
 
@@ -124,7 +124,7 @@ pub(super) async fn await_sync(
     registers: &Registers,
     written: Option<WriteSeq>,
 ) -> Result<(), ReplicaError> {
-    if let Some(written) = written.filter(|_| !planted::is(Bug::VoteNotSynced)) {
+    if let Some(written) = written.filter(|_| !planted::is("vote-not-synced")) {
         registers.store.wait_fsync(written).await?;
     }
     Ok(())

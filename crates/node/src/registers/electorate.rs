@@ -11,7 +11,7 @@ use dynamokv_coordinator::quorum::Wait;
 use dynamokv_coordinator::{Refusal, ReplicaError, View};
 use dynamokv_register::{Action, Owners, Request, Response};
 use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, WriteRings};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use prost::Message;
 use smallvec::SmallVec;
 use tokio::time::Instant;
@@ -103,7 +103,7 @@ impl<'a> Electorate<'a> {
         {
             let next = sorted_owners(next, partition);
             match view.reads {
-                _ if view.writes == WriteRings::Both && planted::is(Bug::NextRingIgnored) => {}
+                _ if view.writes == WriteRings::Both && planted::is("next-ring-ignored") => {}
                 ReadRing::Current => owners.filling = next,
                 ReadRing::Next => owners.deciding.push(next),
             }

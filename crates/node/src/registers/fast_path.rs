@@ -18,7 +18,7 @@ use dynamokv_coordinator::repair::node::decode_request;
 use dynamokv_coordinator::{Answer, AnswerKind, Fence, Membership, ReplicaError, View};
 use dynamokv_register::{Action, Proposal, ReadVote, StoredVote};
 use dynamokv_ring::{NodeId, PartitionId};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, RecordKind, Usage};
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
@@ -130,7 +130,7 @@ pub(super) async fn read(
     });
     for place in places.ok_or(Undecided::NoMajority)? {
         let digest = place.digest().await.ok_or(Undecided::NoAnswer)?;
-        if digest != own.digest.get() && !planted::is(Bug::DigestIgnored) {
+        if digest != own.digest.get() && !planted::is("digest-ignored") {
             return Err(Undecided::NoMajority);
         }
     }

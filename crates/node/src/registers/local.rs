@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError, ReplicaState, View};
 use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
 use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 
 use super::Registers;
@@ -127,7 +127,7 @@ fn release(
 ) -> Result<bool, Error> {
     let owners = view.current.owners_of(id);
     let remaining = owners.iter().filter(|owner| !removals.contains(owner));
-    let has_majority = remaining.count() * 2 > owners.len() || planted::is(Bug::LastCopyReleased);
+    let has_majority = remaining.count() * 2 > owners.len() || planted::is("last-copy-released");
 
     let is_kept = has_records && !has_majority;
     if is_kept {

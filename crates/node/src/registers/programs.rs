@@ -17,7 +17,7 @@ use dynamokv_redis_core::{
 use dynamokv_register::functions::{Call, Effect, Ttl};
 use dynamokv_register::{Now, Register, Verdict};
 use dynamokv_rpc::pb;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, Usage};
 use prost::Message;
 use tokio::task::coop::consume_budget;
@@ -219,7 +219,7 @@ pub(crate) async fn write(
     let mut command = command(call, attempt.repeated, attempt.age, &registers.now());
     command.deadline_ms = attempt.deadline_ms.unwrap_or(0);
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
-    let slot = attempt.key().filter(|_| !planted::is(Bug::ProgramRepeated));
+    let slot = attempt.key().filter(|_| !planted::is("program-repeated"));
     let decided = decide(registers, key, command, slot, id, deadline).await;
     let decided = match attempt.repeated {
         true => decided?,
@@ -270,7 +270,7 @@ pub(super) fn apply(
     let Some(mut program) = program.filter(|program| can_run(registers, program)) else {
         return Ok(Effect::Refuse(Verdict::Unsupported, Bytes::new()));
     };
-    program.watched.take_if(|_| planted::is(Bug::WatchIgnored));
+    program.watched.take_if(|_| planted::is("watch-ignored"));
 
     let keyspace = registers.keyspaces.get(key.keyspace());
     let runner = Runner::at(registers, keyspace, now);

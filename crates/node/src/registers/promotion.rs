@@ -16,7 +16,7 @@ use std::sync::Arc;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::ObjectKey;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use super::copies::Copies;
 use super::electorate::epoch;
@@ -113,7 +113,7 @@ async fn compare(mut survey: Survey<'_>, reserve: Reserve) -> Result<(), Replica
             copies.pass(encoded);
         }
 
-        if !planted::is(Bug::CatchUpSkipped) {
+        if !planted::is("catch-up-skipped") {
             unsettled.extend(copies.fetch(&survey, reserve).await?);
             survey.rewrite_until_full(unsettled, reserve).await?;
         }

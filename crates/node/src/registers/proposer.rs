@@ -26,7 +26,7 @@ use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
 use dynamokv_handoff::Backoff;
 use dynamokv_register::{Action, Proposal, Register, Response, Slot, Verdict, Vote};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Error as StorageError, ObjectKey};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::MutexGuard;
@@ -226,7 +226,7 @@ impl<'a> Proposer<'a> {
                     return Ok(Vec::new());
                 }
 
-                if planted::is(Bug::RefusedEarly) {
+                if planted::is("refused-early") {
                     let mut refused = batch.outcomes.clone();
                     refused.retain(|it| it.outcome.verdict() != Verdict::Applied);
                     queue.answer(refused, &[], registers.me);
@@ -329,7 +329,7 @@ impl<'a> Proposer<'a> {
         let retries_end = Instant::now() + super::survey::TIMEOUT;
         loop {
             let began = Instant::now();
-            let prepared = if planted::is(Bug::RegisterCopied) {
+            let prepared = if planted::is("register-copied") {
                 let ballot = self.electorate.registers.ballots.next();
                 self.own_slot().map(|own| Prepared {
                     ballot,
@@ -407,7 +407,7 @@ impl<'a> Proposer<'a> {
     fn redeem(&self, promise: Option<Promise>, own: Option<Slot>) -> Option<Prepared> {
         let own = own.filter(|own| promise == Some(self.promise(own.accepted)))?;
         let is_last = own.promised == own.register.next_ballot(own.accepted)
-            || planted::is(Bug::PromiseOutlivesStage);
+            || planted::is("promise-outlives-stage");
 
         // A write that is proposed without a live quorum would end as unknown, not as "not
         // applied".
@@ -617,7 +617,7 @@ impl<'a> Proposer<'a> {
             epoch: epoch(&self.electorate.view),
             writes: self.electorate.view.writes,
         };
-        let quorums = (!planted::is(Bug::PromiseOutlivesStage)).then_some(quorums);
+        let quorums = (!planted::is("promise-outlives-stage")).then_some(quorums);
         Promise { accepted, quorums }
     }
 

@@ -16,7 +16,7 @@ use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::{ClusterFacts, Gossip, Status};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::ObjectKey;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use prost::Message;
@@ -63,7 +63,7 @@ pub(super) async fn run(
     if !orphaned.is_empty() && registers.keyspaces.serves_linearizable() {
         let mut nodes = registers.cluster.gossip().with(|gossip| holders(gossip));
         nodes.retain(|id| {
-            *id != registers.me && !removed.contains(id) && !planted::is(Bug::KeptCopiesIgnored)
+            *id != registers.me && !removed.contains(id) && !planted::is("kept-copies-ignored")
         });
         try_join_all(
             nodes

@@ -5,7 +5,7 @@ use std::future::ready;
 use dynamokv_api::{Deleted, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, ErrorKind, Options, PutRequest};
 use dynamokv_rpc::ItemsRequest;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, State};
 use futures_util::stream::{self, StreamExt};
 
@@ -134,7 +134,7 @@ impl Done {
             self.count += 1;
             return;
         };
-        if planted::is(Bug::FailedDeletePassed) {
+        if planted::is("failed-delete-passed") {
             return;
         }
         self.first_left.get_or_insert(key);

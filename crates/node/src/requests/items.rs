@@ -17,7 +17,7 @@ use dynamokv_coordinator::{
 };
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 use dynamokv_storage::crdt::{Lifetime, SORT_END, SORT_PREFIX};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, Value, lives_until};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -456,7 +456,7 @@ fn joined(copies: &Copies, owners: usize) -> Option<State> {
         dynamokv_storage::join_states(&mut whole, equal.find_map(|copy| copy.state.as_ref())?);
     }
     let is_sure = copies.of_owners == owners || lives_until(&whole) == 0;
-    (is_sure || planted::is(Bug::LoneItemTrusted)).then_some(whole)
+    (is_sure || planted::is("lone-item-trusted")).then_some(whole)
 }
 
 /// Limits of the dead items that one owner passes at once, where it has not met them before.

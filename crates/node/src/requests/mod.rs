@@ -56,7 +56,7 @@ use std::sync::Arc;
 use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Response, Store};
 use dynamokv_coordinator::Membership;
 use dynamokv_redis::inquiry::is_validation;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use tokio::time::Instant;
 
 use crate::local::metrics::{Label, Requests};
@@ -132,7 +132,7 @@ impl Store for Gate {
 
     fn cluster_id(&self) -> Option<u64> {
         let id = self.core.cluster.view().fence.cluster;
-        (id != 0 && !planted::is(Bug::ClusterIgnored)).then_some(id)
+        (id != 0 && !planted::is("cluster-ignored")).then_some(id)
     }
 
     fn predecessor(&self) -> Option<u64> {

@@ -6,7 +6,7 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms,
 };
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use super::data_path::DataPath;
 use crate::base::{keyspaces, lost};
@@ -23,8 +23,7 @@ pub(super) fn terms(
     terms.repeated = repeated;
     // A sender that does not know the clock sends 0. It must learn the clock where the last writer
     // wins, since no mark disarms its late attempts there.
-    let is_heeded =
-        |ms: &u64| keyspace.last_writer || *ms > 0 && !planted::is(Bug::LatePutAccepted);
+    let is_heeded = |ms: &u64| keyspace.last_writer || *ms > 0 && !planted::is("late-put-accepted");
     terms.deadline_ms = deadline_ms.filter(is_heeded);
     terms
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_coordinator::{Error, Options, PauseDetector, RunPeriod};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use tokio::time::Instant;
 
 use crate::requests::data_path::DataPath;
@@ -95,6 +95,6 @@ impl<'a> TimeLeft<'a> {
 /// # Errors
 /// [`Error::DeadlinePassed`].
 pub(super) fn check_after_read(core: &DataPath, deadline_ms: Option<u64>) -> Result<(), Error> {
-    let deadline_ms = deadline_ms.filter(|_| !planted::is(Bug::LateReadRemoved));
+    let deadline_ms = deadline_ms.filter(|_| !planted::is("late-read-removed"));
     core.coordinator.check_deadline(deadline_ms)
 }

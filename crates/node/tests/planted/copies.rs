@@ -4,11 +4,11 @@ use dynamokv::coordinator::Error;
 use dynamokv::register::{Acceptor, ExpectedCopy, Owners, Register, Slot, Standing, Vote};
 use dynamokv::ring::{NodeId, PartitionRing};
 use dynamokv::storage::ObjectKey;
-use dynamokv::storage::planted::{self, Bug};
+use dynamokv::storage::planted;
 
 use super::{PARTITION, acceptor};
 
-fn check(holds: impl Fn() -> bool, bug: Bug) {
+fn check(holds: impl Fn() -> bool, bug: &'static str) {
     assert!(holds(), "without {bug}");
     assert!(!planted::with(Some(bug), holds), "with {bug}");
 }
@@ -103,7 +103,7 @@ fn only_the_chosen_value_is_settled() -> bool {
 
 #[test]
 fn a_value_of_a_minority_is_not_copied() {
-    check(only_the_chosen_value_is_settled, Bug::MinorityCopied);
+    check(only_the_chosen_value_is_settled, "minority-copied");
 }
 
 /// A round would write each value again on the survivor of a lost site, whose disk may be full.
@@ -137,7 +137,7 @@ fn a_copy_of_a_later_round_is_not_stored() {
         let learner = acceptor(1);
         !adopt(&learner, 20, expect(&learner, 10))
     };
-    check(is_refused, Bug::CopyNotCompared);
+    check(is_refused, "copy-not-compared");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_copy_passes_the_floor_of_a_learner_only() {
         assert!(!is_voter || node.promote(PARTITION, 0, 0).unwrap());
         adopt(&node, 10, expected) && node.read(PARTITION, &key()).unwrap() == accepted(10)
     };
-    check(|| passes(false) && !passes(true), Bug::VoterCopies);
+    check(|| passes(false) && !passes(true), "voter-copies");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_copy_lowers_no_ballot() {
         assert!(adopt(&learner, 10, expected));
         !step(&learner, |slot| slot.accept(20, &Register::default()))
     };
-    check(keeps_promise, Bug::CopyLowersPromise);
+    check(keeps_promise, "copy-lowers-promise");
 
     let learner = acceptor(1);
     let expected = expect(&learner, 10);
@@ -181,5 +181,5 @@ fn a_late_copy_does_not_revive_a_forgotten_register() {
         learner.forget(&ring, &page.listed[0]).unwrap();
         !adopt(&learner, 10, expected)
     };
-    check(stays_forgotten, Bug::CopyRevivesDelete);
+    check(stays_forgotten, "copy-revives-delete");
 }

@@ -2,7 +2,7 @@
 
 use dynamokv_ring::{NodeId, Zone};
 #[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use super::PutOp;
 use super::slot::{Request, Slot};
@@ -33,7 +33,7 @@ impl PutOp {
             return false;
         };
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::QuickestTakenForLocal) {
+        if planted::is("quickest-taken-for-local") {
             return false;
         }
 

@@ -7,7 +7,7 @@
 //! the copy was on its way.
 
 use dynamokv_ring::{PartitionId, Placement};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Error, ObjectKey, Result};
 
 use super::{Acceptor, Replaced, decode};
@@ -62,7 +62,7 @@ impl Acceptor {
         admit: impl FnOnce() -> Result<(), E>,
     ) -> Result<Option<Slot>, E> {
         let is_same = (copy.accepted, copy.promised) == (expected.accepted, expected.promised);
-        if !is_same && !planted::is(Bug::CopyNotCompared) {
+        if !is_same && !planted::is("copy-not-compared") {
             return Ok(None);
         }
 
@@ -71,12 +71,12 @@ impl Acceptor {
             admit()?;
 
             let may_revive =
-                partition.forgotten != expected.forgotten && !planted::is(Bug::CopyRevivesDelete);
+                partition.forgotten != expected.forgotten && !planted::is("copy-revives-delete");
             if may_revive || !is_learner(partition) || own.accepted >= copy.accepted {
                 return Ok(None);
             }
 
-            if is_stored && !planted::is(Bug::CopyLowersPromise) {
+            if is_stored && !planted::is("copy-lowers-promise") {
                 copy.promised = copy.promised.max(own.promised);
             }
             let replaced = is_stored.then(|| Replaced::of(&own));
@@ -87,5 +87,5 @@ impl Acceptor {
 }
 
 fn is_learner(partition: &super::Partition) -> bool {
-    !partition.saved.standing.is_voter || planted::is(Bug::VoterCopies)
+    !partition.saved.standing.is_voter || planted::is("voter-copies")
 }

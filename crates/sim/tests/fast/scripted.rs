@@ -6,7 +6,7 @@ macro_rules! check {
         assert!(run($scenario()));
         #[cfg(feature = "planted-bugs")]
         {
-            use dynamokv::storage::planted::{self, Bug};
+            use dynamokv_sim::planted::{self, Bug};
             assert!(!planted::with(Some(Bug::$bug), || run($scenario())));
         }
     };

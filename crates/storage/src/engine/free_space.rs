@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::engine::{Batch, Claim, DiskSpace};
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{Error, Result};
 
 /// Keeps a part of the disk free, for deletes, compactions and the store's own entries.
@@ -145,7 +145,7 @@ impl FreeSpaceGuard {
         self.check_disk().or_else(|refused| match claim {
             Claim::Meta => Ok(()),
             Claim::Write => Err(refused),
-            _ if planted::is(Bug::ReserveRefused) => Err(refused),
+            _ if planted::is("reserve-refused") => Err(refused),
             _ => self.check_above(claim.leaves(self.bytes_min), 0),
         })
     }

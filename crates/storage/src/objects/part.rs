@@ -5,7 +5,7 @@ use dynamokv_vclock::CausalContext;
 
 use crate::objects::value::{State, Value};
 #[cfg(feature = "planted-bugs")]
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// Part of a state that fits into one message.
 ///
@@ -56,7 +56,7 @@ impl Part {
         seen.merge(part.context());
         let is_last = *state.context() <= seen;
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::PageCoversUnread) {
+        if planted::is("page-covers-unread") {
             seen.merge(state.context());
         }
         Self {

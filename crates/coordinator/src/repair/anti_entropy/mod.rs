@@ -30,7 +30,7 @@ use std::time::Duration;
 use dynamokv_handoff::{Backoff, Entry, RateLimiter};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::WriteSeq;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -202,7 +202,7 @@ async fn join(
 ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
     let (_guard, view) = repair.cluster.begin();
     let taken = |entry: &&Entry| view.takes_writes(repair.me, entry.key.token());
-    if planted::is(Bug::ExchangeOverwrites) {
+    if planted::is("exchange-overwrites") {
         for entry in entries.iter().filter(taken) {
             repair
                 .store

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -99,7 +99,7 @@ impl<'a> Handover<'a> {
             present,
         )
         .await?;
-        if self.away.is_empty() || planted::is(Bug::AbsentOwnerForgotten) {
+        if self.away.is_empty() || planted::is("absent-owner-forgotten") {
             return Ok(accepted);
         }
 

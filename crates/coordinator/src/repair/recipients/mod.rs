@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -92,7 +92,7 @@ impl Recipient<'_> {
         entries: &[Entry],
         retries: &Mutex<Retries>,
     ) -> Result<Vec<bool>, ReplicaError> {
-        if planted::is(Bug::HintsStartAgain) {
+        if planted::is("hints-start-again") {
             return self.send_message(entries).await;
         }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_handoff::Entry;
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, StateHash};
 use prost::Message;
 
@@ -109,7 +109,7 @@ fn equal_copy(repair: &Repair, view: &View, key: ObjectKey, offered: StateHash) 
     // Unlike a get, this does not push the keys of clients out of the cache.
     let found = repair.store.update_locked(&key, |found, _| {
         let (state, hash) = found?;
-        (hash == offered || planted::is(Bug::AnyHashAccepted)).then(|| state.clone())
+        (hash == offered || planted::is("any-hash-accepted")).then(|| state.clone())
     });
     let state = found.ok()?.output?;
     Some(Entry { key, state })

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use dynamokv_handoff::{Backoff, GainedPartition, PageFetch, Progress, StoredPage, Transfer};
 use dynamokv_ring::{NodeId, PartitionId};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -103,7 +103,7 @@ async fn run(
                     page,
                 }
             });
-            if planted::is(Bug::TransferConfirmedEarly) {
+            if planted::is("transfer-confirmed-early") {
                 transfer.on_page(partition, source, None, 0, 0, now.into_std());
             }
         }
@@ -189,7 +189,7 @@ async fn fetch_page(
     repair
         .links
         .note_page(source, asked.elapsed(), PAGE_TIMEOUT);
-    if planted::is(Bug::MoveSkipsKey) {
+    if planted::is("move-skips-key") {
         page.entries.pop();
     }
 

@@ -20,7 +20,7 @@ use dynamokv_coordinator::{Fence, Membership, View};
 use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, KEY_RECOVERING, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_rpc::ClusterRings;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -330,7 +330,7 @@ fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> Vie
     // A change may leave nodes behind, which lags and seals keep out.
     let stage = inputs.rings.stage(inputs.mark);
     let open = view.fence.number + 1;
-    if let Some(stage) = stage.filter(|_| !planted::is(Bug::LagNotTold)) {
+    if let Some(stage) = stage.filter(|_| !planted::is("lag-not-told")) {
         view.fence.seen = Fence::lagging(open, stage.lag());
     }
     if let Some(oldest) = Stage::oldest_admitted(stage, inputs.sealed == inputs.mark) {
@@ -372,7 +372,7 @@ impl Membership for ViewPublisher {
     fn is_full(&self, node: NodeId) -> bool {
         self.has_full.load(Ordering::Acquire)
             && self.full.load().contains(&node)
-            && !planted::is(Bug::FullReplicaCounted)
+            && !planted::is("full-replica-counted")
     }
 
     fn suspect(&self, node: NodeId) {

@@ -24,7 +24,7 @@ use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_handoff::Backoff;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -140,7 +140,7 @@ impl<'a> Proposer<'a> {
                 promised,
                 ..
             } = catalog.record(name);
-            if promised != ballot && !planted::is(Bug::RivalOrderIgnored) {
+            if promised != ballot && !planted::is("rival-order-ignored") {
                 self.yield_to_rival().await?;
                 continue;
             }
@@ -162,7 +162,7 @@ impl<'a> Proposer<'a> {
 
             // Choose: an open proposal comes first, since a majority may have accepted it.
             let (proposal, is_unchanged) =
-                match proposal.filter(|_| !planted::is(Bug::RivalOrderIgnored)) {
+                match proposal.filter(|_| !planted::is("rival-order-ignored")) {
                     Some(open) => (*open, false),
                     None => match next(&entry)? {
                         Some(Next { rank, value }) => {
@@ -297,7 +297,7 @@ impl<'a> Proposer<'a> {
         let ask =
             |node| async move { (node, timeout_at(until, self.ask(node, record, until)).await) };
         let mut calls: FuturesUnordered<_> = reachable(self.base).into_iter().map(ask).collect();
-        let ends_at_quorum = ballot.is_some() || planted::is(Bug::OrderNotAwaited);
+        let ends_at_quorum = ballot.is_some() || planted::is("order-not-awaited");
         self.note_waiting(sent.members.without(|node| node == self.base.me));
 
         while let Some((node, answered)) = calls.next().await {
@@ -311,7 +311,7 @@ impl<'a> Proposer<'a> {
             // Learn what the node has. A higher ballot there is its refusal.
             let is_outbid =
                 |merged: &CatalogRecord| ballot.is_some_and(|ours| merged.promised > ours);
-            let is_outbid = records.iter().any(is_outbid) && !planted::is(Bug::RivalOrderIgnored);
+            let is_outbid = records.iter().any(is_outbid) && !planted::is("rival-order-ignored");
             self.catalog.merge(records);
             if is_outbid {
                 sent.is_outbid = true;

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_coordinator::View;
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use super::message::Standing;
 
@@ -65,7 +65,7 @@ impl Members {
 
     /// Returns whether the answers suffice for a Paxos phase in each ring.
     pub(super) fn is_quorum(&self, answers: &Answers) -> bool {
-        planted::is(Bug::OrderConfirmedAlone) && !answers.is_empty()
+        planted::is("order-confirmed-alone") && !answers.is_empty()
             || self.each_ring(answers, |ring| {
                 is_majority(ring, |node| votes(answers, node))
             })

@@ -18,7 +18,7 @@ use dynamokv_api::databases::database_number;
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::ClusterSettings;
 use dynamokv_rpc::AdminError;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore, visible_values};
 
 use crate::Error;
@@ -72,7 +72,7 @@ pub(crate) async fn run(base: &Base, metadata: &Metadata, worker: &Worker) -> En
 
 /// Notes the names that this node has records of. The store reports later writes itself. O(data).
 async fn search(base: &Base) -> Result<(), Error> {
-    if planted::is(Bug::KeyspacesNotSearched) {
+    if planted::is("keyspaces-not-searched") {
         return Ok(());
     }
 

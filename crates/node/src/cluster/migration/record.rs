@@ -13,7 +13,7 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{ClusterFacts, ClusterSettings, Gossip, KEY_SETTINGS};
 use dynamokv_ring::{NodeId, TokenRange};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore};
 
 use super::{is_migrated, tokens};
@@ -103,7 +103,7 @@ pub(super) fn missing(gossip: &Gossip) -> Vec<NodeId> {
     let members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
     let awaited = &members - &gossip.given_up();
     let mut missing = Vec::from_iter(awaited.iter().copied().filter(|id| !agrees(*id)));
-    if planted::is(Bug::MajorityMigrates) && 2 * missing.len() < awaited.len() {
+    if planted::is("majority-migrates") && 2 * missing.len() < awaited.len() {
         missing.clear();
     }
     missing
@@ -184,7 +184,7 @@ fn entries(record: &ClusterSettings) -> impl Iterator<Item = CatalogRecord> {
         };
         let keyspace = KeyspaceSettings::keyspace_of(name);
         let is_being_dropped = keyspace.is_some_and(|keyspace| drops.contains_key(keyspace));
-        if is_being_dropped && !planted::is(Bug::UnfinishedDropForgotten) {
+        if is_being_dropped && !planted::is("unfinished-drop-forgotten") {
             entry.rank = 1;
         }
         CatalogRecord::of(name, entry)

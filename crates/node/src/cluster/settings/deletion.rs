@@ -13,7 +13,7 @@ use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use super::keyspace_entry::KeyspaceEntry;
 use crate::base::Base;
@@ -36,7 +36,7 @@ impl Deletion {
         let is_unknown = stored.is_none() && !base.keyspaces.is_usable_uncreated(keyspace);
         let stored = stored.unwrap_or_default();
 
-        if is_unknown || stored.settings.pending || planted::is(Bug::ClearNotAwaited) {
+        if is_unknown || stored.settings.pending || planted::is("clear-not-awaited") {
             return Self::Unused;
         }
         if stored.settings.linearizable {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::WallClock;
 use dynamokv_gossip::{ClockCheck, ClusterTime, GossipHandle};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -140,7 +140,7 @@ impl Clock {
     pub(crate) fn confirm(&self, &Reading { time, basis, .. }: &Reading) -> Option<u64> {
         let leapt = self.history.lock().leapt;
         let is_held = leapt.is_some_and(|at| at.elapsed() < self.hold);
-        let is_held = is_held && !planted::is(Bug::LeapTrusted);
+        let is_held = is_held && !planted::is("leap-trusted");
         let is_agreed = basis == Basis::Majority && time.uncertainty() <= self.skew_max;
         (is_agreed && !is_held).then_some(time.earliest_ms)
     }
@@ -178,12 +178,12 @@ impl Clock {
             let time = gossip.cluster_time(at.into_std(), machine_ms);
             (time, members == Some(1))
         });
-        if planted::is(Bug::ClockNotCorrected) {
+        if planted::is("clock-not-corrected") {
             time.now_ms = machine_ms;
             time.earliest_ms = machine_ms;
             time.latest_ms = machine_ms;
         }
-        if planted::is(Bug::UncertaintyIgnored) {
+        if planted::is("uncertainty-ignored") {
             time.earliest_ms = time.now_ms;
             time.latest_ms = time.now_ms;
         }

@@ -14,7 +14,7 @@ use std::future::pending;
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{ChangeId, ClusterFacts, Gossip, Stage, StageMark};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use tokio::time::sleep;
 
 use super::ChangeExecutor;
@@ -99,7 +99,7 @@ impl ChangeExecutor {
         // With the seal, this node refuses the same senders as at `Streamed`.
         let stage = Stage::Double;
         self.base.cluster.seal(StageMark { change, stage });
-        if !planted::is(Bug::FullReceiverAwaited) {
+        if !planted::is("full-receiver-awaited") {
             self.with_gossip(Gossip::defer_gains)?;
             self.base.cluster.gossip().gossip_now();
         }

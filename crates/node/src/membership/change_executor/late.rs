@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{ClusterFacts, Gossip, RingMembers, Stage, StageMark};
 use dynamokv_ring::PartitionId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use super::ChangeExecutor;
 use crate::Error;
@@ -82,7 +82,7 @@ impl ChangeExecutor {
             ..saved.current.clone()
         };
 
-        if next.as_ref() == Some(&unchanged) && !planted::is(Bug::AbortedGainsKept) {
+        if next.as_ref() == Some(&unchanged) && !planted::is("aborted-gains-kept") {
             tracing::info!(change = number, "membership change aborted");
             registers::local::release_unowned(&self.registers)?;
             self.drop_transfer_progress(gains::partitions(&self.base, saved)?);
@@ -205,7 +205,7 @@ impl ChangeExecutor {
     /// Excludes this node's copies of these partitions from reads until anti-entropy has refilled
     /// them. The next save syncs this.
     fn begin_refill(&self, partitions: &BTreeSet<PartitionId>) -> Result<(), Error> {
-        if planted::is(Bug::MissedGainsCounted) {
+        if planted::is("missed-gains-counted") {
             return Ok(());
         }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dynamokv_gossip::{ChangeProgress, Gossip, HeldRequests, Stage};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use tokio::time::{Instant, timeout};
 
 use super::joiners::Joiners;
@@ -51,12 +51,12 @@ impl Judge {
         let base = &self.base;
         let gossip = base.cluster.gossip();
         let mut held = HeldRequests::default();
-        held.twins = !planted::is(Bug::TwinAdmitted);
+        held.twins = !planted::is("twin-admitted");
 
-        if !planted::is(Bug::LostJoinerAdmitted) {
+        if !planted::is("lost-joiner-admitted") {
             held.joiners = self.joiners.held(base, ledger);
         }
-        if !planted::is(Bug::VacancyIgnored) {
+        if !planted::is("vacancy-ignored") {
             held.vacant = ledger.vacant.iter().copied().map(NodeId).collect();
         }
         held.withdrawn = gossip.with(|gossip| {
@@ -112,7 +112,7 @@ impl Judge {
             return;
         }
 
-        let ignores_joiners = planted::is(Bug::LostJoinerAdmitted);
+        let ignores_joiners = planted::is("lost-joiner-admitted");
         let is_ready = is_due && (ignores_joiners || self.joiners.are_ready(base, open).await);
         let decide = |ledger: &mut Ledger| {
             if !is_undecided(open, ledger) {

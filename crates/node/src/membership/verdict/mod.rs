@@ -20,7 +20,7 @@ use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{Change, ChangeId, RingMembers, Stage};
 use dynamokv_ring::{NodeId, ReadRing};
 use dynamokv_rpc::AdminError;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use self::ledger::{Ledger, Verdict};
 use crate::base::Base;
@@ -94,7 +94,7 @@ impl Open {
                 marks.any(|mark| mark.stage_of(self.change.id()) >= Some(Stage::ReadNew));
             let is_committed = have_reads_moved || !self.awaits_commit(ledger);
 
-            if is_committed && !planted::is(Bug::CommitOverruled) {
+            if is_committed && !planted::is("commit-overruled") {
                 Some(Forward::Committed)
             } else {
                 let is_lost = gossip.has_lost_majority(view.current.as_ref());
@@ -172,7 +172,7 @@ impl Open {
 pub(super) fn allows_reads(base: &Base, catalog: &Catalog, change: ChangeId) -> bool {
     let open = Open::now(base, catalog).filter(|open| open.change.id() == change);
     open.is_some_and(|open| !open.awaits_commit(&Ledger::of(catalog)))
-        || planted::is(Bug::CommitNotAwaited)
+        || planted::is("commit-not-awaited")
 }
 
 /// Ends the open change if it was aborted.
@@ -213,7 +213,7 @@ pub(super) async fn update(
         };
         view.reads == ReadRing::Current
             && Open::now(base, catalog).is_some_and(awaits_commit)
-            && !planted::is(Bug::OutcomeNeedsJoiners)
+            && !planted::is("outcome-needs-joiners")
     };
 
     let edited = |entry: &Entry| {

@@ -9,7 +9,7 @@
 use dynamokv_gossip::{Gossip, KEY_REPLACES, Status};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use tokio::sync::MutexGuard;
 
 use super::Open;
@@ -27,7 +27,7 @@ pub(super) fn outstanding(gossip: &Gossip, ledger: &Ledger) -> impl Iterator<Ite
     ledger.withdrawals.iter().copied().filter(|withdrawal| {
         let done = gossip.kv(NodeId(withdrawal.node), KEY_WITHDRAWN);
         done.and_then(|serial| serial.parse().ok()) != Some(withdrawal.serial)
-            && !planted::is(Bug::WithdrawalIgnored)
+            && !planted::is("withdrawal-ignored")
     })
 }
 

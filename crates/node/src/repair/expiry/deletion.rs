@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::{Error, Membership, Options, PutRequest, View};
 use dynamokv_ring::Token;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{Cursor, ObjectKey, State, Value, crdt};
 use dynamokv_vclock::CausalContext;
 use futures_util::stream::{self, StreamExt};
@@ -152,7 +152,7 @@ fn context_of_expired(state: &State, now_ms: u64, last_writer: bool) -> CausalCo
     };
     context_of(state, |value| {
         let is_hidden = last_writer && value.time < newest;
-        value.is_expired(now_ms) || is_hidden || planted::is(Bug::RenewalDeleted)
+        value.is_expired(now_ms) || is_hidden || planted::is("renewal-deleted")
     })
 }
 

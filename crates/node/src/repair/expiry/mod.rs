@@ -7,7 +7,7 @@ pub(crate) mod deletion;
 
 use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_storage::crdt::{Lifetime, is_counter};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, State, Value, hide_expired, next_expiry};
 
 use crate::local::clock::{Basis, Clock};
@@ -35,7 +35,7 @@ fn has_ttl(request: &PutRequest) -> bool {
 /// # Errors
 /// [`Error::ClockDiffers`] if this node cannot tell which values have expired.
 pub(crate) fn visible(clock: &Clock, state: State) -> Result<State, Error> {
-    if next_expiry(&state).is_none() || planted::is(Bug::ExpiredShown) {
+    if next_expiry(&state).is_none() || planted::is("expired-shown") {
         return Ok(state);
     }
     Ok(hide_expired(state, hidden_until_ms(clock)?))

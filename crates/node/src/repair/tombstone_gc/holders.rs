@@ -6,7 +6,7 @@ use dynamokv_coordinator::repair::node::{accepted_by_all, by_recipient};
 use dynamokv_coordinator::{Fence, ReplicaError, View};
 use dynamokv_handoff::{CollectRequest, CollectStep};
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, StateHash};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -67,7 +67,7 @@ pub(super) async fn ask(
 
 /// Returns whether all members are up, and no data moves.
 pub(crate) fn are_all_present(gc: &TombstoneGc, view: &View) -> bool {
-    gc.presence(view).is_complete() || planted::is(Bug::ExtensionNotAwaited)
+    gc.presence(view).is_complete() || planted::is("extension-not-awaited")
 }
 
 /// Returns those of the lifetimes of which only owners hold anything: the item, or an element.
@@ -79,7 +79,7 @@ pub(crate) async fn held_by_owners_alone(
     view: &View,
     lifetimes: Vec<ObjectKey>,
 ) -> Result<Vec<ObjectKey>, ReplicaError> {
-    if planted::is(Bug::ExtensionNotAwaited) {
+    if planted::is("extension-not-awaited") {
         return Ok(lifetimes);
     }
 

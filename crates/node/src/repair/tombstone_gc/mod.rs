@@ -39,7 +39,7 @@ use dynamokv_coordinator::repair::node::accepted_by_all;
 use dynamokv_coordinator::{Membership, PauseDetector, ReplicaError, View};
 use dynamokv_handoff::CollectStep;
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -120,7 +120,7 @@ impl Delays {
 /// Returns how long a tombstone must be known before members are asked. An operation that began
 /// before a delete may still store an older copy at a member that has just confirmed to have none.
 pub(crate) fn ripe_after(config: &NodeConfig) -> Duration {
-    if planted::is(Bug::TombstoneCollectedEarly) {
+    if planted::is("tombstone-collected-early") {
         return Duration::ZERO;
     }
     config.operations_ended_after()
@@ -342,8 +342,7 @@ impl Collector<'_> {
 
     /// Returns the nodes that have to agree to a step.
     fn needed(&self, step: CollectStep, token: Token) -> Vec<NodeId> {
-        let step = if planted::is(Bug::MemberNotAsked) || planted::is(Bug::TombstoneCollectedEarly)
-        {
+        let step = if planted::is("member-not-asked") || planted::is("tombstone-collected-early") {
             CollectStep::Drop
         } else {
             step
@@ -402,7 +401,7 @@ impl Collector<'_> {
                     }
                     agreed.push((indices, flags));
                 }
-                Err(_) if planted::is(Bug::TombstoneCollectedEarly) => {}
+                Err(_) if planted::is("tombstone-collected-early") => {}
                 Err(error) => {
                     self.delays.insert(from, error.to_string());
                     failure = Some(error);

@@ -5,14 +5,14 @@
 //! member brings back. `docs/internals/deletes.md` has the argument.
 
 use dynamokv_api::KeyspaceSettings;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{State, lives_until};
 
 /// Returns whether the record also beats earlier values that its writers have not seen. A cut
 /// outlasts the setting, and the setting applies to records from before it too.
 pub(super) fn hides_unseen(state: &State, keyspace: &KeyspaceSettings) -> bool {
     let hides = keyspace.last_writer || state.context().cut().is_some();
-    hides && !planted::is(Bug::UnseenValuesIgnored)
+    hides && !planted::is("unseen-values-ignored")
 }
 
 /// Returns by when all these values have expired, in milliseconds since the Unix epoch, apart from

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dynamokv_coordinator::View;
 use dynamokv_gossip::{Gossip, Status};
 use dynamokv_ring::{NodeId, ReadRing, Token};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 /// The nodes that may hold a record: the members of both rings, and those that have left the ring
 /// but may still deliver data.
@@ -38,7 +38,7 @@ impl Presence {
 
     /// Returns whether every copy of a key can be checked: no node is absent, and no data moves.
     pub(super) fn is_complete(&self) -> bool {
-        let has_all = self.absent.is_empty() || planted::is(Bug::TombstoneCollectedEarly);
+        let has_all = self.absent.is_empty() || planted::is("tombstone-collected-early");
         has_all && self.changing.is_none()
     }
 }

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, State, TombstoneConfirmation, crdt, lives_until};
 
 use super::obsolete::{expired_by_ms, hides_unseen};
@@ -130,7 +130,7 @@ impl Schedule<'_> {
     /// Returns how long a confirmed tombstone is kept: `tombstone-grace-s`, or less if the
     /// keyspace's `ttl-max` makes all deleted values expire sooner.
     pub(super) fn grace(&self, key: &ObjectKey) -> Duration {
-        if planted::is(Bug::TombstoneCollectedEarly) {
+        if planted::is("tombstone-collected-early") {
             return Duration::ZERO;
         }
 
@@ -146,10 +146,10 @@ impl Schedule<'_> {
     /// Returns the time until no old disk can bring back a value that a reader would get, and no
     /// write of one can be repeated any more.
     fn harmless_in(&self, expires_by_ms: u64) -> Duration {
-        if planted::is(Bug::ExpiredTombstoneKept) {
+        if planted::is("expired-tombstone-kept") {
             return Duration::MAX;
         }
-        if planted::is(Bug::ExpiryNotAwaited) {
+        if planted::is("expiry-not-awaited") {
             return Duration::ZERO;
         }
 

@@ -20,7 +20,7 @@ use dynamokv_coordinator::{Error, Membership, Options, PutRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::crdt;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_vclock::CausalContext;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
@@ -312,7 +312,7 @@ impl CrdtRequest<'_> {
         deadline_ms: Option<u64>,
     ) -> Result<(), Error> {
         // A coordinator of 0.1.1 would count on from the totals that have expired.
-        let removes = !self.dates_lives() || planted::is(Bug::ExpiredTotalsRemoved);
+        let removes = !self.dates_lives() || planted::is("expired-totals-removed");
         if let Some(stored) = seen.expired.filter(|_| removes) {
             let expired = vec![(seen.key.clone(), *stored)];
             let removed = Box::pin(self.removal(2)?.remove(expired)).await;

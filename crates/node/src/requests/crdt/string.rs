@@ -14,7 +14,7 @@ use dynamokv_api::crdt::{Expiry, Kind};
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_storage::crdt::{End, Stamp, siblings};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_vclock::HybridTime;
 use tokio::time::sleep;
 
@@ -113,7 +113,7 @@ impl CrdtRequest<'_> {
         // A mark of the caller's attempt could disarm one of the two writes without the other.
         let mut string = self.replacement(seen, Some(bytes))?;
         string.idempotency_key = None;
-        let replaced = siblings(&seen.state).filter(|_| !planted::is(Bug::StringKeepsTotal));
+        let replaced = siblings(&seen.state).filter(|_| !planted::is("string-keeps-total"));
         string.content_type = stamp.of_string(replaced)?;
 
         // The time lies within the lifetime that holds when the string is stored.

@@ -10,7 +10,7 @@ use dynamokv_coordinator::{Error, PutRequest, Terms};
 use dynamokv_objects::crdt::{range_of, sort_key};
 use dynamokv_storage::crdt::records::string_time;
 use dynamokv_storage::crdt::{self, Lifetime};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ItemRange, Usage};
 use dynamokv_vclock::HybridTime;
 use futures_util::StreamExt;
@@ -35,8 +35,7 @@ impl CrdtRequest<'_> {
             let mut writes = Vec::new();
             for (seen, value) in seen.iter().zip(values) {
                 let is_member = kind == Kind::Set;
-                if planted::is(Bug::PresentMemberSkipped) && is_member && seen.content.is_present()
-                {
+                if planted::is("present-member-skipped") && is_member && seen.content.is_present() {
                     continue;
                 }
 
@@ -110,7 +109,7 @@ impl CrdtRequest<'_> {
 
     /// Fails if a read of this request was degraded. `finding` is what the replicas have then done.
     pub(super) fn require_full_read(&self, finding: &str) -> Result<(), Error> {
-        if !self.response.degraded || planted::is(Bug::UnseenRemovalSucceeds) {
+        if !self.response.degraded || planted::is("unseen-removal-succeeds") {
             return Ok(());
         }
         Err(incomplete_read(self.core, finding))

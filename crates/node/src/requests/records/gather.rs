@@ -14,7 +14,7 @@ use dynamokv_coordinator::{Answer, AnswerKind, Error, ReplicaError, View};
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_storage::ObjectKey;
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use futures_util::future::join_all;
 
 use super::TIMEOUT;
@@ -174,7 +174,7 @@ impl Gathered {
         id: PartitionId,
     ) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = match phase {
-            Phase::Holders if planted::is(Bug::HintsNotScanned) => Vec::new(),
+            Phase::Holders if planted::is("hints-not-scanned") => Vec::new(),
             Phase::Holders => {
                 let may_hand_over = |node: &NodeId| !rings(view).all(|ring| ring.owns(*node, id));
                 members.iter().copied().filter(may_hand_over).collect()

@@ -14,7 +14,7 @@ use dynamokv_gossip::Message;
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 use dynamokv_storage::{ObjectKey, RecordKind};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -138,7 +138,7 @@ impl PeerService for Services {
         keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
         if other_data::is_blind_put(&forwarded.put, terms)
-            && !planted::is(Bug::ForwardedPutUnchecked)
+            && !planted::is("forwarded-put-unchecked")
         {
             let checked = other_data::check_write(&self.core, &settings, &forwarded.put, terms);
             Box::pin(checked).await?;
@@ -226,7 +226,7 @@ impl PeerService for Services {
 
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
         let is_meant = envelope.is_some_and(|it| it.to.is_none_or(|to| to == self.core.me));
-        let is_meant = is_meant || planted::is(Bug::AddresseeIgnored);
+        let is_meant = is_meant || planted::is("addressee-ignored");
         if is_meant {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dynamokv_gossip::Gossip;
 use dynamokv_ring::{Member, NodeId, Zone};
 use dynamokv_rpc::{AdminError, pb};
-use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::planted;
 
 use super::admin_fields::{node_id, zone};
 use super::admin_format::names;
@@ -38,11 +38,11 @@ pub(super) async fn remove_node(
     }
 
     let ask = |gossip: &mut Gossip| {
-        match request.without_majority || planted::is(Bug::LossAcceptedUnasked) {
+        match request.without_majority || planted::is("loss-accepted-unasked") {
             true => gossip.request_removal_without_majority(node),
             false => gossip.request_removal(node),
         }?;
-        if planted::is(Bug::RemovalsCheckedApart) {
+        if planted::is("removals-checked-apart") {
             gossip.request_removal_without_majority(node)?;
         }
         Ok(())
@@ -75,7 +75,7 @@ pub(super) async fn remove_zone(
         let mut lost = lost;
         lost.retain(|id| gossip.facts().is_some_and(|facts| facts.in_a_ring(*id)));
 
-        let kept = gossip.facts().filter(|_| planted::is(Bug::ReplicasKept));
+        let kept = gossip.facts().filter(|_| planted::is("replicas-kept"));
         let replicas = kept.map_or(replicas, |facts| facts.current.replicas);
         gossip.request_joint_removal(&lost, replicas, without_majority)
     };

@@ -12,7 +12,7 @@ use super::segment::{self, Segment};
 use super::step::NewStep;
 use super::{Core, descriptors, synced};
 use crate::engine::Batch;
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{Error, Result, waiting};
 
 /// Bytes in memory beyond which a write first flushes.
@@ -192,7 +192,7 @@ impl Core {
             return Ok(());
         }
         let complete = head.complete.iter().map(|complete| &complete.segment);
-        let complete = complete.filter(|_| !planted::is(Bug::LogSyncForgotten));
+        let complete = complete.filter(|_| !planted::is("log-sync-forgotten"));
         let segments = complete
             .chain([&head.segment])
             .filter(|segment| (head.synced.segment..=target.segment).contains(&segment.number));
@@ -209,7 +209,7 @@ impl Core {
             .and_then(|()| if is_named { Ok(()) } else { name() });
         // After any error, the content of the disk is unknown.
         synced.map_err(|error| match self.failed(&error) {
-            missed if planted::is(Bug::LogSyncFailureMissed) => missed,
+            missed if planted::is("log-sync-failure-missed") => missed,
             failure => self.must_reopen(failure),
         })?;
         self.counters.log_syncs.fetch_add(1, Ordering::Relaxed);

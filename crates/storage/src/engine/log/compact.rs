@@ -14,7 +14,7 @@ use super::policy::{Candidate, Choice, Survey};
 use super::step::{Content, Step};
 use super::walk::Walk;
 use super::{Core, NAME, segment};
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{Error, Result};
 
 /// A segment that is being copied.
@@ -147,7 +147,7 @@ impl Core {
                 _ if !index.usage.is_alive(entry.place) => return None,
                 Ok(value) => Content::Bytes(value),
                 Err(Fault::Unreadable(_)) => return None,
-                Err(_) if planted::is(Bug::LogLossForgotten) => {
+                Err(_) if planted::is("log-loss-forgotten") => {
                     return Some(Step::Delete { family, key });
                 }
                 Err(_) => Content::LostIn(entry.place.lost_in().unwrap_or(walk.segment)),
@@ -184,7 +184,7 @@ impl Core {
             }
         };
         drop(head);
-        if !planted::is(Bug::LogRemovedEarly) {
+        if !planted::is("log-removed-early") {
             self.sync()?;
         }
 
@@ -193,7 +193,7 @@ impl Core {
         head.oldest = oldest;
         (0..NOTES).for_each(|_| head.mark());
         drop(head);
-        if !planted::is(Bug::LogRemovedEarly) {
+        if !planted::is("log-removed-early") {
             self.sync()?;
         }
 

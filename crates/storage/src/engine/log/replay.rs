@@ -13,7 +13,7 @@ use super::segment;
 use super::step::{Place, Step, Steps};
 use super::usage::Dead;
 use crate::engine::{Family, Loss};
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// Where the steps of a segment were found.
 pub(super) enum Source {
@@ -168,7 +168,7 @@ impl Replay {
     }
 
     fn put(&mut self, family: &str, key: &[u8], value: Place, fault: Option<Fault>) {
-        if fault.is_some() && planted::is(Bug::LogLossForgotten) {
+        if fault.is_some() && planted::is("log-loss-forgotten") {
             return self.index.skip(key, value);
         }
         let replaced = self.index.apply_step(Step::Put { family, key, value });

@@ -8,7 +8,7 @@ use super::position::Position;
 use super::record;
 use super::segment;
 use super::step::{Step, Steps};
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// Result of reading a whole segment.
 pub(super) struct Scan {
@@ -58,7 +58,7 @@ impl Scan {
             if let Some(record) = record::read(self.number, bytes, offset) {
                 let end = offset + record.length;
                 let known = self.damaged.len();
-                if !planted::is(Bug::LogChecksumIgnored) {
+                if !planted::is("log-checksum-ignored") {
                     let steps = Steps::of(self.number, record.steps);
                     self.damaged.extend(steps.damaged_in(bytes));
                 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use super::files::{self, Files, LogFile};
 use super::position::Position;
 use crate::engine::mark::{self, FILE};
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// Returns the beginning of the log if the file is missing or damaged. Only the marks count then.
 pub(super) fn read(files: &dyn Files) -> io::Result<Position> {
     let file = files::if_found(files.open(FILE))?;
-    let Some(file) = file.filter(|_| !planted::is(Bug::LogEndTrusted)) else {
+    let Some(file) = file.filter(|_| !planted::is("log-end-trusted")) else {
         return Ok(Position::default());
     };
     let bytes = files::read(file.as_ref(), 0, mark::BYTES)?;

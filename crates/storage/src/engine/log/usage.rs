@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::step::Place;
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// The use of all segments.
 #[derive(Default)]
@@ -95,7 +95,7 @@ impl Usage {
         let mut manifest = Vec::new();
         for number in segments {
             let used = self.of(number);
-            let is_dropped = planted::is(Bug::LogDeletionDropped);
+            let is_dropped = planted::is("log-deletion-dropped");
             let bits = if is_dropped { &UNUSED.dead } else { &used.dead };
             for number in [number, used.puts, bits.len() as u32] {
                 manifest.extend_from_slice(&number.to_le_bytes());

@@ -20,7 +20,7 @@ use dynamokv_vclock::HybridTime;
 use smallvec::SmallVec;
 
 use super::{replacing, siblings};
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{ObjectKey, Result, State, Value};
 
 /// The sort key of a lifetime. It comes before those of all elements.
@@ -144,7 +144,7 @@ impl Lifetime {
             (it.string_ms < string_ms || !it.has_string())
                 && it.end > string_end
                 && (End::At(0)..=End::At(written.millis())).contains(&string_end)
-                && !planted::is(Bug::EndedStringExtended)
+                && !planted::is("ended-string-extended")
         };
         let ended = dated_standing().any(is_next_life);
         let ended = ended.then(|| string_ms.saturating_add(1));
@@ -192,7 +192,7 @@ impl Lifetime {
         for at in 1..lives.len() {
             let (earlier, later) = lives.split_at_mut(at);
             let next = &mut later[0];
-            if next.since_ms == 0 || planted::is(Bug::EndedKeyExtended) {
+            if next.since_ms == 0 || planted::is("ended-key-extended") {
                 continue;
             }
 
@@ -258,7 +258,7 @@ impl Lifetime {
         let start_ms = current().map(|it| it.start_ms).min().unwrap_or(0);
         let start_ms = start_ms.max(least_start_ms);
         let ends = current().map(|it| it.end);
-        let end = match planted::is(Bug::EarliestExpiryWins) {
+        let end = match planted::is("earliest-expiry-wins") {
             true => ends.filter(|end| *end != End::Unset).min(),
             false => ends.max(),
         };
@@ -386,7 +386,7 @@ impl Lifetime {
     /// [stamp](super::Stamp) ends.
     #[must_use]
     pub fn hides(self, sibling: &Value) -> bool {
-        let hides_all = self.start_ms > 0 && planted::is(Bug::LaterWriteExpired);
+        let hides_all = self.start_ms > 0 && planted::is("later-write-expired");
         !sibling.is_tombstone()
             && (sibling.time.millis() < self.start_ms || hides_all || self.hides_by_stamp(sibling))
     }

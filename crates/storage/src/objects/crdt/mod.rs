@@ -32,7 +32,7 @@ pub use self::sibling::{ADDITION, NUMBER, parse_number, replacing};
 use self::sibling::{Form, removed_in, totals_of, without_parameters};
 pub use self::stamp::Stamp;
 pub(crate) use self::stamp::ends_by_ms;
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{Error, ObjectKey, Result, State, Value, WriteOrder};
 
 /// The sort keys of all elements begin with this, and those of other items do not.
@@ -218,7 +218,7 @@ pub(crate) fn count(record: &State, actor: ActorId, addition: &mut Value) -> Res
     let amount = amount.ok_or_else(|| Error::InvalidState {
         reason: "the amount of an addition is no decimal number".into(),
     })?;
-    let actor = match planted::is(Bug::TotalsByNode) {
+    let actor = match planted::is("totals-by-node") {
         true => ActorId::new(actor.node, dynamokv_vclock::Epoch(0)),
         false => actor,
     };

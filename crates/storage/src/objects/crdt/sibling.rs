@@ -14,7 +14,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use super::totals::Totals;
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{Error, Result, Value};
 
 pub(super) const BYTES: &str = "crdt/bytes";
@@ -62,7 +62,7 @@ pub fn replacing<'a>(
     replaced: impl IntoIterator<Item = &'a Value>,
 ) -> Result<Option<Arc<str>>> {
     let mut totals = totals_of(replaced)?;
-    if totals.is_empty() || planted::is(Bug::RemovedTotalsDropped) {
+    if totals.is_empty() || planted::is("removed-totals-dropped") {
         return Ok(own.map(Arc::from));
     }
     totals.remove_all();

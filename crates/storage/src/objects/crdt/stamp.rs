@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use super::sibling::{ADDITION, BYTES, Form, TOTALS, totals_of};
 use super::{End, Lifetime, replacing, siblings};
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{Error, Result, State, Value};
 
 const ORIGIN: &str = "origin=";
@@ -157,7 +157,7 @@ impl Stamp {
 fn from_ms(addition: &Value, record: &State) -> u64 {
     let stored = || siblings(record).map(|it| Stamp::of(it).from_ms).max();
     match Stamp::of(addition).from_ms {
-        _ if planted::is(Bug::ExpiredTotalsCounted) => 0,
+        _ if planted::is("expired-totals-counted") => 0,
         0 if record.len() > 1 => stored().unwrap_or(0),
         from_ms => from_ms,
     }
@@ -180,7 +180,7 @@ impl Lifetime {
                 .ending(end);
         }
 
-        if !self.follows_delete || planted::is(Bug::SurvivorEndless) {
+        if !self.follows_delete || planted::is("survivor-endless") {
             return self;
         }
         let survivors = siblings(counter).filter(|sibling| !self.hides(sibling));
@@ -201,7 +201,7 @@ impl Lifetime {
     pub(super) fn hides_by_stamp(self, sibling: &Value) -> bool {
         let is_deleted_save = self.deleted_ms > 0
             && (1..=self.deleted_ms).contains(&Stamp::of(sibling).origin_ms)
-            && !planted::is(Bug::SaveOutlivesDelete);
+            && !planted::is("save-outlives-delete");
         is_deleted_save || self.as_of_ms > 0 && self.has_outlived(sibling, self.as_of_ms)
     }
 
@@ -210,7 +210,7 @@ impl Lifetime {
         sibling.time.millis() > self.string_ms
             && Form::of(sibling) == Form::Bytes
             && matches!(Stamp::of(sibling).end, End::At(end_ms) if end_ms <= now_ms)
-            && !planted::is(Bug::OwnEndIgnored)
+            && !planted::is("own-end-ignored")
     }
 }
 

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use dynamokv_vclock::{Attempt, CausalContext, Dot, HybridTime, Mark};
 
 use crate::objects::value::{State, Value};
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// How a write is ordered. By default it replaces what its context covers, and nothing else.
 ///
@@ -60,7 +60,7 @@ impl WriteOrder {
         if self.last_writer || known.iter().any(|context| context.cut().is_some()) {
             let values = record.values().map(|(_, value)| value.time);
             let latest = values.chain(known.iter().filter_map(|context| context.latest()));
-            let latest = latest.max().filter(|_| !planted::is(Bug::ClockTrusted));
+            let latest = latest.max().filter(|_| !planted::is("clock-trusted"));
             value.time = after(value.time, latest);
         }
 
@@ -80,7 +80,7 @@ impl WriteOrder {
             // The request of a repeat may have taken effect earlier, and been replaced since. So it
             // only hides the values that its coordinator does not have.
             let is_repeat = self.attempt.is_some_and(|attempt| attempt.is_repeat);
-            let cuts = !is_repeat && !planted::is(Bug::CutLeftOut);
+            let cuts = !is_repeat && !planted::is("cut-left-out");
             mark.cut = Some(if cuts { value.time } else { HybridTime(0) });
         }
         if let Some(time) = self.place_of {
@@ -90,7 +90,7 @@ impl WriteOrder {
             true => Some(value.time.millis()),
             false => value.expires_ms,
         };
-        if planted::is(Bug::AttemptNotMarked) {
+        if planted::is("attempt-not-marked") {
             mark.attempt = None;
         }
         let mark = Some(mark);

@@ -10,7 +10,7 @@ use crate::Result;
 use crate::engine::Family;
 use crate::objects::expiry::lives_until;
 use crate::objects::key::ObjectKey;
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// Age at which an expired value joins a run. Concurrent walks read the clock at slightly different
 /// times, and the earlier one would forget the run of the later one.
@@ -84,7 +84,7 @@ impl ObjectStore {
     /// Updates the runs after the record of an item was written. The key must still be locked.
     pub(super) fn note_item(&self, item: &ObjectKey, engine_key: &Bytes, is_deleted: bool) {
         if !is_deleted {
-            if !planted::is(Bug::DeadRunKept) {
+            if !planted::is("dead-run-kept") {
                 self.dead_runs
                     .with(item.token(), |runs| runs.written(engine_key));
             }

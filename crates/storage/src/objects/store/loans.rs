@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::ObjectStore;
 use crate::engine::Claim;
-use crate::planted::{self, Bug};
+use crate::planted;
 
 /// The ranges of all loans.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl ObjectStore {
         let is_lent = self.loans.count.load(Ordering::Relaxed) > 0
             && has_loan()
             && self.engine().disk_space().is_some_and(|of| of.can_lend)
-            && !planted::is(Bug::ReserveNotLent);
+            && !planted::is("reserve-not-lent");
 
         if is_lent {
             claim.max(Claim::Tombstone)

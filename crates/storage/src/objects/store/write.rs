@@ -17,7 +17,7 @@ use crate::objects::key::ObjectKey;
 use crate::objects::record::{self, Encoded, Stamped};
 use crate::objects::value::{State, Value};
 #[cfg(feature = "planted-bugs")]
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::{Error, Result, Usage, WriteOrder, crdt, join_states};
 
 /// Greatest length of a value's content type in bytes.
@@ -138,7 +138,7 @@ impl ObjectStore {
         check: impl FnOnce() -> std::result::Result<(), E>,
     ) -> std::result::Result<Applied, E> {
         #[cfg(feature = "planted-bugs")]
-        let client = if planted::is(Bug::ContextIgnored) {
+        let client = if planted::is("context-ignored") {
             &CausalContext::new()
         } else {
             client
@@ -181,7 +181,7 @@ impl ObjectStore {
             || {
                 self.meters.count_epoch();
                 #[cfg(feature = "planted-bugs")]
-                if planted::is(Bug::EpochReused) {
+                if planted::is("epoch-reused") {
                     return lowest.next().ok_or(Error::EpochsExhausted);
                 }
                 let drawn = self.epochs.draw(&self.sync);
@@ -364,7 +364,7 @@ impl ObjectStore {
 
     pub(super) fn valid_position(&self, position: Option<Stamped>) -> Option<Position> {
         #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::EpochReused) {
+        if planted::is("epoch-reused") {
             return position.map(|stamped| stamped.position);
         }
         let incarnation = self.incarnation.load(Ordering::Acquire);

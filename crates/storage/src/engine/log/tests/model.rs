@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::engine::Op;
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::testing::Dice;
 use crate::tier::by_tier;
 
@@ -259,10 +259,10 @@ fn no_crash_loses_a_synced_write_or_leaves_part_of_a_batch() {
 fn each_planted_bug_is_caught() {
     // The search begins at a seed that is known to catch the bug.
     for (bug, first) in [
-        (Bug::LogSyncForgotten, 6),
-        (Bug::LogChecksumIgnored, 159),
-        (Bug::LogRemovedEarly, 28),
-        (Bug::LogDeletionDropped, 710),
+        ("log-sync-forgotten", 6),
+        ("log-checksum-ignored", 159),
+        ("log-removed-early", 28),
+        ("log-deletion-dropped", 710),
     ] {
         let mut seeds = (first..SEEDS).chain(0..first);
         let is_caught = |seed: &u64| std::panic::catch_unwind(|| live(*seed)).is_err();

@@ -9,7 +9,7 @@ use super::{blind, key, options, value};
 use crate::engine::log::Upkeep;
 use crate::engine::{Family, LogEngine, LogOptions};
 use crate::objects::value::{State, Value};
-use crate::planted::{self, Bug};
+use crate::planted;
 use crate::testing::SimDisk;
 use crate::{Applied, Error, ObjectStore, Result, TombstoneConfirmation};
 
@@ -183,7 +183,7 @@ fn a_tombstone_keeps_its_confirmation_after_a_refused_removal() {
 #[test]
 fn the_planted_bug_refuses_the_reserve() {
     let store = World::with_free(20).store;
-    planted::with(Some(Bug::ReserveRefused), || {
+    planted::with(Some("reserve-refused"), || {
         delete(&store, "large").unwrap_err();
     });
 }
