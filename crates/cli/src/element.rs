@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use dynamokv::api::crdt::Kind;
+use dynamokv::objects::crdt::{element_of, sort_key};
 use dynamokv::storage::crdt::{End, LIFETIME_SORT, Lifetime, NUMBER, parse_number};
-use dynamokv_objects::crdt::{element_of, sort_key};
 use dynamokv_rows::{Element, Expiry, Record, Value};
 use dynamokv_rpc::pb::RecordValue;
 

@@ -1,6 +1,7 @@
 //! The coordinator of versioned objects.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::object_store::Objects;
 use crate::zone_quorums::ZoneQuorums;
 use crate::{
     Config, Degrade, Drain, DrainGuard, Error, GetReply, GetRequest, HintSink, Membership, Options,
-    PauseDetector, Replica, ReplicaError, ReplicaTransport, Scan, Scanned, View, replication,
+    Pace, PauseDetector, Replica, ReplicaError, ReplicaTransport, Scan, Scanned, View, replication,
 };
 
 /// The wall clock, in milliseconds since the Unix epoch.
@@ -49,8 +50,7 @@ pub(crate) struct Shared<M, T, H> {
     pub(crate) wall_clock: WallClock,
     pub(crate) idempotency_window: Duration,
     pub(crate) pauses: Option<Arc<PauseDetector>>,
-    #[cfg(feature = "repair")]
-    pub(crate) pace: Arc<crate::repair::node::Pace>,
+    pub(crate) pace: Arc<Pace>,
 }
 
 impl<M, T, H> Clone for Coordinator<M, T, H> {
@@ -92,8 +92,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         Self {
             shared: Arc::new(Shared {
-                #[cfg(feature = "repair")]
-                pace: Arc::new(crate::repair::node::Pace::new(
+                pace: Arc::new(Pace::new(
                     replica.general.delays(),
                     Arc::downgrade(&membership),
                 )),
@@ -116,6 +115,31 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// The replica of this node.
     pub fn replica(&self) -> &Arc<Replica<M, H>> {
         &self.shared.replica
+    }
+
+    /// The membership by which it routes.
+    pub fn membership(&self) -> &Arc<M> {
+        &self.shared.membership
+    }
+
+    /// The way to the other nodes.
+    pub fn transport(&self) -> &Arc<T> {
+        &self.shared.general.transport().0
+    }
+
+    /// The pace of this node's background work.
+    pub fn pace(&self) -> &Arc<Pace> {
+        &self.shared.pace
+    }
+
+    /// Returns W for requests that do not name one, in the current ring.
+    pub fn write_quorum(&self, view: &View) -> usize {
+        let copies = view.current.replicas_wanted();
+        let options = replication::Options::default();
+        let of_config = || self.shared.general.write_quorum(view, &options);
+
+        let of_ring = self.shared.membership.write_quorum(copies);
+        of_ring.map_or_else(of_config, NonZeroUsize::get)
     }
 
     /// Sets the clock from which a ttl is counted, in place of the wall clock. One that is ahead by

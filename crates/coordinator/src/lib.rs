@@ -6,17 +6,15 @@ mod config;
 mod coordinator;
 #[cfg(feature = "serde")]
 pub mod engine_store;
-mod hint_log;
 mod idempotency;
 mod object;
 mod object_store;
-#[cfg(feature = "repair")]
-pub mod repair;
+mod pace;
+#[doc(hidden)]
+pub mod patience;
 mod replica;
 mod request;
 pub mod testing;
-#[cfg(all(test, feature = "repair"))]
-mod tier;
 mod transport;
 mod write;
 #[doc(hidden)]
@@ -24,6 +22,7 @@ pub mod zone_quorums;
 
 pub use config::Config;
 pub use coordinator::{Coordinator, WallClock};
+pub use pace::Pace;
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,
@@ -42,6 +41,6 @@ pub use dynamokv_replication::{
 
 // All that the signatures name, so that a caller needs no other dependency.
 pub use {
-    bytes::Bytes, dynamokv_handoff as handoff, dynamokv_quorum as quorum, dynamokv_ring as ring,
-    dynamokv_storage as storage, dynamokv_vclock as vclock,
+    bytes::Bytes, dynamokv_quorum as quorum, dynamokv_ring as ring, dynamokv_storage as storage,
+    dynamokv_vclock as vclock,
 };

@@ -41,6 +41,11 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         &self.objects().store
     }
 
+    /// The hints that this node keeps for others.
+    pub fn hints(&self) -> &Arc<H> {
+        &self.objects().hints
+    }
+
     /// Joins a delta, and completes when the copy is durable. A hint always waits for an fsync,
     /// since its sender then stops trying to reach the replica that it is for.
     ///

@@ -12,10 +12,16 @@ mod marker;
 pub mod message;
 mod position;
 mod rate;
+#[cfg(feature = "repair")]
+pub mod repair;
 mod slice;
+#[cfg(all(test, feature = "repair"))]
+mod tier;
 mod transfer;
 
 pub use delivery::{Delivered, Delivery, DeliveryJob};
+#[cfg(feature = "repair")]
+pub use dynamokv_coordinator as coordinator;
 pub use dynamokv_outbox as outbox;
 pub use dynamokv_outbox::{Backoff, DeliveryConfig, Outbox, RateLimiter};
 pub use dynamokv_ring::{self as ring, NodeId};

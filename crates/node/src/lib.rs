@@ -4,6 +4,8 @@
 // from lower floors. `tests/floors.rs` checks that, also within each part that has such a list.
 
 mod local; // settings, clock, engine, memory and problems of this one node
+#[doc(hidden)]
+pub mod objects; // checks the requests of clients, and forms the responses
 
 mod base; // the view of the cluster, calls to other nodes, saved state, workers
 
@@ -39,11 +41,11 @@ pub use dynamokv_settings as settings;
 pub use dynamokv_storage as storage;
 pub use dynamokv_vclock as vclock;
 
-pub use base::transport::{
-    ExchangeTransport, HandoverTransport, ListingTransport, Network, Transport,
-};
+pub use base::transport::{Network, Transport};
 pub use dynamokv_security::Secret;
 pub use dynamokv_settings::Invalid as ConfigError;
+#[doc(hidden)]
+pub use local::admin_error::AdminError;
 #[doc(hidden)]
 pub use local::blocking::blocking_threads;
 pub use local::config::{DurabilityMode, EngineKind, NodeConfig};

@@ -20,10 +20,9 @@ use dynamokv::coordinator::Error;
 use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
 use dynamokv::rpc::pb::RemoveRequest;
-use dynamokv::rpc::{AdminService, PeerService};
-use dynamokv::storage::planted;
+use dynamokv::rpc::{PeerRequest, PeerResponse, PeerService};
 use dynamokv::storage::{
-    Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, visible_values,
+    Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, planted, visible_values,
 };
 use dynamokv_api::{Outcome, Request, Store, Trusted, Write};
 use tokio::time::sleep;
@@ -82,10 +81,13 @@ async fn a_ticket_is_redeemed_once() -> bool {
     let [keeper, stopped] = members(2, &network).await;
     let service = keeper.service();
     let ticket = async |redeem| {
-        service
-            .restart_ticket(stopped.id(), 7, redeem)
-            .await
-            .unwrap()
+        let request = PeerRequest::RestartTicket {
+            node: stopped.id(),
+            ticket: 7,
+            redeem,
+        };
+        let done = service.answer(Default::default(), request).await;
+        done.unwrap() == PeerResponse::Done(true)
     };
     assert!(ticket(false).await && ticket(true).await);
     !ticket(true).await

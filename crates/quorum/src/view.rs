@@ -26,7 +26,7 @@ pub const RECOVERING: &str =
 
 /// What the sender of a request knows of the cluster. A replica refuses a coordinator whose view is
 /// too old to be safe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Fence {
     /// Random id of the cluster.

@@ -8,21 +8,18 @@ mod deadline;
 mod envelope;
 mod framing;
 mod gossiped_addresses;
-mod hint_delivery;
 mod keys;
-mod monitor_service;
 #[doc(hidden)]
 pub mod operator;
 pub mod pb;
+mod peer_request;
 mod peers;
-mod record_service;
 mod replica_service;
 mod server;
 mod service;
 mod shortage;
 mod slow_messages;
 mod status;
-mod visible;
 
 pub use clock::machine_clock;
 pub use cluster_rings::ClusterRings;
@@ -31,19 +28,16 @@ pub use convert::{decode_facts, encode_facts};
 pub use deadline::less_response_time;
 pub use envelope::{Envelope, WrongNode};
 pub use keys::{KeyScan, KeyState, KeyStates};
-pub use monitor_service::MonitorService;
+pub use peer_request::{PeerRequest, PeerResponse};
 pub use peers::{AddressBook, Peers, PeersConfig};
-pub use record_service::{RESTORE_HEADER, RecordService};
 pub use replica_service::ReplicaService;
 pub use server::{Health, KvFrontEnd, Load, RunningServer, ServerBuilder, ServerConfig};
 #[doc(hidden)]
 pub use server::{LocalChannel, LocalServer};
-pub use service::{AdminError, AdminService, PeerService};
-pub use visible::{local_copy, values};
+pub use service::PeerService;
 
-pub use dynamokv_coordinator::repair::{ItemScan, ItemState, ItemStates};
 pub use dynamokv_coordinator::{PauseDetector, RequestId};
-pub use dynamokv_objects::{ItemPage, ItemsRequest, KeyPage, KeysRequest};
+pub use dynamokv_handoff::repair::{ItemScan, ItemState, ItemStates};
 pub use dynamokv_proto::{
     AddressError, Error, REQUEST_ID_HEADER, RequestIds, Result, Topology, attach_request_id,
     endpoint, failure_in, host_port, request_id, status_of, topology_version,

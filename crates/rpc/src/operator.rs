@@ -22,6 +22,11 @@ pub use crate::shortage::Shortage;
 /// since the Unix epoch. The details of a member have it.
 pub const KEY_ROLLBACK_ENDS: &str = "rollback-ends-s";
 
+/// The gRPC metadata key of the checkpoint by which a restore starts or resumes. Its value says what
+/// is restored, for the events and the audit log. A checkpoint with an empty text ends the restore,
+/// as finished unless the value is `abandoned`.
+pub const RESTORE_HEADER: &str = "x-dynamokv-restore";
+
 /// A node that is silent for this time while a response is awaited is probed.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// After this time without an answer, the next address is tried as well.

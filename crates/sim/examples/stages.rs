@@ -16,7 +16,6 @@ use bytes::Bytes;
 use dynamokv::api::Trusted;
 use dynamokv::gossip::Stage;
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::kv_server::Kv as _;
 use dynamokv::rpc::pb::{LeaveRequest, PutRequest, SetPlaceRequest};
 use dynamokv_sim::{Plan, World};
@@ -103,7 +102,7 @@ fn newcomer(world: &Arc<World>, place: usize, replaces: Option<NodeId>) {
     world.start(place).unwrap();
 }
 
-fn parts(world: &World, place: usize) -> Arc<dynamokv::Parts<dynamokv_sim::Wires>> {
+fn parts(world: &World, place: usize) -> Arc<dynamokv::Parts> {
     world.host(place, |host| host.parts().cloned().unwrap())
 }
 

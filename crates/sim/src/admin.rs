@@ -4,23 +4,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::Parts;
 use dynamokv::api::KeyspaceSettings;
 use dynamokv::rpc::pb::{
     ChangeSettingsRequest, ClusterSetting, SettingChange, SettingsRequest, SettingsResponse,
 };
-use dynamokv::rpc::{AdminError, AdminService};
+use dynamokv::{AdminError, Parts};
 use tokio::time::timeout;
 
 use crate::network::Place;
 use crate::run::GAUGING;
-use crate::transport::Wires;
 use crate::world::World;
 
 /// Waits for a call to a node, or until that node ends, which would break its connection.
 pub(crate) async fn answer_of<T>(
     world: &World,
-    node: &Arc<Parts<Wires>>,
+    node: &Arc<Parts>,
     call: impl Future<Output = Result<T, AdminError>>,
 ) -> Result<T, AdminError> {
     let is_at = |place| {
@@ -41,7 +39,7 @@ pub(crate) async fn answer_of<T>(
 /// One life of a node.
 pub(crate) struct Admin {
     pub(crate) place: usize,
-    pub(crate) parts: Arc<Parts<Wires>>,
+    pub(crate) parts: Arc<Parts>,
 }
 
 impl Admin {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dynamokv::api::Trusted;
 use dynamokv::ring::{NodeId, TokenRange};
-use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::{ReadRecordsRequest, ReadRecordsResponse};
 use dynamokv::storage::crdt::is_lifetime;
 use dynamokv::storage::{DEFAULT_KEYSPACE, ObjectKey, State, decode_state};

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::network::{Network, Place};
 use crate::size::{Reply, TooLarge};
-use crate::transport::Wires;
 use crate::world::World;
 
 /// What is carried.
@@ -102,7 +101,7 @@ pub(crate) async fn carry<R, F>(
         has_proxy,
         names_cluster,
     }: Request,
-    serve: impl Fn(Arc<Parts<Wires>>) -> F + Send + Sync + 'static,
+    serve: impl Fn(Arc<Parts>) -> F + Send + Sync + 'static,
 ) -> Result<R, Failure>
 where
     R: Reply + Send + 'static,
@@ -211,7 +210,7 @@ async fn visit<R, F>(
     (place, address): &(usize, String),
     names_cluster: bool,
     (bytes, limit): (usize, usize),
-    serve: &impl Fn(Arc<Parts<Wires>>) -> F,
+    serve: &impl Fn(Arc<Parts>) -> F,
 ) -> Result<R, Failure>
 where
     R: Reply,

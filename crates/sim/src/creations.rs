@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::Trusted;
-use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::{PutRequest, ReadRecordsRequest, Record};
 use tokio::time::sleep;
 

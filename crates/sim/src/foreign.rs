@@ -20,7 +20,7 @@ pub(crate) const NAME: &str = "clusters_stay_apart";
 
 /// The only member of a cluster of its own.
 pub(crate) struct ForeignNode {
-    pub(crate) parts: Arc<Parts<Wires>>,
+    pub(crate) parts: Arc<Parts>,
     pub(crate) down: Down,
     pub(crate) address: String,
     /// Syncs its store.

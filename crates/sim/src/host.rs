@@ -79,7 +79,7 @@ pub(crate) enum Away {
 }
 
 struct Running {
-    parts: Arc<Parts<Wires>>,
+    parts: Arc<Parts>,
     /// Tells the callers that wait for an answer that the node went down.
     down: Down,
     standstill: Standstill,
@@ -127,7 +127,7 @@ impl Host {
 
     /// Whether the node that is here is on its way out, by its own word where it runs.
     pub fn is_leaving(&self) -> bool {
-        let says = |parts: &Arc<Parts<Wires>>| {
+        let says = |parts: &Arc<Parts>| {
             let status = parts.gossip().with(|gossip| gossip.local().profile.status);
             matches!(status, Status::Leaving | Status::Left)
         };
@@ -142,7 +142,7 @@ impl Host {
     }
 
     /// The node's parts, while it runs.
-    pub fn parts(&self) -> Option<&Arc<Parts<Wires>>> {
+    pub fn parts(&self) -> Option<&Arc<Parts>> {
         self.running.as_ref().map(|running| &running.parts)
     }
 
@@ -154,7 +154,7 @@ impl Host {
     }
 
     /// Returns the running node if it accepts requests at this address.
-    pub fn answers(&self, address: &str) -> Option<(Arc<Parts<Wires>>, Down, Standstill)> {
+    pub fn answers(&self, address: &str) -> Option<(Arc<Parts>, Down, Standstill)> {
         let running = self.running.as_ref()?;
         if address != self.address || !running.accepts {
             return None;
@@ -164,7 +164,7 @@ impl Host {
     }
 
     /// As [`answers`](Self::answers), for a foreign node.
-    pub fn foreign_answers(&self, address: &str) -> Option<(Arc<Parts<Wires>>, Down, Standstill)> {
+    pub fn foreign_answers(&self, address: &str) -> Option<(Arc<Parts>, Down, Standstill)> {
         let foreign = self.foreign.as_ref()?;
         let parts = Arc::clone(&foreign.parts);
         (address == foreign.address && address == self.address)
@@ -553,7 +553,7 @@ pub(crate) fn wall_clock(
     })
 }
 
-async fn watch_end(world: Arc<World>, place: usize, start: (u64, u64), parts: Arc<Parts<Wires>>) {
+async fn watch_end(world: Arc<World>, place: usize, start: (u64, u64), parts: Arc<Parts>) {
     let reason = parts.ended().await.to_string();
     world.note(Place::Node(place), format_args!("must stop: {reason}"));
     world.host(place, |host| host.note_ended(start, reason));

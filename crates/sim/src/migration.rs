@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{GetRequest, PutRequest, QuorumMode, SetPlaceRequest};
 use tokio::time::sleep;
 

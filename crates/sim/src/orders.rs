@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv::AdminError;
 use dynamokv::api::KeyspaceSettings;
 use dynamokv::rpc::pb::{
     CountKeyspacesRequest, CreateTokenRequest, PutRequest, RevokeTokenRequest, SettingsResponse,
     TokensRequest,
 };
-use dynamokv::rpc::{AdminError, AdminService};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

@@ -19,7 +19,6 @@ use tonic::{Request, Response, Status};
 use crate::courier::{self, Failure};
 use crate::kv::{Kv, Store, Unanswered};
 use crate::network::Place;
-use crate::transport::Wires;
 use crate::world::World;
 
 /// One client's way.
@@ -78,7 +77,7 @@ impl Phone {
     {
         let address = self.world.host(place, |host| host.address().to_owned());
         let from = Place::Client(self.client);
-        let serve = move |parts: Arc<Parts<Wires>>| {
+        let serve = move |parts: Arc<Parts>| {
             call(parts.service().front_end().local_caller(Arc::new(Trusted)))
         };
         let request = courier::Request {

@@ -2,23 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
+use dynamokv::Parts;
 use dynamokv::coordinator::View;
 use dynamokv::gossip::WaitReason;
 use dynamokv::ring::{NodeId, Token, TokenRange};
 use dynamokv::storage::{ObjectKey, State, StateHash};
-use dynamokv::{Parts, Transport};
-use std::sync::Arc;
 use tokio::runtime::Handle;
 
-use crate::dead_ends;
 use crate::end::{End, NodeEnd};
 use crate::history::Key;
-use crate::last_writer;
 use crate::record::Record;
 use crate::run::COPIES;
-use crate::transport::Wires;
 use crate::world::World;
+use crate::{dead_ends, last_writer};
 
 impl World {
     /// As [`at_rest`], of the nodes of this world.
@@ -34,11 +32,11 @@ impl World {
         self.with_nodes(|nodes| end_state(self, nodes))
     }
 
-    fn with_nodes<R>(&self, look: impl FnOnce(&[(usize, &Parts<Wires>)]) -> R) -> R {
-        let running: Vec<(usize, Arc<Parts<Wires>>)> = (0..self.places())
+    fn with_nodes<R>(&self, look: impl FnOnce(&[(usize, &Parts)]) -> R) -> R {
+        let running: Vec<(usize, Arc<Parts>)> = (0..self.places())
             .filter_map(|place| Some((place, self.parts(place)?)))
             .collect();
-        let nodes: Vec<(usize, &Parts<Wires>)> = running
+        let nodes: Vec<(usize, &Parts)> = running
             .iter()
             .map(|(place, parts)| (*place, parts.as_ref()))
             .collect();
@@ -54,9 +52,9 @@ impl World {
 ///
 /// # Errors
 /// What is not at rest, one line each.
-pub fn at_rest<T: Transport>(
+pub fn at_rest(
     places: &[usize],
-    nodes: &[(usize, &Parts<T>)],
+    nodes: &[(usize, &Parts)],
     runtime_of: impl Fn(usize) -> Option<Handle>,
 ) -> Result<(), Vec<String>> {
     let mut restless: Vec<String> = places
@@ -143,7 +141,7 @@ pub fn at_rest<T: Transport>(
 }
 
 /// Returns the generation and version of each member, and the nodes that left.
-fn known<T: Transport>(parts: &Parts<T>) -> (BTreeMap<NodeId, (u64, u64)>, Vec<NodeId>) {
+fn known(parts: &Parts) -> (BTreeMap<NodeId, (u64, u64)>, Vec<NodeId>) {
     let seen = parts.gossip().with(|gossip| gossip.snapshot());
     let members = seen.members.into_iter();
     let states = members.map(|(id, seen)| (id, (seen.state.generation, seen.state.version)));
@@ -151,7 +149,7 @@ fn known<T: Transport>(parts: &Parts<T>) -> (BTreeMap<NodeId, (u64, u64)>, Vec<N
 }
 
 /// How the cluster of these nodes stands, as to the keys that were written.
-pub fn end_state<T: Transport>(record: &Record, nodes: &[(usize, &Parts<T>)]) -> End {
+pub fn end_state(record: &Record, nodes: &[(usize, &Parts)]) -> End {
     let keys: Vec<Key> = record.history(|history| history.keys().collect());
     let kept = nodes
         .iter()
@@ -189,7 +187,7 @@ pub fn end_state<T: Transport>(record: &Record, nodes: &[(usize, &Parts<T>)]) ->
 }
 
 /// Lists the keys whose owners differ, copies outside of the owners, and unreadable records.
-fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<String> {
+fn differences(nodes: &[(usize, &Parts)], view: &View) -> Vec<String> {
     let mut found: BTreeMap<ObjectKey, Vec<(usize, bool, StateHash)>> = BTreeMap::new();
     let mut owned: BTreeMap<ObjectKey, usize> = BTreeMap::new();
     let mut unreadable = Vec::new();
@@ -237,13 +235,13 @@ fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<S
 }
 
 /// Returns the keys of all records of a node.
-pub(crate) fn stored_keys<T: Transport>(parts: &Parts<T>) -> Vec<ObjectKey> {
+pub(crate) fn stored_keys(parts: &Parts) -> Vec<ObjectKey> {
     let (copies, _) = copies(parts);
     copies.into_iter().map(|(key, _)| key).collect()
 }
 
 /// All copies of a node, and how many records it could not read.
-fn copies<T: Transport>(parts: &Parts<T>) -> (Vec<(ObjectKey, State)>, u64) {
+fn copies(parts: &Parts) -> (Vec<(ObjectKey, State)>, u64) {
     let everything = TokenRange {
         first: Token(0),
         last: Token(u64::MAX),

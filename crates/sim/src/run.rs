@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::{Parts, Transport};
+use dynamokv::Parts;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -13,7 +13,6 @@ use crate::applications::{APPLICATIONS, Applications};
 use crate::crdts::carts::{self, Carts};
 use crate::crdts::{self, Crdts};
 use crate::creations::Creations;
-use crate::dead_ends;
 use crate::end::{End, HighWater};
 use crate::expiry::Expiring;
 use crate::filling::Filling;
@@ -22,20 +21,18 @@ use crate::incarnations::Incarnations;
 use crate::invariants::{self, Violation, no_stray_copies};
 use crate::kv::Kv;
 use crate::last_writer::LastWriter;
-use crate::migration;
 use crate::nemesis::Nemesis;
 use crate::network::Place;
 use crate::orders::Orders;
-use crate::panics;
 use crate::phone::Phone;
 use crate::plan::{Fault, Plan};
 use crate::ranges::Ranges;
 use crate::record::Record;
 use crate::registers::{self, Registers};
-use crate::sites;
 use crate::watchers::{self, Watchers};
 use crate::workload::Client;
 use crate::world::World;
+use crate::{dead_ends, migration, panics, sites};
 
 /// What came of a run.
 #[derive(Debug, Clone)]
@@ -427,7 +424,7 @@ async fn operations_ended(world: &World) {
 }
 
 /// Looks at what must be bounded on a node.
-pub(crate) fn measure<T: Transport>(record: &Record, parts: &Parts<T>) {
+pub(crate) fn measure(record: &Record, parts: &Parts) {
     // Reads use the next ring, and its N, before that ring is current.
     let view = parts.view();
     for ring in [&*view.current, view.read_ring()] {

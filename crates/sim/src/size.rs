@@ -1,11 +1,10 @@
 //! The sizes of messages, and their limits.
 
 use bytes::Bytes;
-use dynamokv::antientropy::ExchangeResponse;
 use dynamokv::coordinator::{PutReply, ReplicaAnswer};
 use dynamokv::gossip::Message as Gossip;
-use dynamokv::handoff::{Entry, Page};
-use dynamokv::rpc::{ItemStates, KeyStates, pb};
+use dynamokv::handoff::repair;
+use dynamokv::rpc::{PeerResponse, pb};
 use prost::Message;
 use tonic::{Code, Response, Status};
 
@@ -49,18 +48,6 @@ impl Reply for Bytes {
     }
 }
 
-impl Reply for bool {
-    fn bytes(&self) -> usize {
-        1
-    }
-}
-
-impl Reply for Vec<bool> {
-    fn bytes(&self) -> usize {
-        self.len()
-    }
-}
-
 /// Gossip has a limit of its own, far below that of messages.
 impl Reply for Option<Gossip> {
     fn bytes(&self) -> usize {
@@ -92,27 +79,23 @@ impl Reply for PutReply {
     }
 }
 
-impl Reply for Page {
+impl Reply for PeerResponse {
     fn bytes(&self) -> usize {
-        pb::ObjectPage::from(self).encoded_len()
-    }
-}
+        use repair::Response::{Accepted, Answer, Exchange, Items, Page};
 
-impl Reply for KeyStates {
-    fn bytes(&self) -> usize {
-        pb::FetchKeysResponse::from(Ok(self.clone())).encoded_len()
-    }
-}
-
-impl Reply for ItemStates {
-    fn bytes(&self) -> usize {
-        pb::FetchItemsResponse::from(Ok(self.clone())).encoded_len()
-    }
-}
-
-impl Reply for ExchangeResponse<Entry> {
-    fn bytes(&self) -> usize {
-        pb::ExchangeTreesResponse::from(Ok(self.clone())).encoded_len()
+        match self {
+            Self::Repair(Accepted(flags)) | Self::Agreed(flags) => flags.len(),
+            Self::Repair(Page(page)) => pb::ObjectPage::from(page).encoded_len(),
+            Self::Repair(Exchange(answer)) => {
+                pb::ExchangeTreesResponse::from(Ok(answer.clone())).encoded_len()
+            }
+            Self::Repair(Items(items)) => {
+                pb::FetchItemsResponse::from(Ok(items.clone())).encoded_len()
+            }
+            Self::Repair(Answer(answer)) => answer.len(),
+            Self::Keys(keys) => pb::FetchKeysResponse::from(Ok(keys.clone())).encoded_len(),
+            Self::Done(_) => 1,
+        }
     }
 }
 

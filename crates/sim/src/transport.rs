@@ -10,25 +10,22 @@ use dynamokv::coordinator::{
     ReplicaTransport, ReplicaWrite, Terms,
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
-use dynamokv::handoff::{CollectRequest, CollectStep, Entry, HintRequest, Page, RangeRequest};
+use dynamokv::handoff::{CollectStep, Entry, repair};
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::{
-    AddressBook, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode, pb,
-};
+use dynamokv::rpc::{AddressBook, PeerRequest, PeerResponse, PeerService, WrongNode, pb};
 use dynamokv::storage::crdt::is_element;
-use dynamokv::{Addresses, ExchangeTransport, HandoverTransport, ListingTransport, Service};
+use dynamokv::{Addresses, Service, Transport};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use crate::applications;
 use crate::courier::{self, Failure, Request};
 use crate::down::Down;
 use crate::history::Key;
-use crate::last_writer;
 use crate::network::Place;
 use crate::size::Reply;
 use crate::standstill::Standstill;
 use crate::world::World;
+use crate::{applications, last_writer};
 
 /// The transport of one life of a node.
 pub struct Wires {
@@ -67,7 +64,7 @@ impl Wires {
         to: NodeId,
         request: Request,
         timeout: Duration,
-        serve: impl Fn(Arc<Service<Wires>>) -> F + Send + Sync + 'static,
+        serve: impl Fn(Arc<Service>) -> F + Send + Sync + 'static,
     ) -> Result<R, ReplicaError>
     where
         R: Reply + Send + 'static,
@@ -100,7 +97,7 @@ impl Wires {
         to_node: Option<NodeId>,
         address: &str,
         request: Request,
-        serve: impl Fn(Arc<Service<Wires>>) -> F + Send + Sync + 'static,
+        serve: impl Fn(Arc<Service>) -> F + Send + Sync + 'static,
     ) -> Result<R, Failure>
     where
         R: Reply + Send + 'static,
@@ -141,7 +138,7 @@ const IN_PARTS: usize = 0;
 /// Hands a copy to the service, each time that the request arrives.
 macro_rules! serve {
     ($message:ident => $call:ident($($argument:ident),*)) => {
-        move |service: Arc<Service<Wires>>| {
+        move |service: Arc<Service>| {
             let $message = $message.clone();
             async move { service.$call($($argument),*).await }
         }
@@ -278,182 +275,105 @@ impl GossipTransport for Wires {
     }
 }
 
-impl ListingTransport for Wires {
-    async fn fetch_keys(
+impl Transport for Wires {
+    async fn call_peer(
         &self,
         to: NodeId,
         fence: Fence,
-        scan: &KeyScan,
+        request: PeerRequest,
         timeout: Duration,
-    ) -> Result<KeyStates, ReplicaError> {
-        let asked = Request::new(
-            format!("list keys of partition {}", scan.partition),
-            pb::FetchKeysRequest::from((fence, scan)).encoded_len(),
-        );
-        let scan = scan.clone();
-        let serve = serve!(scan => fetch_keys(fence, scan));
-        self.ask(to, asked, timeout, serve).await?
-    }
-
-    async fn fetch_items(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        scan: &ItemScan,
-        timeout: Duration,
-    ) -> Result<ItemStates, ReplicaError> {
-        let asked = Request::new(
-            format!("fetch items of {}", scan.key),
-            pb::FetchItemsRequest::from((fence, scan)).encoded_len(),
-        );
-        let scan = scan.clone();
-        let serve = serve!(scan => fetch_items(fence, scan));
-        self.ask(to, asked, timeout, serve).await?
-    }
-}
-
-impl ExchangeTransport for Wires {
-    async fn exchange_trees(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        question: &ExchangeRequest<Entry>,
-        timeout: Duration,
-    ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
-        let what = match question {
-            ExchangeRequest::Overview { .. } => "compare all".to_owned(),
-            ExchangeRequest::Sums(places) => format!("compare {} places", places.len()),
-            ExchangeRequest::List(listing) => format!("list {} hashes", listing.items().len()),
-            ExchangeRequest::Push(entries) => format!("push {} objects", entries.len()),
-        };
-        if let ExchangeRequest::Push(entries) = question {
+    ) -> Result<PeerResponse, ReplicaError> {
+        if let PeerRequest::Repair(
+            repair::Request::SendHints(entries)
+            | repair::Request::ExchangeTrees(ExchangeRequest::Push(entries)),
+        ) = &request
+        {
             self.see(entries);
         }
-        let asked = Request::new(
-            what,
-            pb::ExchangeTreesRequest::from((fence, question)).encoded_len(),
-        );
-        let question = question.clone();
-        let serve = serve!(question => exchange_trees(fence, question));
-        let answer = self.ask(to, asked, timeout, serve).await??;
-        if let ExchangeResponse::Difference(difference) = &answer {
-            self.see(&difference.entries);
+
+        let asked = describe(fence, &request);
+        let sent = request.clone();
+        let serve = serve!(sent => answer(fence, sent));
+        let response = self.ask(to, asked, timeout, serve).await??;
+
+        match (&request, &response) {
+            (PeerRequest::Repair(request), PeerResponse::Repair(repair::Response::Page(page))) => {
+                self.see(&page.entries);
+                if matches!(request, repair::Request::FetchHints(_)) {
+                    self.world.count("hints fetched", page.entries.len() as u64);
+                }
+            }
+            (
+                _,
+                PeerResponse::Repair(repair::Response::Exchange(ExchangeResponse::Difference(
+                    found,
+                ))),
+            ) => self.see(&found.entries),
+            (PeerRequest::CollectTombstones(request), PeerResponse::Agreed(agreed))
+                if request.step == CollectStep::Drop =>
+            {
+                let gone = agreed.iter().filter(|agreed| **agreed).count();
+                self.world.count("tombstones dropped", gone as u64);
+            }
+            _ => {}
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl HandoverTransport for Wires {
-    async fn send_hints(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        entries: &[Entry],
-        timeout: Duration,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        self.see(entries);
-        let asked = Request::new(
-            format!("hand over {} objects", entries.len()),
-            pb::SendHintsRequest::from((fence, entries)).encoded_len(),
-        );
-        let entries = entries.to_vec();
-        let serve = serve!(entries => send_hints(fence, entries));
-        self.ask(to, asked, timeout, serve).await?
+/// Returns the name of a background call in the trace, its size, and how it travels.
+fn describe(fence: Fence, request: &PeerRequest) -> Request {
+    match request {
+        PeerRequest::Repair(request) => describe_repair(fence, request),
+        PeerRequest::CollectTombstones(request) => Request::new(
+            format!("{:?} {} tombstones", request.step, request.tombstones.len()),
+            pb::CollectTombstonesRequest::from((fence, request)).encoded_len(),
+        ),
+        PeerRequest::FetchKeys(scan) => Request::new(
+            format!("list keys of partition {}", scan.partition),
+            pb::FetchKeysRequest::from((fence, scan)).encoded_len(),
+        ),
+        PeerRequest::RestartTicket { redeem, .. } => {
+            let verb = if *redeem { "redeem" } else { "leave" };
+            Request {
+                // Struck out once, it is not there for a second copy of the request.
+                repeatable: false,
+                ..Request::new(format!("{verb} a ticket"), 0)
+            }
+        }
     }
+}
 
-    async fn fetch_hints(
-        &self,
-        from: NodeId,
-        fence: Fence,
-        request: &HintRequest,
-        timeout: Duration,
-    ) -> Result<Page, ReplicaError> {
-        let asked = Request::new(
+fn describe_repair(fence: Fence, request: &repair::Request) -> Request {
+    match request {
+        repair::Request::SendHints(entries) => Request::new(
+            format!("hand over {} objects", entries.len()),
+            pb::SendHintsRequest::from((fence, entries.as_slice())).encoded_len(),
+        ),
+        repair::Request::FetchHints(request) => Request::new(
             "fetch hints".to_owned(),
             pb::FetchHintsRequest::from((fence, request)).encoded_len(),
-        );
-        let request = request.clone();
-        let serve = serve!(request => fetch_hints(fence, request));
-        let page = self.ask(from, asked, timeout, serve).await??;
-        self.see(&page.entries);
-        self.world.count("hints fetched", page.entries.len() as u64);
-        Ok(page)
-    }
-
-    async fn collect_tombstones(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: &CollectRequest,
-        timeout: Duration,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        let step = request.step;
-        let count = request.tombstones.len();
-        let asked = Request::new(
-            format!("{step:?} {count} tombstones"),
-            pb::CollectTombstonesRequest::from((fence, request)).encoded_len(),
-        );
-        let request = request.clone();
-        let serve = serve!(request => collect_tombstones(fence, request));
-        let agreed = self.ask(to, asked, timeout, serve).await??;
-        if step == CollectStep::Drop {
-            let gone = agreed.iter().filter(|agreed| **agreed).count();
-            self.world.count("tombstones dropped", gone as u64);
-        }
-        Ok(agreed)
-    }
-
-    async fn fetch_range(
-        &self,
-        from: NodeId,
-        fence: Fence,
-        request: &RangeRequest,
-        timeout: Duration,
-    ) -> Result<Page, ReplicaError> {
-        let asked = Request::new(
+        ),
+        repair::Request::FetchRange(request) => Request::new(
             format!("fetch partition {}", request.partition),
             pb::FetchRangeRequest::from((fence, request)).encoded_len(),
-        );
-        let request = request.clone();
-        let serve = serve!(request => fetch_range(fence, request));
-        let page = self.ask(from, asked, timeout, serve).await??;
-        self.see(&page.entries);
-        Ok(page)
-    }
-
-    async fn ask_catalog(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: Bytes,
-        timeout: Duration,
-    ) -> Result<Bytes, ReplicaError> {
-        let asked =
-            Request::new("catalog".to_owned(), request.len()).on_shared_stream(request.len());
-        let serve = serve!(request => ask_catalog(fence, request));
-        self.ask(to, asked, timeout, serve).await?
-    }
-
-    async fn restart_ticket(
-        &self,
-        to: NodeId,
-        (of, ticket): (NodeId, u64),
-        redeem: bool,
-        timeout: Duration,
-    ) -> Result<bool, ReplicaError> {
-        let what = if redeem {
-            "redeem a ticket"
-        } else {
-            "leave a ticket"
-        };
-        let asked = Request {
-            // Struck out once, it is not there for a second copy of the request.
-            repeatable: false,
-            ..Request::new(what.to_owned(), 0)
-        };
-        let serve = move |service: Arc<Service<Wires>>| async move {
-            service.restart_ticket(of, ticket, redeem).await
-        };
-        self.ask(to, asked, timeout, serve).await?
+        ),
+        repair::Request::ExchangeTrees(question) => {
+            let what = match question {
+                ExchangeRequest::Overview { .. } => "compare all".to_owned(),
+                ExchangeRequest::Sums(places) => format!("compare {} places", places.len()),
+                ExchangeRequest::List(listing) => format!("list {} hashes", listing.items().len()),
+                ExchangeRequest::Push(entries) => format!("push {} objects", entries.len()),
+            };
+            let bytes = pb::ExchangeTreesRequest::from((fence, question)).encoded_len();
+            Request::new(what, bytes)
+        }
+        repair::Request::FetchItems(scan) => Request::new(
+            format!("fetch items of {}", scan.key),
+            pb::FetchItemsRequest::from((fence, scan)).encoded_len(),
+        ),
+        repair::Request::Ask(question) => {
+            Request::new("catalog".to_owned(), question.len()).on_shared_stream(question.len())
+        }
     }
 }

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dynamokv::rpc::Peers;
+use clap::ValueEnum;
 use dynamokv::{Node, Parts};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -38,7 +38,6 @@ use crate::registers::Registers;
 use crate::rest::{at_rest, end_state};
 use crate::run::{self, READER, Report, SETTLING_MAX};
 use crate::workload::Client;
-use clap::ValueEnum;
 
 /// Runs a plan to its end over gRPC, in this thread and in virtual time. See [`run`](crate::run()).
 ///
@@ -275,14 +274,14 @@ impl Stage {
         );
     }
 
-    fn with_nodes<R>(&self, look: impl FnOnce(&[(usize, &Parts<Peers>)]) -> R) -> R {
+    fn with_nodes<R>(&self, look: impl FnOnce(&[(usize, &Parts)]) -> R) -> R {
         let running: Vec<(usize, Arc<Node>)> = self
             .cells
             .iter()
             .enumerate()
             .filter_map(|(place, cell)| Some((place, cell.node()?)))
             .collect();
-        let nodes: Vec<(usize, &Parts<Peers>)> = running
+        let nodes: Vec<(usize, &Parts)> = running
             .iter()
             .map(|(place, node)| (*place, node.parts()))
             .collect();

@@ -31,7 +31,6 @@ use crate::registers::Machines;
 use crate::rest;
 use crate::run::{GAUGING, measure};
 use crate::sites::LocalWrite;
-use crate::transport::Wires;
 
 /// Everything that one run is made of. One thread works on it; the locks are never waited for.
 pub struct World {
@@ -139,7 +138,7 @@ impl World {
     }
 
     /// Returns the node that runs at a place.
-    pub(crate) fn parts(&self, place: usize) -> Option<Arc<Parts<Wires>>> {
+    pub(crate) fn parts(&self, place: usize) -> Option<Arc<Parts>> {
         self.host(place, |host| host.parts().cloned())
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use dynamokv::NodeConfig;
-use dynamokv::rpc::AdminService;
 use dynamokv::storage::Engine;
 
 use crate::{TestNode, config, eventually, memory, setting_changes, without_catalog};

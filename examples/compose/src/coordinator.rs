@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{
     Bytes, Config, Degrade, Error, GetRequest, Options, PutRequest, Replica,
 };
+use dynamokv_handoff::repair::Hints;
 use dynamokv_rpc::Peers;
 use dynamokv_storage::{DEFAULT_KEYSPACE, ObjectKey, ObjectStore};
 use dynamokv_vclock::CausalContext;

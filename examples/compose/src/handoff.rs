@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_coordinator::repair::{BoxFuture, Event, Host, Task};
 use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle};
 use dynamokv_handoff::gained_partitions;
+use dynamokv_handoff::repair::{BoxFuture, Event, Host, Task};
 use dynamokv_ring::NodeId;
 use tokio::time::sleep;
 

@@ -23,9 +23,9 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dynamokv_coordinator::repair::{self, Hints, Repair, Trees};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::GossipHandle;
+use dynamokv_handoff::repair::{self, Hints, Repair, Trees};
 use dynamokv_handoff::{HintBounds, HintLog};
 use dynamokv_rpc::{Peers, RunningServer};
 use dynamokv_storage::{Engine, ObjectStore};

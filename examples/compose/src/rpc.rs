@@ -47,7 +47,8 @@ impl Transport for Tcp {
 
 /// Answers the other nodes until the server is dropped.
 pub(crate) fn serve(parts: &Parts, listener: impl Listener) -> RunningServer {
-    let service = ReplicaService::new(parts.coordinator.clone(), parts.gossip.clone())
+    let service = ReplicaService::new(parts.coordinator.clone())
+        .with_gossip(parts.gossip.clone())
         .with_repair(parts.repair.clone());
     let server = ServerBuilder::new(ServerConfig::default()).peer(Arc::new(service));
     let health = server.health();

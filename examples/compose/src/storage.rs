@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use dynamokv_coordinator::repair::Trees;
 use dynamokv_gossip::{ClusterFacts, StageMark};
+use dynamokv_handoff::repair::Trees;
 use dynamokv_rpc::{decode_facts, encode_facts};
 use dynamokv_storage::{Batch, Engine, ObjectStore, StoreOptions};
 

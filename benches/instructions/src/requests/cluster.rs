@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminService;
 use dynamokv_storage::engine::log::Upkeep;
 use dynamokv_storage::{Family, LogEngine, LogOptions};
 use dynamokv_testkit::{Pipes, TestNode, loopback, setting_changes};

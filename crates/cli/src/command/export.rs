@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dynamokv::api::KeyspaceSettings;
+use dynamokv::objects::crdt::element_of;
 use dynamokv::ring::Token;
 use dynamokv::storage::crdt::LIFETIME_SORT;
 use dynamokv_backup::Gaps;
-use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::{Expiry, Format, Record, Value, Writer};
 use dynamokv_rpc::pb;
 use dynamokv_security::durable::sync_name;

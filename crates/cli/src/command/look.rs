@@ -1,7 +1,7 @@
 //! Commands that show the cluster without changing it.
 
+use dynamokv::objects::crdt::sort_key;
 use dynamokv_client::CrdtKind;
-use dynamokv_objects::crdt::sort_key;
 use dynamokv_rpc::pb::{
     ExchangesRequest, HintsRequest, KeyLocator, Member, ReadCopyRequest, ReadLocalRequest,
 };

@@ -4,8 +4,6 @@
 mod forwarding;
 mod idempotency;
 mod pauses;
-#[cfg(feature = "repair")]
-mod repair;
 mod short_timeouts;
 #[path = "../support/mod.rs"]
 mod support;

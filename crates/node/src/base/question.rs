@@ -2,12 +2,13 @@
 //! `services::grpc::questions` answers all of them.
 //!
 //! A question is encoded as a protobuf message with one field, whose number tells which question it
-//! is. Transports carry it as `ask_catalog`.
+//! is. Transports carry it as [`Request::Ask`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::ReplicaError;
+use dynamokv_handoff::repair::{Request, Transport};
 use dynamokv_ring::NodeId;
 use prost::{DecodeError, Message};
 
@@ -26,9 +27,9 @@ pub(crate) trait Question: Message + Default {
         timeout: Duration,
     ) -> Result<Self::Answer, ReplicaError> {
         let fence = base.cluster.fence();
-        let request = self.encode_to_vec().into();
-        let answer = base.transport.ask_catalog(to, fence, request, timeout);
-        Self::Answer::decode(answer.await?).map_err(malformed)
+        let request = Request::Ask(self.encode_to_vec().into());
+        let response = base.transport.call(to, fence, request, timeout).await?;
+        Self::Answer::decode(Bytes::try_from(response)?).map_err(malformed)
     }
 
     /// Encodes the answer to this question.

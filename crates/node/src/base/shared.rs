@@ -4,11 +4,10 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{Coordinator, Membership, ReplicaError, View};
+use dynamokv_handoff::repair::Hints;
 use dynamokv_ring::{NodeId, Placement};
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind};
+use dynamokv_storage::{ObjectKey, ObjectStore, RecordKind, planted};
 use futures_util::future::OptionFuture;
 
 use crate::NodeConfig;

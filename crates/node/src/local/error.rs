@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dynamokv_coordinator::{ReplicaError, repair};
+use dynamokv_coordinator::ReplicaError;
 use dynamokv_gossip::Refusal;
+use dynamokv_handoff::repair;
 use dynamokv_ring::{NodeId, PartitionId};
 
 use crate::ConfigError;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use dynamokv_gossip::{Gossip, MembershipRequest, Status};
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next, Proposer};
 use crate::cluster::settings::names::REPLICAS;
 use crate::cluster::settings::{COMMAND_WAIT, Metadata};
+use crate::local::admin_error::AdminError;
 use crate::membership::verdict::ledger::{Ledger, WithdrawnReplicas};
 use crate::membership::verdict::{self, Forward, Open};
 

@@ -11,7 +11,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dynamokv_gossip::{ClusterFacts, RingMembers};
-use dynamokv_rpc::{AdminError, decode_facts, encode_facts};
+use dynamokv_rpc::{decode_facts, encode_facts};
 use dynamokv_storage::planted;
 use prost::Message;
 
@@ -19,6 +19,7 @@ use crate::base::Base;
 use crate::cluster::catalog::{Catalog, Entry, Next, Proposer};
 use crate::cluster::settings::COMMAND_WAIT;
 use crate::cluster::settings::names::Name;
+use crate::local::admin_error::AdminError;
 
 /// Number of changes that the catalog remembers.
 const SLOTS: u64 = 64;

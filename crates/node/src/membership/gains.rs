@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
-use dynamokv_coordinator::repair::node::positions;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::ClusterFacts;
+use dynamokv_handoff::repair::node::positions;
 use dynamokv_handoff::{GainedPartition, Position, Positions, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_storage::planted;

@@ -1,4 +1,4 @@
-//! Data movement during and after a membership change, by `dynamokv_coordinator::repair`.
+//! Data movement during and after a membership change, by `dynamokv_handoff::repair`.
 //!
 //! A new owner [streams its partitions in](Streaming) from the previous owners, before it enters
 //! the stage *streamed*. When the change has finished, each node sends data that it no longer owns
@@ -7,10 +7,10 @@
 
 use std::sync::Arc;
 
-use dynamokv_coordinator::repair::node::{CLEANUP_PAUSES, Cleanup};
-use dynamokv_coordinator::repair::{Hints, Repair};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::ChangeId;
+use dynamokv_handoff::repair::node::{CLEANUP_PAUSES, Cleanup};
+use dynamokv_handoff::repair::{Hints, Repair};
 use dynamokv_handoff::{GainedPartition, Progress, Stream, Transfer};
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::{Hints, Repair};
 use dynamokv_coordinator::{Coordinator, PauseDetector, Replica};
+use dynamokv_handoff::repair::{Hints, Repair};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectStore;
 use tokio::sync::watch;

@@ -2,7 +2,6 @@
 
 use dynamokv_console::{Cluster, Console};
 use dynamokv_http::{AllowedHosts, Server};
-use dynamokv_rpc::Peers;
 use dynamokv_security::ClientSecurity;
 use dynamokv_serve::ports::Tcp;
 
@@ -17,7 +16,7 @@ const KEY_CONSOLE: &str = "console";
 pub(super) async fn serve(
     address: &str,
     config: &NodeConfig,
-    parts: &Parts<Peers>,
+    parts: &Parts,
     advertised: &str,
     security: ClientSecurity,
 ) -> Result<Server, Error> {

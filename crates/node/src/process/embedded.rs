@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dynamokv_api::{ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_client::{Client, Local, LocalNode};
-use dynamokv_rpc::{AdminService, LocalChannel, LocalServer, pb};
+use dynamokv_rpc::{LocalChannel, LocalServer, pb};
 use dynamokv_storage::Error as StorageError;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

@@ -285,7 +285,7 @@ impl NodeBuilder {
         memory: Option<Arc<MemoryLimit>>,
         address: &str,
         connect: impl FnOnce(Addresses) -> Peers,
-    ) -> Result<Parts<Peers>, Error> {
+    ) -> Result<Parts, Error> {
         let mut config = self.config;
         let brought = self.engine.is_some();
         if config.engine == EngineKind::Memory && !brought {
@@ -356,7 +356,7 @@ fn reachable(local: String, host: OsString) -> String {
 /// }
 /// ```
 pub struct Node {
-    parts: Parts<Peers>,
+    parts: Parts,
     address: String,
     server: RunningServer,
     local: Arc<LocalPort>,
@@ -369,7 +369,7 @@ pub struct Node {
 
 impl Node {
     fn serve(
-        parts: Parts<Peers>,
+        parts: Parts,
         config: &NodeConfig,
         address: String,
         listener: impl Listener,
@@ -482,7 +482,7 @@ impl Node {
     }
 
     /// The node without its listeners.
-    pub fn parts(&self) -> &Parts<Peers> {
+    pub fn parts(&self) -> &Parts {
         &self.parts
     }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::node::save_trees;
 use dynamokv_coordinator::{Membership, PauseDetector};
 use dynamokv_gossip::GossipHandle;
+use dynamokv_handoff::repair::node::save_trees;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::Envelope;
 use dynamokv_security::Guard;
@@ -63,21 +63,21 @@ impl dynamokv_rpc::AddressBook for Addresses {
 /// a listener, a simulator into a network of its own.
 ///
 /// Dropping them stops all tasks without warning, as a crash would.
-pub struct Parts<T> {
+pub struct Parts {
     core: Arc<DataPath>,
-    service: Arc<Service<T>>,
+    service: Arc<Service>,
     tasks: Mutex<JoinSet<()>>,
     stop_reason: StopReason,
 }
 
-impl<T: Transport> Parts<T> {
+impl Parts {
     /// Opens the store, creates or joins the cluster, and starts the background tasks. `connect`
     /// makes the transport to the other nodes. Blocks for a few fsyncs. Must be called within a
     /// tokio runtime.
     ///
     /// # Errors
     /// The reason why the node cannot start; nothing runs then.
-    pub fn start(
+    pub fn start<T: Transport>(
         config: &NodeConfig,
         around: Surroundings,
         connect: impl FnOnce(Addresses) -> T,
@@ -90,7 +90,7 @@ impl<T: Transport> Parts<T> {
     ///
     /// # Errors
     /// The same as those of [`start`](Self::start).
-    pub fn start_held(
+    pub fn start_held<T: Transport>(
         config: &NodeConfig,
         around: Surroundings,
         connect: impl FnOnce(Addresses) -> T,
@@ -111,7 +111,7 @@ impl<T: Transport> Parts<T> {
 
         Ok(Self {
             core: Arc::clone(&services.core),
-            service: Arc::new(Service::new(services)),
+            service: Arc::new(Service { services }),
             tasks: Mutex::new(tasks),
             stop_reason,
         })
@@ -123,7 +123,7 @@ impl<T: Transport> Parts<T> {
     }
 
     /// The services for clients, other nodes and operators.
-    pub fn service(&self) -> Arc<Service<T>> {
+    pub fn service(&self) -> Arc<Service> {
         Arc::clone(&self.service)
     }
 

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use dynamokv_coordinator::WallClock;
-use dynamokv_coordinator::repair::Trees;
-use dynamokv_coordinator::repair::node::load_trees;
 use dynamokv_gossip::{
     Gossip, GossipHandle, KEY_CHANGE, KEY_JOINT_REMOVAL, KEY_REMOVE, KEY_REPLACES, LocalNode,
     Profile, Status,
 };
+use dynamokv_handoff::repair::Trees;
+use dynamokv_handoff::repair::node::load_trees;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions, SyncMode};
 

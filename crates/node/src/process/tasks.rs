@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use dynamokv_coordinator::repair::node as repair;
 use dynamokv_gossip::Event;
+use dynamokv_handoff::repair::node as repair;
 use dynamokv_storage::ObjectKey;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -20,8 +20,8 @@ use crate::local::blocking::Duty;
 use crate::membership::change_executor::ChangeExecutor;
 use crate::membership::rebalance::{self, StreamInStatus, Streaming};
 use crate::membership::{gossip_events, keyspace_creation, keyspace_drops};
-use crate::recovery::quarantine::LastStop;
-use crate::recovery::{incomplete_keys, quarantine};
+use crate::recovery::incomplete_keys;
+use crate::recovery::quarantine::{self, LastStop};
 use crate::registers::{catch_up, sweep};
 use crate::repair::host::{ANTI_ENTROPY, CLEANUP, HASH_TREES, HINT_DELIVERY};
 use crate::repair::refill::RefillProgress;

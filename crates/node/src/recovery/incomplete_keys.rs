@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::node::replace_damaged;
-use dynamokv_coordinator::repair::{Hints, Repair};
 use dynamokv_coordinator::{Membership, Replica, View};
+use dynamokv_handoff::repair::node::replace_damaged;
+use dynamokv_handoff::repair::{Hints, Repair};
 use dynamokv_register::Acceptor;
 use dynamokv_storage::ObjectKey;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dynamokv_coordinator::repair::Repair;
-use dynamokv_coordinator::repair::node::replace_damaged;
 use dynamokv_coordinator::{Membership, View};
+use dynamokv_handoff::repair::Repair;
+use dynamokv_handoff::repair::node::replace_damaged;
 use dynamokv_register::Acceptor;
 use dynamokv_storage::{Error as StorageError, Family, Loss, LostRecord};
 use futures_util::future::join_all;

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, ReplicaError};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::planted;
-use dynamokv_storage::{Batch, Error, ObjectStore};
+use dynamokv_rpc::PeerRequest;
+use dynamokv_storage::{Batch, Error, ObjectStore, planted};
 use parking_lot::Mutex;
 
 use crate::base::Base;
@@ -66,11 +66,9 @@ pub(crate) async fn leave(base: &Base) -> Option<Ticket> {
         if !is_free(&base.store, keeper).await {
             continue;
         }
-        let kept = base
-            .transport
-            .restart_ticket(keeper, (base.me, number), false, ANSWER_TIMEOUT);
-        if let Ok(true) = kept.await {
-            return Some(Ticket { keeper, number });
+        let ticket = Ticket { keeper, number };
+        if let Ok(true) = send(base, ticket, false).await {
+            return Some(ticket);
         }
     }
     None
@@ -137,11 +135,21 @@ pub(crate) async fn prove_earlier_stop(base: &Base) -> bool {
 }
 
 async fn redeem(base: &Base, ticket: Ticket) -> Result<bool, ReplicaError> {
-    let Ticket { keeper, number } = ticket;
-    let redeemed = base
+    send(base, ticket, true).await
+}
+
+/// Stores a ticket at its keeper, or redeems it there. Returns whether that was done, durably.
+async fn send(base: &Base, ticket: Ticket, redeem: bool) -> Result<bool, ReplicaError> {
+    let request = PeerRequest::RestartTicket {
+        node: base.me,
+        ticket: ticket.number,
+        redeem,
+    };
+    let fence = base.cluster.fence();
+    let done = base
         .transport
-        .restart_ticket(keeper, (base.me, number), true, ANSWER_TIMEOUT);
-    redeemed.await
+        .send(ticket.keeper, fence, request, ANSWER_TIMEOUT);
+    done.await
 }
 
 /// Stores or redeems the ticket of another node, under the lock `tickets`. Returns whether that was

@@ -9,12 +9,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_coordinator::repair::node::decode_request;
 use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
+use dynamokv_handoff::repair::node::decode_request;
 use dynamokv_register::{Action, Register, Request, Response, Slot};
 use dynamokv_ring::PartitionId;
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
+use dynamokv_storage::{ObjectKey, Usage, WriteSeq, planted};
 use prost::Message;
 
 use super::electorate::epoch;

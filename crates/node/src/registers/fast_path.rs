@@ -14,12 +14,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use dynamokv_coordinator::repair::node::decode_request;
 use dynamokv_coordinator::{Answer, AnswerKind, Fence, Membership, ReplicaError, View};
+use dynamokv_handoff::repair::node::decode_request;
 use dynamokv_register::{Action, Proposal, ReadVote, StoredVote};
 use dynamokv_ring::{NodeId, PartitionId};
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, RecordKind, Usage};
+use dynamokv_storage::{ObjectKey, RecordKind, Usage, planted};
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use prost::Message;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::{Attempt, ErrorKind, Failure, KeyspaceSettings, NodeId, Reason};
 use dynamokv_coordinator::{Error, Options};
-use dynamokv_objects::ProgramReply;
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{
     Allowance, Change, Context, Entry, Exceeded, Expiry, Key, Outline, Program, SharedCollection,
@@ -17,8 +16,7 @@ use dynamokv_redis_core::{
 use dynamokv_register::functions::{Call, Effect, Ttl};
 use dynamokv_register::{Now, Register, Verdict};
 use dynamokv_rpc::pb;
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, Usage};
+use dynamokv_storage::{ObjectKey, Usage, planted};
 use prost::Message;
 use tokio::task::coop::consume_budget;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -27,6 +25,7 @@ use super::Registers;
 use super::requests::{self, Wanted, applied, check_copies, command, decide};
 use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
+use crate::objects::ProgramReply;
 
 /// The name of the function.
 pub(super) const NAME: &str = "redis";

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::{Action, ErrorKind, Failure, Reason, Ticket};
 use dynamokv_coordinator::{Answer, Error, GetRequest, Membership, Options};
-use dynamokv_objects::{RegisterReply, Reply, Versioned, WriteCall, WriteKind};
 use dynamokv_register::functions::{
     Call, Function, IfVersion, Increment, Put, Read, Settle, Touch,
 };
@@ -27,6 +26,7 @@ use super::queue::Decided;
 use super::{Registers, forward};
 use crate::base::lost;
 use crate::base::relayed::reported;
+use crate::objects::{RegisterReply, Reply, Versioned, WriteCall, WriteKind};
 
 pub(crate) async fn get(
     registers: &Arc<Registers>,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_objects::Versioned;
 use dynamokv_register::functions::Call;
 use dynamokv_register::{Action, Proposal};
 use dynamokv_ring::{NodeId, PartitionId};
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 use super::electorate::Electorate;
 use super::requests::{applied, check_copies, command, content_of, decide};
 use super::{Registers, ballots};
+use crate::objects::Versioned;
 
 /// Greatest version of a backup. It leaves room below 2^53 for the writes that follow.
 pub(crate) const VERSION_MAX: u64 = ballots::FIRST_MAX + ballots::FIRST_MAX / 2;

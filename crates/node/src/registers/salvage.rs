@@ -11,12 +11,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_coordinator::repair::node::call_patiently;
+use dynamokv_coordinator::patience::call_patiently;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::{ClusterFacts, Gossip, Status};
 use dynamokv_ring::{NodeId, PartitionId};
-use dynamokv_storage::ObjectKey;
-use dynamokv_storage::planted;
+use dynamokv_storage::{ObjectKey, planted};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use prost::Message;

@@ -1,12 +1,12 @@
-//! The node as the host of `dynamokv_coordinator::repair`. Events of its tasks become the status of
+//! The node as the host of `dynamokv_handoff::repair`. Events of its tasks become the status of
 //! workers, and problems.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynamokv_coordinator::View;
-use dynamokv_coordinator::repair::node::Strays;
-use dynamokv_coordinator::repair::{Event, Host, Task};
+use dynamokv_handoff::repair::node::Strays;
+use dynamokv_handoff::repair::{Event, Host, Task};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
 use futures_util::FutureExt;

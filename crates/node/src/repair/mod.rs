@@ -1,5 +1,5 @@
 //! Background work that makes the replicas of ordinary keys converge, and then deletes what none of
-//! them needs. Anti-entropy and hint delivery themselves are `dynamokv_coordinator::repair`.
+//! them needs. Anti-entropy and hint delivery themselves are `dynamokv_handoff::repair`.
 
 pub(crate) mod agenda; // the tombstones that are due soon
 pub(crate) mod expiry; // hides and deletes expired values

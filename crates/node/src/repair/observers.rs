@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dynamokv_coordinator::repair::Trees;
+use dynamokv_handoff::repair::Trees;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
 

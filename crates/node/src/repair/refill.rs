@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use dynamokv_coordinator::repair::node::Refill;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::GainedPartition;
+use dynamokv_handoff::repair::node::Refill;
 use dynamokv_ring::{NodeId, PartitionId, ReadRing};
 
 use crate::base::{Base, saved_state};

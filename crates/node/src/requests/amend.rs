@@ -8,13 +8,13 @@ use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
     Terms,
 };
-use dynamokv_objects::WriteKind;
 use dynamokv_storage::{State, lives_until, visible_values};
 use dynamokv_vclock::{CausalContext, HybridTime};
 
 use super::time_left::TimeLeft;
 use super::{ordinary, other_data};
 use crate::base::lost;
+use crate::objects::WriteKind;
 use crate::repair::tombstone_gc;
 use crate::requests::data_path::DataPath;
 

@@ -7,7 +7,6 @@ use dynamokv_api::announcement::Announcement;
 use dynamokv_api::{Caller, Creation, Outcome, Outcomes, Probe, Request, concurrently};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, Terms, View};
-use dynamokv_objects::{Call, Reply, Responder, parse};
 use dynamokv_redis::inquiry::Inquiry;
 use dynamokv_storage::ObjectKey;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
@@ -17,6 +16,7 @@ use super::gate::Admitted;
 use super::group::RequestGroup;
 use super::ordinary::terms;
 use super::{Arrival, Gate, programs};
+use crate::objects::{Call, Reply, Responder, parse};
 
 pub(super) fn serve<'a>(
     gate: &'a Gate,

@@ -5,11 +5,11 @@ use dynamokv_api::{
     Creation, ErrorKind, Failure, KeyspaceSettings, Outcome, Reason, Request, Values,
 };
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_rpc::AdminError;
 
 use super::Gate;
 use crate::cluster::settings::rules::Change;
 use crate::cluster::settings::{COMMAND_WAIT, commands};
+use crate::local::admin_error::AdminError;
 
 impl Gate {
     /// Serves an authorized request that is this creation.

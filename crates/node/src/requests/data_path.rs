@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{
     Error, Membership, Options, PauseDetector, PutReply, PutRequest, Replica, ReplicaError, Terms,
     View,
 };
+use dynamokv_handoff::repair::Hints;
 use dynamokv_storage::{ItemRange, ObjectKey, RecordKind, ScannedRecord};
 use tokio::time::timeout;
 

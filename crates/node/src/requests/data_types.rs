@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dynamokv_api::{DataType, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, Options};
-use dynamokv_objects::ItemsRequest;
-use dynamokv_objects::crdt::{element_of, range_of};
 use dynamokv_storage::crdt::{Lifetime, SORT_PREFIX, is_lifetime};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 
 use super::data_path::DataPath;
 use super::items::{self, OnLoss, Scope};
 use super::time_left::TimeLeft;
+use crate::objects::ItemsRequest;
+use crate::objects::crdt::{element_of, range_of};
 use crate::repair::expiry;
 
 /// The items of the first read. Further reads grow, since they pass expired elements.

@@ -9,8 +9,6 @@ use dynamokv_api::{Deleted, KeyspaceSettings};
 use dynamokv_coordinator::{
     Degrade, Error, ErrorKind, GetRequest, Options, PutRequest, QuorumMode,
 };
-use dynamokv_objects::crdt::all_elements;
-use dynamokv_objects::{DeleteKeyCall, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_storage::crdt::SORT_PREFIX;
 use dynamokv_storage::{ItemRange, lives_until};
 use dynamokv_vclock::CausalContext;
@@ -21,6 +19,8 @@ use super::items::{self, OnLoss, Scope};
 use super::time_left::{TimeLeft, check_after_read};
 use super::{crdt, data_types, delete_range, ordinary, other_data, write};
 use crate::base::{keyspaces, lost};
+use crate::objects::crdt::all_elements;
+use crate::objects::{DeleteKeyCall, ItemsRequest, Reply, WriteCall, WriteKind};
 use crate::registers;
 use crate::repair::expiry;
 

@@ -4,14 +4,13 @@ use std::future::ready;
 
 use dynamokv_api::{Deleted, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, ErrorKind, Options, PutRequest};
-use dynamokv_rpc::ItemsRequest;
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, State};
+use dynamokv_storage::{ObjectKey, State, planted};
 use futures_util::stream::{self, StreamExt};
 
 use super::items::{self, OnLoss, Scope};
 use super::time_left::{TimeLeft, check_after_read};
 use crate::base::{keyspaces, lost};
+use crate::objects::ItemsRequest;
 use crate::requests::data_path::DataPath;
 
 /// Deletes in progress at the same time. They share messages and syncs.

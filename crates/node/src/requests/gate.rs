@@ -6,22 +6,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::{Deleted, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms, View};
-use dynamokv_objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
 use dynamokv_storage::{Error as StorageError, Keyspace, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
 
-use super::items::{Filling, OnLoss, Scope};
+use super::items::{self, Filling, OnLoss, Scope};
 use super::ordinary::{self, complete, read_visible, terms};
 use super::write::{is_blind, write};
-use super::{
-    Gate, crdt, delete_key, delete_range, items, keys, other_data, programs, room, typed_keys,
-};
+use super::{Gate, crdt, delete_key, delete_range, keys, other_data, programs, room, typed_keys};
 use crate::base::keyspaces;
 use crate::base::relayed::reported;
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
+use crate::objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use crate::registers;
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;

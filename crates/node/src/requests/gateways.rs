@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::Outcome;
 use dynamokv_api::announcement::Announcement;
-use dynamokv_objects::ProgramReply;
 use dynamokv_redis::database_keyspace;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Gate;
+use crate::objects::ProgramReply;
 
 /// A gateway announces itself to one of a few nodes, every 3 s.
 const KEPT_FOR: Duration = Duration::from_secs(15);

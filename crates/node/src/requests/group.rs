@@ -10,7 +10,6 @@ use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, PutReply, PutRequest, Terms,
 };
-use dynamokv_objects::Reply;
 use dynamokv_storage::{ObjectKey, RecordKind};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 
@@ -21,6 +20,7 @@ use super::write::write_plain;
 use super::{Gate, other_data};
 use crate::base::lost;
 use crate::local::prefetch::BATCH_WAIT_MAX;
+use crate::objects::Reply;
 use crate::requests::data_path::DataPath;
 
 /// A kind of request that the coordinator takes in batches.

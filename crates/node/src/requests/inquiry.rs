@@ -3,7 +3,6 @@
 use dynamokv_api::{Caller, KeyspaceQuorum, KeyspaceSettings, Outcome, Request};
 use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_objects::ProgramReply;
 use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
 use dynamokv_storage::Keyspace;
 use prost::Message;
@@ -12,6 +11,7 @@ use tokio::time::Instant;
 use super::{Arrival, Gate, programs};
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
+use crate::objects::ProgramReply;
 
 impl Gate {
     /// Serves an authorized request whose program is this inquiry.

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{Failure, KeyspaceSettings, Reason};
-use dynamokv_coordinator::repair::node::{ItemLister, SCAN_ITEMS_MAX, scan_for_repair};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Degrade, Error, ErrorKind, Fence, GetRequest, Membership, Refusal,
     ReplicaError, Scan, ScanAsk, View,
 };
-use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
+use dynamokv_handoff::repair::node::{ItemLister, SCAN_ITEMS_MAX, scan_for_repair};
+use dynamokv_handoff::repair::{self, Transport};
+use dynamokv_rpc::{ItemScan, ItemState, ItemStates};
 use dynamokv_storage::crdt::{Lifetime, SORT_END, SORT_PREFIX};
-use dynamokv_storage::planted;
-use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, Value, lives_until};
+use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, Value, lives_until, planted};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::Instant;
@@ -28,6 +28,7 @@ use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::local::problems::redaction::KeyName;
 use crate::local::words::counted;
+use crate::objects::{ItemPage, ItemsRequest};
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
 
@@ -365,11 +366,9 @@ impl Scan for Reading<'_> {
                 return self.core.scan_own(view, own).await;
             }
 
-            let transport = &self.core.transport;
-            match transport
-                .fetch_items(node, view.fence, &wanted, timeout)
-                .await
-            {
+            let request = repair::Request::FetchItems(wanted);
+            let response = self.core.transport.call(node, view.fence, request, timeout);
+            match response.await.and_then(ItemStates::try_from) {
                 // A stand-in of an earlier release refuses, whatever the view of this node is.
                 Err(ReplicaError::Refused(Refusal::NotOwner)) if as_fallback => Err(
                     ReplicaError::Failed("cannot stand in for a range".to_owned()),

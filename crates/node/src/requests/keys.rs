@@ -12,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_antientropy::Ranges;
 use dynamokv_api::KeyspaceSettings;
-use dynamokv_coordinator::repair::node::source;
 use dynamokv_coordinator::{
     Error, GetRequest, Membership, Options, QuorumMode, Refusal, ReplicaError, Scan, ScanAsk, View,
 };
+use dynamokv_handoff::repair::node::source;
 use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
-use dynamokv_rpc::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
+use dynamokv_rpc::{KeyScan, KeyState, KeyStates, PeerRequest};
 use dynamokv_storage::crdt::{Lifetime, is_counter, is_element, is_lifetime};
 use dynamokv_storage::{
     ItemRange, Keyspace, ObjectKey, ScannedRecord, State, StateHash, Value, visible_values,
@@ -28,6 +28,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use super::data_types;
 use crate::base::merged_page::MergedPage;
 use crate::base::{keyspaces, lost};
+use crate::objects::{KeyPage, KeysRequest};
 use crate::registers;
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
@@ -40,7 +41,7 @@ use crate::requests::data_path::DataPath;
 pub(super) async fn entries(
     core: &DataPath,
     settings: &KeyspaceSettings,
-    listing: &dynamokv_objects::Listing,
+    listing: &crate::objects::Listing,
 ) -> Result<KeyPage, Error> {
     let given = listing.after.as_ref().map(ObjectKey::key);
     let scan = |scan| async move {
@@ -61,7 +62,7 @@ async fn list(
     core: &DataPath,
     request: KeysRequest,
     settings: &KeyspaceSettings,
-    asked: &dynamokv_objects::Listing,
+    asked: &crate::objects::Listing,
 ) -> Result<KeyPage, Error> {
     let mut options = asked.options;
     let view = core.cluster.view();
@@ -119,7 +120,7 @@ async fn list(
 /// finds none in 30 s. O(data).
 pub(crate) async fn finds_any(core: &DataPath, keyspace: Keyspace) -> bool {
     let settings = core.keyspaces.get(&keyspace);
-    let listing = dynamokv_objects::Listing {
+    let listing = crate::objects::Listing {
         keyspace,
         prefix: Bytes::new(),
         partition_keys: false,
@@ -407,7 +408,7 @@ impl Scan for Listing<'_> {
             }
             self.core
                 .transport
-                .fetch_keys(node, view.fence, &wanted, timeout)
+                .send(node, view.fence, PeerRequest::FetchKeys(wanted), timeout)
                 .await
         })
     }

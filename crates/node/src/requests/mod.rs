@@ -22,7 +22,7 @@
 //! A [`watch`] passes them for each of its reads, and counts once against the quota. A [`creation`]
 //! is an admin command, and passes only the role and the start.
 //!
-//! [`parse`]: dynamokv_objects::parse
+//! [`parse`]: crate::objects::parse
 
 mod amend;
 mod batch;

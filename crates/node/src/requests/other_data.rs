@@ -8,13 +8,13 @@ use dynamokv_api::{DataType, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutRequest, Terms,
 };
-use dynamokv_objects::crdt::{all_elements, lifetime_and_elements};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 
 use super::data_path::DataPath;
 use super::data_types::Search;
 use super::{items, ordinary};
 use crate::base::relayed::reported;
+use crate::objects::crdt::{all_elements, lifetime_and_elements};
 use crate::repair::expiry;
 
 /// Each read of a check may take one of so many shares of the timeout.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dynamokv_api::{Attempt, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, PutRequest};
-use dynamokv_objects::{ProgramCall, ProgramReply, WriteKind};
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program, Stamp};
 use dynamokv_register::functions::Ttl;
@@ -18,6 +17,7 @@ use super::time_left::TimeLeft;
 use super::{amend, ordinary, room};
 use crate::base::relayed::reported;
 use crate::cluster::settings::first_use;
+use crate::objects::{ProgramCall, ProgramReply, WriteKind};
 use crate::registers::programs::{self, Input, Runner};
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Error, Membership, Options};
-use dynamokv_objects::Listing;
 use dynamokv_redis::inquiry::Size;
 use dynamokv_storage::{Keyspace, ObjectKey, lives_until};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::keys;
+use crate::objects::Listing;
 use crate::requests::data_path::DataPath;
 
 const LISTED_KEYS_MAX: usize = 1_000;

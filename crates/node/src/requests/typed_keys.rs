@@ -4,12 +4,12 @@
 
 use dynamokv_api::{DataType, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, QuorumMode};
-use dynamokv_objects::{KeyPage, Listing, Reply};
 use dynamokv_storage::{ObjectKey, lives_until};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::data_path::DataPath;
 use super::{data_types, keys, ordinary};
+use crate::objects::{KeyPage, Listing, Reply};
 
 /// Each key of a page may take a read.
 const PAGE_KEYS: usize = 250;

@@ -2,12 +2,12 @@
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms};
-use dynamokv_objects::{Reply, WriteCall, WriteKind};
 
 use super::data_path::DataPath;
 use super::ordinary::{self, terms, visible_after_write};
 use super::time_left::TimeLeft;
 use super::{amend, other_data, room};
+use crate::objects::{Reply, WriteCall, WriteKind};
 use crate::registers;
 
 /// Returns whether a write needs no read before it.

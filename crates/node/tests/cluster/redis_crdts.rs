@@ -3,15 +3,15 @@
 use std::process::Stdio;
 
 use dynamokv::api::{Action, KeyspaceSettings, Put, Request, Store, Trusted, Values};
-use dynamokv::rpc::AdminService;
-use dynamokv_testkit::setting_changes;
+use dynamokv_testkit::seeded_rng::SeededRng;
+use dynamokv_testkit::{
+    Redis, TestNode, cluster_with, eventually, memory, set_keyspace, setting_changes,
+};
 use tempfile::TempDir;
 use tokio::net::UnixStream;
 use tokio::process::Command;
 
 use super::gateway::gateway;
-use dynamokv_testkit::seeded_rng::SeededRng;
-use dynamokv_testkit::{Redis, TestNode, cluster_with, eventually, memory, set_keyspace};
 
 /// `k` stands for a key, `n` for a name, and `v` for a value or an amount.
 const FORMS: &str = "INCR k;DECR k;INCRBY k v;DECRBY k v;GET k;MGET k k;SADD k n n;SREM k n n n;\

@@ -6,11 +6,10 @@ use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::cancel_request::Scope;
 use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{CancelResponse, RingResponse};
-use dynamokv::rpc::{AdminError, AdminService};
-use dynamokv::{Error, NodeConfig};
+use dynamokv::{AdminError, Error, NodeConfig};
+use dynamokv_testkit::{TestNode, cluster_with, eventually, memory, settle};
 
 use super::changes::{joiner, order, order_replicas, transfers};
-use dynamokv_testkit::{TestNode, cluster_with, eventually, memory, settle};
 
 const KEYS: usize = 64;
 

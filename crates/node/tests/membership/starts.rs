@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::gossip::KEY_RECOVERING;
-use dynamokv::rpc::PeerService;
 use dynamokv::rpc::pb::{HintsRequest, PutRequest, QuorumMode};
+use dynamokv::rpc::{PeerRequest, PeerResponse, PeerService};
 use dynamokv::storage::{Batch, Engine, Family, FaultEngine, ObjectStore};
 use dynamokv::{DurabilityMode, Error, NodeConfig};
-use tonic::{Code, Status};
-
 use dynamokv_testkit::{
     Client, PATIENCE, TestNode, bodies, cluster, cluster_with, config, eventually, grow,
     is_recovering, memory, network, on_all_replicas,
 };
+use tonic::{Code, Status};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const KEYS: usize = 20;
@@ -347,7 +346,13 @@ async fn start_with_spent_ticket(nodes: &mut [TestNode]) {
     // Another ticket is the only trace that a copy of the disk has run.
     for keeper in &nodes[..2] {
         let service = keeper.running().parts().service();
-        assert!(service.restart_ticket(id, 7, false).await.unwrap());
+        let request = PeerRequest::RestartTicket {
+            node: id,
+            ticket: 7,
+            redeem: false,
+        };
+        let done = service.answer(Default::default(), request).await;
+        assert_eq!(done, Ok(PeerResponse::Done(true)));
     }
 
     nodes[2].ahead = 11 * DAY;

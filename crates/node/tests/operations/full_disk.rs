@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dynamokv::api::crdt::{Action, Crdt, Elements, Expiry, Kind};
 use dynamokv::api::{Request, Store, Trusted};
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::PutRequest;
 use dynamokv::rpc::pb::cancel_request::Scope;
@@ -13,12 +12,11 @@ use dynamokv::storage::engine::log::Upkeep;
 use dynamokv::storage::testing::SimDisk;
 use dynamokv::storage::{Family, LogEngine, LogOptions};
 use dynamokv_client::Client;
-use futures_util::stream::{self, StreamExt};
-use tonic::Code;
-
 use dynamokv_testkit::{
     TestNode, by_tier, cluster_with, config, eventually, network, set_keyspace, settle,
 };
+use futures_util::stream::{self, StreamExt};
+use tonic::Code;
 
 const RESERVE_BYTES: u64 = 512 << 10;
 const KEYSPACE: &str = "data";

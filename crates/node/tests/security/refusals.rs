@@ -3,12 +3,13 @@
 
 use std::fs;
 
+use dynamokv::rpc::endpoint;
+use dynamokv::rpc::operator::RESTORE_HEADER;
 use dynamokv::rpc::pb::backups_client::BackupsClient;
 use dynamokv::rpc::pb::workers_client::WorkersClient;
 use dynamokv::rpc::pb::{
     CheckpointRequest, CreateTokenRequest, ListWorkersRequest, RevokeTokenRequest, StatusRequest,
 };
-use dynamokv::rpc::{RESTORE_HEADER, endpoint};
 use dynamokv_security::Token;
 use rcgen::{CertificateParams, KeyPair};
 use tonic::Request;

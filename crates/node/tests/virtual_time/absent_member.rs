@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dynamokv::api::{Get, Store, Trusted, Values};
 use dynamokv::ring::{NodeId, WriteRings};
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::storage::ObjectKey;
 use tokio::time::sleep;

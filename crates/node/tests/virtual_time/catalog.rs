@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use dynamokv::AdminError;
 use dynamokv::api::{Failure, Store, Trusted, Values, Write};
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest, SettingsRequest, TokensRequest};
-use dynamokv::rpc::{AdminError, AdminService};
 use dynamokv::storage::ObjectKey;
 use dynamokv_testkit::setting_changes;
 use tokio::time::sleep;

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::LeaveRequest;
 use dynamokv::storage::ObjectKey;
 

@@ -13,10 +13,10 @@ use dynamokv::api::{
 use dynamokv::coordinator::Terms;
 use dynamokv::register::Action;
 use dynamokv::ring::NodeId;
+use dynamokv::rpc::Connector;
 use dynamokv::rpc::pb::{SettingsRequest, SettingsResponse};
-use dynamokv::rpc::{AdminError, AdminService, Connector, Peers};
 use dynamokv::storage::{Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
-use dynamokv::{EngineKind, Parts};
+use dynamokv::{AdminError, EngineKind, Parts};
 use dynamokv_testkit::{Pipes, Redis, TestNode, loopback, setting_changes};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -27,9 +27,9 @@ use super::faulty_peers::FaultyPeers;
 pub(crate) struct Node(pub(crate) TestNode);
 
 impl Deref for Node {
-    type Target = Parts<Peers>;
+    type Target = Parts;
 
-    fn deref(&self) -> &Parts<Peers> {
+    fn deref(&self) -> &Parts {
         self.0.running().parts()
     }
 }

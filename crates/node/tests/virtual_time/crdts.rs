@@ -7,7 +7,7 @@ use dynamokv::api::crdt::{Action, Entry, Kind};
 use dynamokv::api::{
     DeleteRange, Deleted, Items, Range, Reason, Request, Store, Trusted, Values, Write,
 };
-use dynamokv_objects::crdt::sort_key;
+use dynamokv::objects::crdt::sort_key;
 use dynamokv_testkit::by_tier;
 use tokio::time::Instant;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dynamokv::AdminError;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::pb::{LeaveRequest, ReadRecordsRequest, StatusRequest};
-use dynamokv::rpc::{AdminError, AdminService, RecordService};
 use dynamokv::storage::ObjectKey;
 use dynamokv_api::{ErrorKind, Failure, Outcome, Reason, Request, Store, Trusted, Values, Write};
 use dynamokv_testkit::by_tier;

@@ -5,17 +5,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv::Transport;
+use dynamokv::antientropy::ExchangeResponse;
 use dynamokv::coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport,
     ReplicaWrite, Terms,
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
-use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
+use dynamokv::handoff::repair::{self, Transport as _};
+use dynamokv::handoff::{Entry, Page};
 use dynamokv::register::{Action, Request};
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::{ItemScan, ItemStates, KeyScan, KeyStates, Peers, pb};
-use dynamokv::{ExchangeTransport, HandoverTransport, ListingTransport};
+use dynamokv::rpc::{ItemStates, PeerRequest, PeerResponse, Peers, pb};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::sleep;
@@ -227,143 +228,117 @@ impl GossipTransport for FaultyPeers {
     }
 }
 
-impl HandoverTransport for FaultyPeers {
-    async fn send_hints(
+impl Transport for FaultyPeers {
+    async fn call_peer(
         &self,
         to: NodeId,
         fence: Fence,
-        entries: &[Entry],
+        request: PeerRequest,
         limit: Duration,
-    ) -> Answer<Vec<bool>> {
-        self.pass_link(to, limit).await?;
-        let peers = self.reach(to)?;
-        fail_if(self.network.keeps_hints.load(Relaxed), "not now")?;
-        self.count_if_far(to, entries.iter().map(Entry::bytes).sum());
-        peers.send_hints(to, fence, entries, limit).await
-    }
-
-    async fn ask_catalog(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: Bytes,
-        limit: Duration,
-    ) -> Answer<Bytes> {
-        self.pass_link(to, limit).await?;
-        if COMPARE.iter().any(|tag| request.starts_with(tag)) {
-            self.carry_repair(to, request.len()).await;
-            let answer = self
-                .reach(to)?
-                .ask_catalog(to, fence, request, limit)
-                .await?;
-            self.carry_repair(to, answer.len()).await;
-            return Ok(answer);
+    ) -> Answer<PeerResponse> {
+        match request {
+            PeerRequest::Repair(request) => {
+                let response = self.call_repair(to, fence, request, limit);
+                return response.await.map(PeerResponse::Repair);
+            }
+            PeerRequest::RestartTicket { .. } => fail_if(true, "no tickets")?,
+            _ => {}
         }
 
-        let is_earlier = self.network.lacks_subscriptions.load(Relaxed);
-        fail_if(
-            is_earlier && request.starts_with(SUBSCRIBE),
-            "unknown request",
-        )?;
-        if request.starts_with(OFFER) {
-            fail_if(self.network.lacks_offers.load(Relaxed), "unknown request")?;
-            self.count_if_far(to, request.len());
-        }
-
-        let answer = self.reach(to)?.ask_catalog(to, fence, request, limit).await;
-        delay(&self.network.delays, to).await;
-        answer
-    }
-
-    async fn fetch_range(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: &RangeRequest,
-        limit: Duration,
-    ) -> Answer<Page> {
-        self.pass_to_source(to, limit).await?;
-        fail_if(self.network.stalls_transfers.load(Relaxed), "not now")?;
-        let page = self
-            .reach(to)?
-            .fetch_range(to, fence, request, limit)
-            .await?;
-        self.count_if_far(to, page.bytes());
-        Ok(page)
-    }
-
-    async fn collect_tombstones(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: &CollectRequest,
-        limit: Duration,
-    ) -> Answer<Vec<bool>> {
         self.pass_link(to, limit).await?;
         self.travel(to, limit).await?;
-        self.reach(to)?
-            .collect_tombstones(to, fence, request, limit)
-            .await
+        if matches!(request, PeerRequest::FetchKeys(_)) {
+            delay(&self.network.delays, to).await;
+        }
+        self.reach(to)?.call_peer(to, fence, request, limit).await
     }
 }
 
-impl ListingTransport for FaultyPeers {
-    async fn fetch_keys(
+impl FaultyPeers {
+    async fn call_repair(
         &self,
         to: NodeId,
         fence: Fence,
-        scan: &KeyScan,
+        request: repair::Request,
         limit: Duration,
-    ) -> Answer<KeyStates> {
-        self.pass_link(to, limit).await?;
-        self.travel(to, limit).await?;
-        delay(&self.network.delays, to).await;
-        self.reach(to)?.fetch_keys(to, fence, scan, limit).await
-    }
+    ) -> Answer<repair::Response> {
+        use repair::Request::{Ask, ExchangeTrees, FetchHints, FetchItems, FetchRange, SendHints};
 
-    async fn fetch_items(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        scan: &ItemScan,
-        limit: Duration,
-    ) -> Answer<ItemStates> {
-        self.pass_link(to, limit).await?;
-        delay(&self.network.delays, to).await;
-        let call = self.reach(to)?.fetch_items(to, fence, scan, limit);
-        if !scan.repair {
-            self.travel(to, limit).await?;
-            return call.await;
+        let network = &self.network;
+        let send = async || {
+            self.reach(to)?
+                .call(to, fence, request.clone(), limit)
+                .await
+        };
+        match &request {
+            FetchHints(_) => fail_if(true, "hints are only sent")?,
+            FetchRange(_) | ExchangeTrees(_) => self.pass_to_source(to, limit).await?,
+            _ => self.pass_link(to, limit).await?,
         }
 
-        let sent = pb::FetchItemsRequest::from((fence, scan));
-        self.carry_repair(to, sent.encoded_len()).await;
-        let answer = call.await;
-        let received = pb::FetchItemsResponse::from(answer.clone());
-        self.carry_repair(to, received.encoded_len()).await;
-        answer
-    }
-}
+        match &request {
+            SendHints(entries) => {
+                self.reach(to)?;
+                fail_if(network.keeps_hints.load(Relaxed), "not now")?;
+                self.count_if_far(to, entries.iter().map(Entry::bytes).sum());
+                send().await
+            }
+            Ask(question) if COMPARE.iter().any(|tag| question.starts_with(tag)) => {
+                self.carry_repair(to, question.len()).await;
+                let answer = send().await?;
+                self.carry_repair(to, Bytes::try_from(answer.clone())?.len())
+                    .await;
+                Ok(answer)
+            }
+            Ask(question) => {
+                let is_earlier = network.lacks_subscriptions.load(Relaxed);
+                fail_if(
+                    is_earlier && question.starts_with(SUBSCRIBE),
+                    "unknown request",
+                )?;
+                if question.starts_with(OFFER) {
+                    fail_if(network.lacks_offers.load(Relaxed), "unknown request")?;
+                    self.count_if_far(to, question.len());
+                }
 
-impl ExchangeTransport for FaultyPeers {
-    async fn exchange_trees(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: &ExchangeRequest<Entry>,
-        limit: Duration,
-    ) -> Answer<ExchangeResponse<Entry>> {
-        self.pass_to_source(to, limit).await?;
-        let call = self.reach(to)?.exchange_trees(to, fence, request, limit);
+                self.reach(to)?;
+                let answer = send().await;
+                delay(&network.delays, to).await;
+                answer
+            }
+            FetchRange(_) | FetchHints(_) => {
+                fail_if(network.stalls_transfers.load(Relaxed), "not now")?;
+                let page = Page::try_from(send().await?)?;
+                self.count_if_far(to, page.bytes());
+                Ok(repair::Response::Page(page))
+            }
+            FetchItems(scan) => {
+                delay(&network.delays, to).await;
+                self.reach(to)?;
+                if !scan.repair {
+                    self.travel(to, limit).await?;
+                    return send().await;
+                }
 
-        let sent = pb::ExchangeTreesRequest::from((fence, request));
-        self.carry_repair(to, sent.encoded_len()).await;
-        let answer = call.await;
-        if let Ok(ExchangeResponse::Difference(difference)) = &answer {
-            self.count_if_far(to, difference.entries.iter().map(Entry::bytes).sum());
+                let sent = pb::FetchItemsRequest::from((fence, scan));
+                self.carry_repair(to, sent.encoded_len()).await;
+                let answer = send().await.and_then(ItemStates::try_from);
+                let received = pb::FetchItemsResponse::from(answer.clone());
+                self.carry_repair(to, received.encoded_len()).await;
+                answer.map(repair::Response::Items)
+            }
+            ExchangeTrees(question) => {
+                self.reach(to)?;
+                let sent = pb::ExchangeTreesRequest::from((fence, question));
+                self.carry_repair(to, sent.encoded_len()).await;
+                let answer = send().await.and_then(ExchangeResponse::try_from);
+                if let Ok(ExchangeResponse::Difference(difference)) = &answer {
+                    self.count_if_far(to, difference.entries.iter().map(Entry::bytes).sum());
+                }
+                let received = pb::ExchangeTreesResponse::from(answer.clone());
+                self.carry_repair(to, received.encoded_len()).await;
+                answer.map(repair::Response::Exchange)
+            }
         }
-        let received = pb::ExchangeTreesResponse::from(answer.clone());
-        self.carry_repair(to, received.encoded_len()).await;
-        answer
     }
 }

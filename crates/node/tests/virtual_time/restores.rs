@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Expiry, Kind};
 use dynamokv::api::{Request, Store, Trusted};
-use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::RestoreMode::{self, Fill, Merge, Overwrite};
 use dynamokv::rpc::pb::{
     ReadRecordsRequest, Record, RestoreBatchRequest, RestoreBatchResponse, WriteRecordsRequest,

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::{ReadRecordsRequest, Record, RestoreBatchRequest, RestoreMode};
 use dynamokv_api::{Failure, Get, Request, Store, Trusted, Values, Write};
 use dynamokv_proto::gaps::Gap;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dynamokv::api::crdt::{Action, Crdt, Elements, Expiry, Kind};
 use dynamokv::api::{Failure, Reason, Request, Store, Trusted};
-use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::{ReadRecordsRequest, RestoreMode};
 use dynamokv::storage::ObjectKey;
 use dynamokv::storage::crdt::LIFETIME_SORT;

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::control_call::Operation;
 use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{ControlCall, PreviewChangeRequest, SurvivalRequest, SurvivalResponse};

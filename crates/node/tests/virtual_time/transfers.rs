@@ -4,9 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv::handoff::repair;
 use dynamokv::ring::{NodeId, Placement};
 use dynamokv::rpc::pb::RemoveRequest;
-use dynamokv::rpc::{AdminService, PeerService};
+use dynamokv::rpc::{PeerRequest, PeerService};
 use dynamokv::storage::{Family, ObjectKey, StateHash, Value};
 use dynamokv::vclock::CausalContext;
 use dynamokv_testkit::{by_tier, memory, setting_changes};
@@ -290,8 +291,10 @@ async fn holds(node: &Node, key: &ObjectKey, hash: StateHash) -> bool {
         hash: hash.0.to_le_bytes().into(),
     };
     let request = Question { offer }.encode_to_vec().into();
-    let answer = node.service().ask_catalog(node.view().fence, request).await;
-    answer.unwrap().ends_with(&[1])
+    let request = PeerRequest::Repair(repair::Request::Ask(request));
+    let answer = node.service().answer(node.view().fence, request).await;
+    let answer = repair::Response::try_from(answer.unwrap()).unwrap();
+    bytes::Bytes::try_from(answer).unwrap().ends_with(&[1])
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,9 +9,9 @@ use dynamokv::api::{
     Failure, Get, ListKeys, Operation, Range, Reason, Request, Response, Store, Trusted, Value,
     Watch, Watched, Write,
 };
+use dynamokv::objects::crdt::sort_key;
 use dynamokv::storage::{self, ObjectKey};
 use dynamokv::vclock::{CausalContext, HybridTime};
-use dynamokv_objects::crdt::sort_key;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 

@@ -8,8 +8,8 @@ use dynamokv::api::{
     self, DataType, Delete, DeleteKey, DeleteRange, Deleted, Operation, Put, Reason, Request,
     Response, Values,
 };
+use dynamokv::objects::seal;
 use dynamokv::vclock::{ActorId, Dot, Epoch};
-use dynamokv_objects::seal;
 
 use super::shop::{OWNER, STAND_IN, Shop, add, delete, expire, key, put, remove};
 

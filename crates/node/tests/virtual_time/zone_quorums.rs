@@ -12,8 +12,8 @@ use dynamokv::api::{
 };
 use dynamokv::coordinator::{Forwarded, PutRequest};
 use dynamokv::ring::{NodeId, WriteRings};
+use dynamokv::rpc::PeerService;
 use dynamokv::rpc::pb::{ReadRecordsRequest, RestoreBatchRequest, RestoreMode};
-use dynamokv::rpc::{PeerService, RecordService};
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
 use dynamokv_testkit::by_tier;

@@ -1,34 +1,32 @@
 //! Calls to other nodes.
 
+mod background;
 mod channel;
 mod failure;
 mod handles;
 mod in_flight;
 mod parts;
 mod pool;
-mod repair;
 mod stream;
 
 use std::future::Future;
+use std::iter::{Enumerate, RepeatN};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::replication::batch;
 use dynamokv_coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
     ReplicaTransport, ReplicaWrite, Terms,
 };
 use dynamokv_gossip::{GossipTransport, Message, Refusal, TransportError};
-use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_security::keep_alive::KeepAlive;
 use dynamokv_security::{ClientSecurity, Role};
 use futures_util::future::{Either, OptionFuture};
 use futures_util::stream::{Iter, Stream};
 use prost::Message as Protobuf;
-use std::iter::{Enumerate, RepeatN};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
@@ -41,10 +39,8 @@ use self::pool::{ConnectionPool, Traffic};
 use self::stream::{Outcome, PendingList};
 use crate::connection::{Connector, ConnectorService};
 use crate::convert::{Encoded, forwarded_verdict, replied_verdict, unreadable};
-use crate::pb::{push_gossip_response, replica_result};
-use crate::{
-    Envelope, Error, ItemScan, ItemStates, KeyScan, KeyStates, attach_request_id, deadline, pb,
-};
+use crate::pb::{self, push_gossip_response, replica_result};
+use crate::{Envelope, Error, attach_request_id, deadline};
 
 /// Size of a request from which it may take long to arrive.
 const LARGE_BYTES: usize = 32 << 10;
@@ -131,6 +127,7 @@ macro_rules! call {
             .await?
     }};
 }
+use call;
 
 impl Peers {
     /// Connects by TCP to the addresses in `book`.
@@ -177,146 +174,6 @@ impl Peers {
                 pool: ConnectionPool::new(config, connect),
             }),
         }
-    }
-
-    /// Sends hints to the node that owns the objects. Returns for each entry whether it is synced
-    /// there.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn send_hints(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        entries: &[Entry],
-        timeout: Duration,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        let request = pb::SendHintsRequest::from((fence, entries));
-        let response = call!(self.send_hints(to, Bulk, request, timeout));
-        flags(
-            response.failure,
-            "accepted",
-            response.accepted,
-            entries.len(),
-        )
-    }
-
-    /// Asks an owner to confirm or delete tombstones. Returns for each whether the owner has it
-    /// too, or has deleted it.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn collect_tombstones(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: &CollectRequest,
-        timeout: Duration,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        let message = pb::CollectTombstonesRequest::from((fence, request));
-        let response = call!(self.collect_tombstones(to, Bulk, message, timeout));
-        flags(
-            response.failure,
-            "agreed",
-            response.agreed,
-            request.tombstones.len(),
-        )
-    }
-
-    /// Fetches a page of the hints that a node stores. That releases none of them.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn fetch_hints(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: &HintRequest,
-        timeout: Duration,
-    ) -> Result<Page, ReplicaError> {
-        let request = pb::FetchHintsRequest::from((fence, request));
-        call!(self.fetch_hints(to, Bulk, request, timeout)).try_into()
-    }
-
-    /// Fetches a page of a partition.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn fetch_range(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: &RangeRequest,
-        timeout: Duration,
-    ) -> Result<Page, ReplicaError> {
-        let request = pb::FetchRangeRequest::from((fence, request));
-        call!(self.fetch_range(to, Bulk, request, timeout)).try_into()
-    }
-
-    /// Fetches the keys that an owner has of a partition.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn fetch_keys(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        scan: &KeyScan,
-        timeout: Duration,
-    ) -> Result<KeyStates, ReplicaError> {
-        let request = pb::FetchKeysRequest::from((fence, scan));
-        call!(self.fetch_keys(to, Bulk, request, timeout)).try_into()
-    }
-
-    /// Fetches the items that an owner has of a partition key.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn fetch_items(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        scan: &ItemScan,
-        timeout: Duration,
-    ) -> Result<ItemStates, ReplicaError> {
-        let request = pb::FetchItemsRequest::from((fence, scan));
-        call!(self.fetch_items(to, Bulk, request, timeout)).try_into()
-    }
-
-    /// Sends one request of anti-entropy to another owner.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn exchange_trees(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        question: &ExchangeRequest<Entry>,
-        timeout: Duration,
-    ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
-        let request = pb::ExchangeTreesRequest::from((fence, question));
-        call!(self.exchange_trees(to, Bulk, request, timeout)).try_into()
-    }
-
-    /// Stores a restart ticket of node `of` at a member, or redeems it there. Returns whether that
-    /// was done and is durable.
-    ///
-    /// # Errors
-    /// As for [`ReplicaTransport`].
-    pub async fn restart_ticket(
-        &self,
-        to: NodeId,
-        (of, ticket): (NodeId, u64),
-        redeem: bool,
-        timeout: Duration,
-    ) -> Result<bool, ReplicaError> {
-        let request = pb::RestartTicketRequest {
-            node: of.0,
-            ticket,
-            redeem,
-        };
-        let response = call!(self.restart_ticket(to, Requests, request, timeout));
-        Ok(response.done)
     }
 
     /// Sends a copy that fits into a message. A large one is a call of its own, unless many of them
@@ -455,23 +312,6 @@ impl Peers {
             Ok(Err(status)) => Err(replica_error(&status)),
             Err(_) => Err(lost(format!("timed out after {timeout:?}"))),
         }
-    }
-}
-
-impl Peers {
-    /// Sends an encoded question, about the catalog or anything else. Returns the encoded answer.
-    ///
-    /// # Errors
-    /// Why the node did not answer it.
-    pub async fn ask_catalog(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        request: Bytes,
-        timeout: Duration,
-    ) -> Result<Bytes, ReplicaError> {
-        let request = Encoded::Question(request).into();
-        Encoded::answer_in(self.replicate(to, fence, request, timeout).await?)
     }
 }
 
@@ -645,23 +485,6 @@ impl GossipTransport for Peers {
 impl std::fmt::Debug for Peers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Peers").finish_non_exhaustive()
-    }
-}
-
-/// Checks that a response has one flag for each item sent.
-fn flags(
-    failure: Option<pb::ReplicaFailure>,
-    field: &'static str,
-    flags: Vec<bool>,
-    sent: usize,
-) -> Result<Vec<bool>, ReplicaError> {
-    match failure {
-        Some(failure) => Err(failure.into()),
-        None if flags.len() == sent => Ok(flags),
-        None => Err(unreadable(Error::field(
-            field,
-            "the number of flags differs from that of the entries",
-        ))),
     }
 }
 

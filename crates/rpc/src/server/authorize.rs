@@ -41,7 +41,7 @@ const QUERIES: [&str; 10] = [
     "KeyspaceSize",
 ];
 
-/// Orders that give no access to data. [`order`](super::order) checks which settings are changed.
+/// Orders that give no access to data. The handler checks which settings are changed.
 const MAINTENANCE: [&str; 7] = [
     "Leave",
     "Remove",
@@ -53,7 +53,7 @@ const MAINTENANCE: [&str; 7] = [
 ];
 
 /// Returns what a request to `path`, `/service/method`, needs. Probes and reflection need nothing.
-/// [`control`](super::control) checks the role for each of its operations.
+/// The handler of `Control` checks the role for each of its operations.
 fn need(path: &str) -> Need {
     let method = || path.rsplit('/').next().unwrap_or_default();
     if serves_peers(path) {
@@ -85,8 +85,11 @@ fn need(path: &str) -> Need {
         } else {
             Need::Role(Role::Operate)
         }
-    } else {
+    } else if path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.") {
         Need::Nothing
+    } else {
+        // A service that the host has added must not be open by mistake.
+        Need::Identity
     }
 }
 
@@ -240,8 +243,10 @@ mod tests {
         ] {
             assert_eq!(need(&format!("/dynamokv.v1.{path}")), Need::Role(role));
         }
-        for path in ["/grpc.health.v1.Health/Check", "/", "/dynamokv.v1.KvX/Get"] {
-            assert_eq!(need(path), Need::Nothing, "{path}");
+        assert_eq!(need("/grpc.health.v1.Health/Check"), Need::Nothing);
+        for path in ["/", "/shop.Stock/Count"] {
+            assert_eq!(need(path), Need::Identity, "{path}");
+            assert!(!is_query(path), "{path}");
         }
     }
 }

@@ -1,24 +1,19 @@
 //! The gRPC server of a node: its services, health and reflection on one listener.
 
-mod admin;
 mod admission;
 mod authorize;
 mod batch;
 mod budgeted;
 mod call;
 mod codec;
-mod control;
 mod health;
 mod http1;
 mod inbound;
 mod keys;
-mod keyspaces;
 mod kv;
 mod late;
 mod load;
 mod local;
-mod monitor;
-mod order;
 mod panics;
 mod paths;
 mod peer;
@@ -26,7 +21,6 @@ mod pipeline;
 mod pulses;
 mod raw;
 mod read_only;
-mod records;
 mod reflection;
 mod replication;
 mod running;
@@ -35,7 +29,6 @@ mod shape;
 mod traced;
 mod walk;
 mod watches;
-mod workers;
 
 use std::future::{Future, pending};
 use std::sync::Arc;
@@ -44,16 +37,19 @@ use std::time::Duration;
 use dynamokv_coordinator::PauseDetector;
 use dynamokv_security::Guard;
 use dynamokv_serve::{Limit, Listener, Server};
-use dynamokv_storage::{KEY_BYTES_MAX, Part, RawStore};
+use dynamokv_storage::{KEY_BYTES_MAX, RawStore};
 use futures_util::future::{BoxFuture, FutureExt, Shared};
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::codegen::http::{Request, Response};
+use tonic::server::NamedService;
 use tonic::service::RoutesBuilder;
 
 use self::codec::Grpc;
-use crate::pb::{
-    self, admin_server::AdminServer, dynamo_rpc_server::DynamoRpcServer, kv_server::KvServer,
-    raw_kv_server::RawKvServer,
-};
-use crate::{AdminService, MonitorService, PeerService, RecordService, Result};
+use crate::pb::dynamo_rpc_server::DynamoRpcServer;
+use crate::pb::kv_server::KvServer;
+use crate::pb::raw_kv_server::RawKvServer;
+use crate::{PeerService, Result, pb};
 
 pub use self::health::Health;
 pub use self::kv::KvFrontEnd;
@@ -104,9 +100,10 @@ impl Default for ServerConfig {
 }
 
 impl ServerConfig {
-    /// Twice the limit of a value, so that a value that is too large gets an error with field and
-    /// limit. However small that limit is, clients may send many values in one message.
-    fn client_message_bytes_max(&self) -> usize {
+    /// Returns the greatest message of a client: twice the limit of a value, so that a value that
+    /// is too large gets an error with field and limit.
+    /// However small that limit is, clients may send many values in one message.
+    pub fn client_message_bytes_max(&self) -> usize {
         self.value_bytes_max
             .saturating_add(KEY_BYTES_MAX)
             .saturating_mul(2)
@@ -127,7 +124,6 @@ pub struct ServerBuilder {
     server: Server,
     http_address: Option<String>,
     front_end: Option<KvFrontEnd>,
-    witness: order::Witness,
 }
 
 /// Completes when the connection of a stream is to end. The stream then ends, because it would
@@ -166,7 +162,6 @@ impl ServerBuilder {
             server,
             http_address: None,
             front_end: None,
-            witness: order::Witness::default(),
             config,
         }
     }
@@ -248,77 +243,23 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves `Admin`, `Control` and `Keyspaces`. The limit of requests does not apply, so
-    /// operators have access under overload.
+    /// Serves a gRPC service of your own, such as a server that tonic has generated.
+    ///
+    /// The limits of requests do not apply to it. If the [guard](Self::guard) requires identities,
+    /// so does the service; each request has the caller's
+    /// [`Access`](dynamokv_security::Access) in its extensions.
     #[must_use]
-    pub fn admin(mut self, service: Arc<impl AdminService>) -> Self {
-        let keyspaces = keyspaces::Handler(Arc::clone(&service));
-        let orders = order::Orders::new(&self.witness);
-        let handler = Arc::new(admin::Handler { service, orders });
-        self.routes
-            .add_service(AdminServer::from_arc(Arc::clone(&handler)))
-            .add_service(pb::control_server::ControlServer::from_arc(handler))
-            .add_service(pb::keyspaces_server::KeyspacesServer::new(keyspaces));
-        self.services.extend([
-            pb::admin_server::SERVICE_NAME,
-            pb::control_server::SERVICE_NAME,
-            pb::keyspaces_server::SERVICE_NAME,
-        ]);
-        self
-    }
-
-    /// Serves `Records`, `Backups` and `Recovery`.
-    #[must_use]
-    pub fn records(mut self, service: Arc<impl RecordService>) -> Self {
-        // Each replica accepts siblings up to the limit, so their join may have several times as much.
-        let limit = self.config.client_message_bytes_max() + 4 * Part::BYTES_MAX;
-        let orders = order::Orders::new(&self.witness);
-        let handler = Arc::new(records::Handler { service, orders });
-        let records = pb::records_server::RecordsServer::from_arc(Arc::clone(&handler));
-        let recovery = pb::recovery_server::RecoveryServer::from_arc(Arc::clone(&handler));
-        let backups = pb::backups_server::BackupsServer::from_arc(handler);
-        self.routes
-            .add_service(records.max_decoding_message_size(limit))
-            .add_service(recovery.max_decoding_message_size(limit))
-            .add_service(backups.max_decoding_message_size(limit));
-        self.services.extend([
-            pb::records_server::SERVICE_NAME,
-            pb::backups_server::SERVICE_NAME,
-            pb::recovery_server::SERVICE_NAME,
-        ]);
-        self
-    }
-
-    /// Serves `Monitor` and `Resources`, and tells the service of the orders that this server runs.
-    /// The limit of requests does not apply.
-    #[must_use]
-    pub fn monitor(mut self, service: Arc<impl MonitorService>) -> Self {
-        let resources = monitor::Handler(Arc::clone(&service));
-        self.routes
-            .add_service(pb::resources_server::ResourcesServer::new(resources));
-        self.services.push(pb::resources_server::SERVICE_NAME);
-
-        let handler = monitor::Handler(Arc::clone(&service));
-        self.witness
-            .get_or_init(|| Box::new(move |by, text| service.order_ended(by, text)));
-        self.routes
-            .add_service(pb::monitor_server::MonitorServer::new(handler));
-        self.services.push(pb::monitor_server::SERVICE_NAME);
-        self
-    }
-
-    /// Serves `Workers`, whose responses have what `list` returns. The limit of requests does not
-    /// apply.
-    #[must_use]
-    pub fn workers(
-        mut self,
-        list: impl Fn() -> Vec<pb::WorkerStatus> + Send + Sync + 'static,
-    ) -> Self {
-        self.routes
-            .add_service(pb::workers_server::WorkersServer::new(workers::Handler(
-                list,
-            )));
-        self.services.push(pb::workers_server::SERVICE_NAME);
+    pub fn add_service<S>(mut self, service: S) -> Self
+    where
+        S: Service<Request<Body>, Response = Response<Body>, Error = !, Future: Send + 'static>
+            + NamedService
+            + Clone
+            + Send
+            + Sync
+            + 'static,
+    {
+        self.routes.add_service(service);
+        self.services.push(S::NAME);
         self
     }
 

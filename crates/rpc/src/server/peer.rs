@@ -3,8 +3,10 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use dynamokv_coordinator::{Forwarded, Terms};
+use dynamokv_antientropy::ExchangeResponse;
+use dynamokv_coordinator::{Fence, Forwarded, ReplicaError, Terms};
 use dynamokv_gossip::{Error as GossipError, Message};
+use dynamokv_handoff::{Entry, Page, repair};
 use dynamokv_ring::NodeId;
 use dynamokv_serve::Limit;
 use futures_util::stream::{BoxStream, StreamExt};
@@ -17,8 +19,27 @@ use super::pulses::Pulses;
 use super::replication::Replication;
 use super::stopping_of;
 use crate::convert::{forwarded_outcome, forwarded_reply, required};
-use crate::pb::push_gossip_response;
-use crate::{Envelope, Error, PeerService, pb, status};
+use crate::pb::{self, push_gossip_response};
+use crate::{
+    Envelope, Error, ItemStates, KeyStates, PeerRequest, PeerResponse, PeerService, status,
+};
+
+/// What the service has answered. Its error travels in the response, not as a status.
+type Answer<T> = Result<T, ReplicaError>;
+
+/// Returns the content of a response of repair.
+pub(super) fn of_repair<A: TryFrom<repair::Response, Error = ReplicaError>>(
+    response: PeerResponse,
+) -> Answer<A> {
+    repair::Response::try_from(response)?.try_into()
+}
+
+fn flags(answer: Answer<Vec<bool>>) -> (Vec<bool>, Option<pb::ReplicaFailure>) {
+    match answer {
+        Ok(flags) => (flags, None),
+        Err(error) => (Vec::new(), Some(error.into())),
+    }
+}
 
 pub(super) struct Handler<S> {
     service: Arc<S>,
@@ -38,6 +59,32 @@ impl<S: PeerService> Handler<S> {
         self.check_envelope(request.metadata())?;
         let message = request.into_inner().try_into();
         message.map_err(|error| status::of_message(&error))
+    }
+
+    /// Passes a background call on to the service, as the request that `variant` makes of it.
+    async fn answer<M, Q>(
+        &self,
+        request: Request<M>,
+        variant: impl FnOnce(Q) -> PeerRequest,
+    ) -> Result<Answer<PeerResponse>, Status>
+    where
+        (Fence, Q): TryFrom<M, Error = Error>,
+    {
+        let (fence, content) = self.read(request)?;
+        Ok(self.service.answer(fence, variant(content)).await)
+    }
+
+    /// As [`answer`](Self::answer), for a call of repair. Returns the content of the response.
+    async fn repair<M, Q, A: TryFrom<repair::Response, Error = ReplicaError>>(
+        &self,
+        request: Request<M>,
+        variant: fn(Q) -> repair::Request,
+    ) -> Result<Answer<A>, Status>
+    where
+        (Fence, Q): TryFrom<M, Error = Error>,
+    {
+        let answer = self.answer(request, |content| PeerRequest::Repair(variant(content)));
+        Ok(answer.await?.and_then(of_repair))
     }
 
     /// Checks that a call is for this node, and that its sender may take part.
@@ -140,11 +187,8 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         &self,
         request: Request<pb::SendHintsRequest>,
     ) -> Result<Response<pb::SendHintsResponse>, Status> {
-        let (fence, entries) = self.read(request)?;
-        let (accepted, failure) = match self.service.send_hints(fence, entries).await {
-            Ok(accepted) => (accepted, None),
-            Err(error) => (Vec::new(), Some(error.into())),
-        };
+        let answer = self.repair(request, repair::Request::SendHints).await?;
+        let (accepted, failure) = flags(answer);
         Ok(Response::new(pb::SendHintsResponse { accepted, failure }))
     }
 
@@ -152,11 +196,8 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         &self,
         request: Request<pb::CollectTombstonesRequest>,
     ) -> Result<Response<pb::CollectTombstonesResponse>, Status> {
-        let (fence, question) = self.read(request)?;
-        let (agreed, failure) = match self.service.collect_tombstones(fence, question).await {
-            Ok(agreed) => (agreed, None),
-            Err(error) => (Vec::new(), Some(error.into())),
-        };
+        let answer = self.answer(request, PeerRequest::CollectTombstones).await?;
+        let (agreed, failure) = flags(answer.and_then(TryInto::try_into));
         Ok(Response::new(pb::CollectTombstonesResponse {
             agreed,
             failure,
@@ -167,50 +208,41 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         &self,
         request: Request<pb::FetchHintsRequest>,
     ) -> Result<Response<pb::ObjectPageResponse>, Status> {
-        let (fence, question) = self.read(request)?;
-        Ok(Response::new(
-            self.service.fetch_hints(fence, question).await.into(),
-        ))
+        let page: Answer<Page> = self.repair(request, repair::Request::FetchHints).await?;
+        Ok(Response::new(page.into()))
     }
 
     async fn fetch_range(
         &self,
         request: Request<pb::FetchRangeRequest>,
     ) -> Result<Response<pb::ObjectPageResponse>, Status> {
-        let (fence, question) = self.read(request)?;
-        Ok(Response::new(
-            self.service.fetch_range(fence, question).await.into(),
-        ))
+        let page: Answer<Page> = self.repair(request, repair::Request::FetchRange).await?;
+        Ok(Response::new(page.into()))
     }
 
     async fn fetch_keys(
         &self,
         request: Request<pb::FetchKeysRequest>,
     ) -> Result<Response<pb::FetchKeysResponse>, Status> {
-        let (fence, scan) = self.read(request)?;
-        Ok(Response::new(
-            self.service.fetch_keys(fence, scan).await.into(),
-        ))
+        let answer = self.answer(request, PeerRequest::FetchKeys).await?;
+        Ok(Response::new(answer.and_then(KeyStates::try_from).into()))
     }
 
     async fn fetch_items(
         &self,
         request: Request<pb::FetchItemsRequest>,
     ) -> Result<Response<pb::FetchItemsResponse>, Status> {
-        let (fence, scan) = self.read(request)?;
-        Ok(Response::new(
-            self.service.fetch_items(fence, scan).await.into(),
-        ))
+        let items: Answer<ItemStates> = self.repair(request, repair::Request::FetchItems).await?;
+        Ok(Response::new(items.into()))
     }
 
     async fn exchange_trees(
         &self,
         request: Request<pb::ExchangeTreesRequest>,
     ) -> Result<Response<pb::ExchangeTreesResponse>, Status> {
-        let (fence, question) = self.read(request)?;
-        Ok(Response::new(
-            self.service.exchange_trees(fence, question).await.into(),
-        ))
+        let answer: Answer<ExchangeResponse<Entry>> =
+            self.repair(request, repair::Request::ExchangeTrees).await?;
+        Ok(Response::new(answer.into()))
     }
 
     async fn restart_ticket(
@@ -218,15 +250,16 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         request: Request<pb::RestartTicketRequest>,
     ) -> Result<Response<pb::RestartTicketResponse>, Status> {
         self.check_envelope(request.metadata())?;
-        let pb::RestartTicketRequest {
-            node,
-            ticket,
-            redeem,
-        } = request.into_inner();
-        let done = self.service.restart_ticket(NodeId(node), ticket, redeem);
-        let done = done
-            .await
-            .map_err(|error| Status::internal(error.to_string()))?;
+        let message = request.into_inner();
+        let request = PeerRequest::RestartTicket {
+            node: NodeId(message.node),
+            ticket: message.ticket,
+            redeem: message.redeem,
+        };
+
+        let answer = self.service.answer(Fence::default(), request).await;
+        let done = answer.and_then(bool::try_from);
+        let done = done.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(pb::RestartTicketResponse { done }))
     }
 

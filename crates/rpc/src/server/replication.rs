@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite};
+use dynamokv_handoff::repair;
 use dynamokv_serve::{Freshness, Limit};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, FuturesUnordered, Stream, StreamExt};
@@ -12,9 +13,10 @@ use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
+use super::peer::of_repair;
 use crate::convert::{Encoded, Replicated, WantedPart, fence_from, replicated_from};
 use crate::pb::replica_result::Outcome;
-use crate::{PeerService, pb, status};
+use crate::{PeerRequest, PeerService, pb, status};
 
 /// The responses to `requests`. Each message has the results that are ready. Writes that arrive
 /// together are stored together.
@@ -268,8 +270,10 @@ async fn ask_encoded<S: PeerService>(
 ) -> pb::ReplicaResult {
     let answer = match call {
         Encoded::ForAcceptor(request) => service.ask_acceptor(fence, request).await,
-        // Boxed, so that the future of a vote stays small.
-        Encoded::Question(request) => Box::pin(service.ask_catalog(fence, request)).await,
+        Encoded::Question(question) => {
+            let request = PeerRequest::Repair(repair::Request::Ask(question));
+            service.answer(fence, request).await.and_then(of_repair)
+        }
     };
     let outcome = Some(Encoded::outcome_of(answer));
     pb::ReplicaResult { id, outcome }

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse as TreeAnswer};
+use dynamokv::objects::{Call, KeyPage, KeysRequest, Reply, parse};
+use dynamokv_antientropy::ExchangeResponse as TreeAnswer;
 use dynamokv_api::{Caller, Failure, Outcomes, Request, Store, concurrently};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Error, Fence, Forwarded, GetReply, GetRequest, Options, PutReply,
     PutRequest, Replica, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaState, ReplicaWrite,
 };
 use dynamokv_gossip::Message;
-use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
-use dynamokv_objects::{Call, Reply, parse};
+use dynamokv_handoff::{Entry, Page, repair};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{
-    AdminError, AdminService, Envelope, KeyPage, KeyScan, KeyStates, KeysRequest, KvFrontEnd,
-    PeerService, ServerBuilder, ServerConfig, Topology, WrongNode, pb,
+    BoxFuture, Envelope, KeyStates, KvFrontEnd, PeerRequest, PeerResponse, PeerService,
+    ServerBuilder, ServerConfig, Topology, WrongNode, pb,
 };
 use dynamokv_storage::{ObjectKey, State, StateHash, Value};
 use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
@@ -230,12 +230,7 @@ pub(crate) enum Received {
     PutAll(Vec<ReplicaWrite>),
     Get(ReplicaRead),
     Forward(Forwarded),
-    SendHints(Fence, Vec<Entry>),
-    Collect(Fence, CollectRequest),
-    FetchHints(Fence, HintRequest),
-    FetchRange(Fence, RangeRequest),
-    Keys(Fence, KeyScan),
-    Trees(Fence, ExchangeRequest<Entry>),
+    Call(Fence, PeerRequest),
     Gossip(Message),
 }
 
@@ -287,15 +282,6 @@ impl Default for FakePeer {
     }
 }
 
-macro_rules! fenced {
-    ($($call:ident($request:ty) -> $answer:ty = $received:ident, $result:ident;)*) => {
-        $(async fn $call(&self, fence: Fence, request: $request) -> Result<$answer, ReplicaError> {
-            self.begin(Received::$received(fence, request)).await;
-            self.$result.clone()
-        })*
-    };
-}
-
 impl PeerService for FakePeer {
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
         let to = envelope.and_then(|envelope| envelope.to);
@@ -338,11 +324,6 @@ impl PeerService for FakePeer {
         (read.key == key("cached")).then(|| self.get.clone())
     }
 
-    async fn forward_put(&self, forwarded: Forwarded) -> Result<PutReply, Error> {
-        self.begin(Received::Forward(forwarded)).await;
-        self.forward.clone()
-    }
-
     /// The clock of this peer stands at 1,000 ms.
     async fn forward_write(
         &self,
@@ -351,17 +332,37 @@ impl PeerService for FakePeer {
     ) -> Result<PutReply, Error> {
         match terms.deadline_ms {
             Some(..=1_000) => Err(Error::DeadlinePassed { clock_ms: 1_000 }),
-            _ => self.forward_put(forwarded).await,
+            _ => {
+                self.begin(Received::Forward(forwarded)).await;
+                self.forward.clone()
+            }
         }
     }
 
-    fenced! {
-        send_hints(Vec<Entry>) -> Vec<bool> = SendHints, hints;
-        collect_tombstones(CollectRequest) -> Vec<bool> = Collect, hints;
-        fetch_hints(HintRequest) -> Page = FetchHints, page;
-        fetch_range(RangeRequest) -> Page = FetchRange, page;
-        fetch_keys(KeyScan) -> KeyStates = Keys, keys;
-        exchange_trees(ExchangeRequest<Entry>) -> TreeAnswer<Entry> = Trees, trees;
+    fn answer(
+        &self,
+        fence: Fence,
+        request: PeerRequest,
+    ) -> BoxFuture<'_, Result<PeerResponse, ReplicaError>> {
+        use repair::{Request, Response};
+
+        Box::pin(async move {
+            self.begin(Received::Call(fence, request.clone())).await;
+            Ok(match request {
+                PeerRequest::Repair(request) => PeerResponse::Repair(match request {
+                    Request::SendHints(_) => Response::Accepted(self.hints.clone()?),
+                    Request::FetchHints(_) | Request::FetchRange(_) => {
+                        Response::Page(self.page.clone()?)
+                    }
+                    Request::ExchangeTrees(_) => Response::Exchange(self.trees.clone()?),
+                    Request::FetchItems(_) => Response::Items(Default::default()),
+                    Request::Ask(question) => Response::Answer(question),
+                }),
+                PeerRequest::CollectTombstones(_) => PeerResponse::Agreed(self.hints.clone()?),
+                PeerRequest::FetchKeys(_) => PeerResponse::Keys(self.keys.clone()?),
+                PeerRequest::RestartTicket { redeem, .. } => PeerResponse::Done(redeem),
+            })
+        })
     }
 
     async fn push_gossip(
@@ -371,69 +372,6 @@ impl PeerService for FakePeer {
         // Gossip does not use the barrier: it must continue when everything else is blocked.
         self.received.lock().push(Received::Gossip(message));
         self.gossip.clone()
-    }
-}
-
-/// Returns a distinct message for each call, or the configured error.
-#[derive(Default)]
-pub(crate) struct FakeAdmin {
-    pub(crate) fail: Mutex<Option<AdminError>>,
-    /// Notified when a change of settings begins.
-    pub(crate) begun: tokio::sync::Notify,
-    /// Lets that change end.
-    pub(crate) go_on: tokio::sync::Notify,
-}
-
-impl FakeAdmin {
-    fn answer<T>(&self, message: T) -> Result<T, AdminError> {
-        self.fail.lock().clone().map_or(Ok(message), Err)
-    }
-}
-
-macro_rules! answered {
-    ($($call:ident($asked:ident: $request:ident) -> $answer:ident { $($field:tt)* })*) => {
-        $(async fn $call(&self, $asked: pb::$request) -> Result<pb::$answer, AdminError> {
-            self.answer(pb::$answer { $($field)* })
-        })*
-    };
-}
-
-impl AdminService for FakeAdmin {
-    answered! {
-        status(_asked: StatusRequest) -> StatusResponse { node: NODE.to_string(), ..Default::default() }
-        members(_asked: MembersRequest) -> MembersResponse { members: vec![pb::Member::default()] }
-        hints(_asked: HintsRequest) -> HintsResponse { targets: vec![pb::HintCount::default()] }
-        exchanges(_asked: ExchangesRequest) -> ExchangesResponse { keys: 7, ..Default::default() }
-        read_local(request: ReadLocalRequest) -> ReadLocalResponse { clock: request.keyspace, ..Default::default() }
-        leave(_asked: LeaveRequest) -> LeaveResponse {  }
-        snapshot(request: SnapshotRequest) -> SnapshotResponse { path: request.name }
-        set_place(_asked: SetPlaceRequest) -> SetPlaceResponse {  }
-        preview_change(request: PreviewChangeRequest) -> PreviewChangeResponse { warnings: request.leaving, ..Default::default() }
-        transfers(_asked: TransfersRequest) -> TransfersResponse { streams: vec![pb::TransferStream::default()], ..Default::default() }
-    }
-
-    async fn ring(&self, request: pb::RingRequest) -> Result<pb::RingResponse, AdminError> {
-        let located = request.locate.map(|_| pb::KeyLocation::default());
-        self.answer(pb::RingResponse {
-            location: located,
-            ..Default::default()
-        })
-    }
-
-    async fn change_settings(
-        &self,
-        _: pb::ChangeSettingsRequest,
-    ) -> Result<pb::SettingsResponse, AdminError> {
-        self.begun.notify_one();
-        self.go_on.notified().await;
-        self.answer(pb::SettingsResponse::default())
-    }
-
-    async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {
-        Err(AdminError::InvalidArgument(format!(
-            "node: {:?} is not known",
-            request.node
-        )))
     }
 }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes};
-use dynamokv_api::{Caller, Failure};
-use dynamokv_rpc::pb::{self, store_client::StoreClient};
-use dynamokv_rpc::{AdminError, RecordService, ServerConfig, failure_in};
+use dynamokv_rpc::pb::store_client::StoreClient;
+use dynamokv_rpc::{BoxFuture, ServerConfig, failure_in, pb};
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, Full};
 use prost::Message;
@@ -17,9 +17,10 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, Fi
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
+use tonic::server::NamedService;
 use tonic::transport::Channel;
 
-use crate::fakes::{FakeAdmin, FakeKv, FakePeer, serving};
+use crate::fakes::{FakeKv, FakePeer, serving};
 use crate::running::{Running, in_time};
 
 /// Beyond each limit, and few enough for the smallest limit of a message's size.
@@ -150,40 +151,52 @@ async fn call(channel: &mut Channel, path: &str, message: &[u8]) -> Status {
     Status::from_header_map(body.collect().await.unwrap().trailers().unwrap()).unwrap()
 }
 
-/// A service that no request may reach.
-struct Unreached;
+/// Declares services of operators that only read their requests, as tonic does first.
+macro_rules! reading {
+    ($($service:ident = $module:ident;)+) => {$(
+        #[derive(Clone)]
+        struct $service;
 
-macro_rules! unreached {
-    ($($method:ident($($argument:ty),+) -> $response:ident, $error:ty;)+) => {$(
-        async fn $method(&self, $(_: $argument),+) -> Result<pb::$response, $error> {
-            unreachable!()
+        impl NamedService for $service {
+            const NAME: &str = pb::$module::SERVICE_NAME;
+        }
+
+        impl Service<http::Request<Body>> for $service {
+            type Response = http::Response<Body>;
+            type Error = !;
+            type Future = BoxFuture<'static, Result<Self::Response, !>>;
+
+            fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
+                Poll::Ready(Ok(()))
+            }
+
+            fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+                let read = request.into_body().collect();
+                Box::pin(async { Ok(read.await.err().unwrap_or(Status::ok("read")).into_http()) })
+            }
         }
     )+};
 }
 
-impl RecordService for Unreached {
-    unreached! {
-        read_records(&dyn Caller, pb::ReadRecordsRequest) -> ReadRecordsResponse, Failure;
-        write_records(&dyn Caller, pb::WriteRecordsRequest) -> WriteRecordsResponse, Failure;
-        restore_batch(&dyn Caller, pb::RestoreBatchRequest) -> RestoreBatchResponse, Failure;
-        finish_backup(&dyn Caller, pb::FinishBackupRequest) -> FinishBackupResponse, Failure;
-        read_tokens(pb::ReadTokensRequest) -> ReadTokensResponse, AdminError;
-        restore_tokens(pb::RestoreTokensRequest) -> RestoreTokensResponse, AdminError;
-        raise_versions(pb::RaiseVersionsRequest) -> RaiseVersionsResponse, AdminError;
-        checkpoint(pb::CheckpointRequest) -> CheckpointResponse, AdminError;
-    }
-
-    async fn read_cluster_state(&self) -> pb::ClusterState {
-        unreachable!()
-    }
+reading! {
+    Admin = admin_server;
+    Control = control_server;
+    Keyspaces = keyspaces_server;
+    Records = records_server;
+    Backups = backups_server;
+    Recovery = recovery_server;
 }
 
 /// Serves each service whose requests have lists.
 async fn server() -> Running {
     let builder = serving(ServerConfig::default(), Arc::new(FakeKv::default()))
         .peer(Arc::new(FakePeer::default()))
-        .admin(Arc::new(FakeAdmin::default()))
-        .records(Arc::new(Unreached));
+        .add_service(Admin)
+        .add_service(Control)
+        .add_service(Keyspaces)
+        .add_service(Records)
+        .add_service(Backups)
+        .add_service(Recovery);
     Running::start(builder).await
 }
 

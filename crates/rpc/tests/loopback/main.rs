@@ -2,14 +2,12 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod admin;
 mod conformance;
 mod fakes;
 mod flags;
 mod in_memory;
 mod kv;
 mod long_lists;
-mod orders;
 mod panics;
 mod peers;
 mod raw;

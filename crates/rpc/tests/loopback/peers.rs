@@ -11,12 +11,14 @@ use dynamokv_coordinator::{
 use dynamokv_gossip::{
     Ack, Error as GossipError, FORMAT_VERSION, GossipTransport, Header, Message, TransportError,
 };
+use dynamokv_handoff::repair::Request::{Ask, ExchangeTrees, FetchHints, FetchRange, SendHints};
+use dynamokv_handoff::repair::{Response, Transport};
 use dynamokv_handoff::{CollectRequest, CollectStep, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::{NodeId, PartitionId};
-use dynamokv_rpc::pb::{self, dynamo_rpc_client::DynamoRpcClient};
+use dynamokv_rpc::pb::dynamo_rpc_client::DynamoRpcClient;
 use dynamokv_rpc::{
-    AddressBook, Envelope, KeyScan, KeyState, KeyStates, Peers, PeersConfig, ServerBuilder,
-    ServerConfig,
+    AddressBook, Envelope, KeyScan, KeyState, KeyStates, PeerRequest, PeerResponse, Peers,
+    PeersConfig, ServerBuilder, ServerConfig, pb,
 };
 use dynamokv_storage::StateHash;
 use dynamokv_testkit::network;
@@ -155,7 +157,9 @@ async fn a_node_refuses_calls_for_another_one_at_its_address() {
     for _ in 0..2 {
         let copy = peers.write(gone, write("k"), TIMEOUT).await;
         assert!(is_unreachable(copy));
-        let handed = peers.send_hints(gone, fence(), &[], TIMEOUT).await;
+        let handed = peers
+            .call(gone, fence(), SendHints(Vec::new()), TIMEOUT)
+            .await;
         assert!(is_unreachable(handed.map(drop)));
         let address = server.address.to_string();
         let told = peers.exchange_with(Some(gone), &address, gossip());
@@ -206,31 +210,16 @@ async fn requests_and_responses_arrive_unchanged() {
             .unwrap(),
         reply
     );
-    assert_eq!(
-        peers.fetch_keys(NODE, fence(), &key_scan(), TIMEOUT).await,
-        Ok(key_states())
-    );
-    assert_eq!(
-        peers
-            .send_hints(NODE, fence(), &page().entries, TIMEOUT)
-            .await,
-        Ok(vec![true])
-    );
+
     let collect = CollectRequest {
         step: CollectStep::Drop,
         tombstones: vec![(key("t"), StateHash(1 << 100 | 3))],
     };
-    let agreed = peers.collect_tombstones(NODE, fence(), &collect, TIMEOUT);
-    assert_eq!(agreed.await, Ok(vec![true]));
     let hints = HintRequest {
         target: NodeId(5),
         after: Some(key("a")),
         limit: 10,
     };
-    assert_eq!(
-        peers.fetch_hints(NODE, fence(), &hints, TIMEOUT).await,
-        Ok(page())
-    );
     let range = RangeRequest {
         partition: PartitionId(3),
         after: None,
@@ -238,15 +227,36 @@ async fn requests_and_responses_arrive_unchanged() {
         further: vec![PartitionId(4)],
         asker: Some(NodeId(1)),
     };
-    assert_eq!(
-        peers.fetch_range(NODE, fence(), &range, TIMEOUT).await,
-        Ok(page())
-    );
     let push = ExchangeRequest::Push(page().entries);
-    assert_eq!(
-        peers.exchange_trees(NODE, fence(), &push, TIMEOUT).await,
-        Ok(difference())
+    let of_repair = [
+        (SendHints(page().entries), Response::Accepted(vec![true])),
+        (FetchHints(hints), Response::Page(page())),
+        (FetchRange(range), Response::Page(page())),
+        (ExchangeTrees(push), Response::Exchange(difference())),
+        (Ask("echo".into()), Response::Answer("echo".into())),
+    ];
+    let mut calls = vec![
+        (
+            PeerRequest::FetchKeys(key_scan()),
+            PeerResponse::Keys(key_states()),
+        ),
+        (
+            PeerRequest::CollectTombstones(collect),
+            PeerResponse::Agreed(vec![true]),
+        ),
+    ];
+    calls.extend(
+        of_repair.map(|(request, response)| {
+            (PeerRequest::Repair(request), PeerResponse::Repair(response))
+        }),
     );
+    for (request, response) in calls.clone() {
+        assert_eq!(
+            peers.call_peer(NODE, fence(), request, TIMEOUT).await,
+            Ok(response)
+        );
+    }
+
     let address = _server.address.to_string();
     assert_eq!(peers.exchange(&address, gossip()).await, Ok(Some(gossip())));
 
@@ -256,14 +266,14 @@ async fn requests_and_responses_arrive_unchanged() {
         Received::PutAll(vec![write("w")]),
         Received::Get(read("r")),
         Received::Forward(sent),
-        Received::Keys(fence(), key_scan()),
-        Received::SendHints(fence(), page().entries),
-        Received::Collect(fence(), collect),
-        Received::FetchHints(fence(), hints),
-        Received::FetchRange(fence(), range),
-        Received::Trees(fence(), push),
-        Received::Gossip(gossip()),
     ];
+    let mut expected = Vec::from(expected);
+    expected.extend(
+        calls
+            .into_iter()
+            .map(|(request, _)| Received::Call(fence(), request)),
+    );
+    expected.push(Received::Gossip(gossip()));
     assert_eq!(fake.take_received(), expected);
 }
 
@@ -293,7 +303,7 @@ async fn refusals_and_failures_keep_their_types() {
         "{verdict:?}"
     );
     assert_eq!(
-        peers.send_hints(NODE, fence(), &[], TIMEOUT).await,
+        peers.call(NODE, fence(), SendHints(vec![]), TIMEOUT).await,
         Err(failed)
     );
     let range = RangeRequest {
@@ -303,11 +313,11 @@ async fn refusals_and_failures_keep_their_types() {
         further: Vec::new(),
         asker: None,
     };
-    let refused = peers.fetch_range(NODE, fence(), &range, TIMEOUT).await;
+    let refused = peers.call(NODE, fence(), FetchRange(range), TIMEOUT).await;
     assert_eq!(refused, Err(Refusal::OtherCluster.into()));
     let overview = ExchangeRequest::Overview { from: NODE, sum: 1 };
     let refused = peers
-        .exchange_trees(NODE, fence(), &overview, TIMEOUT)
+        .call(NODE, fence(), ExchangeTrees(overview), TIMEOUT)
         .await;
     assert_eq!(refused, Err(Refusal::NotOwner.into()));
     let refused = peers.exchange(&server.address.to_string(), gossip()).await;
@@ -368,7 +378,7 @@ async fn a_wrong_number_of_flags_is_an_error() {
     })
     .await;
     let entries = [page().entries, page().entries].concat();
-    let result = peers.send_hints(NODE, fence(), &entries, TIMEOUT).await;
+    let result = peers.call(NODE, fence(), SendHints(entries), TIMEOUT).await;
     assert!(matches!(result, Err(ReplicaError::Failed(_))), "{result:?}");
 }
 
@@ -499,7 +509,7 @@ async fn an_overloaded_peer_fails_the_request() {
         key: key("k"),
         state: state(&"v".repeat(2000)),
     }];
-    let result = in_time(peers.send_hints(NODE, fence(), &entries, TIMEOUT)).await;
+    let result = in_time(peers.call(NODE, fence(), SendHints(entries), TIMEOUT)).await;
     assert!(matches!(result, Err(ReplicaError::Failed(_))), "{result:?}");
 
     let first = tokio::spawn({

@@ -1,8 +1,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_rpc::pb::{self, kv_client::KvClient};
-use dynamokv_rpc::{ServerBuilder, ServerConfig};
+use dynamokv_rpc::pb::kv_client::KvClient;
+use dynamokv_rpc::{ServerBuilder, ServerConfig, pb};
 use dynamokv_testkit::network;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,14 +11,15 @@ use tonic::Code;
 use tonic::body::Body;
 use tonic::codec::EncodeBody;
 use tonic::codegen::http::Request;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus};
 use tonic_reflection::pb::v1::ServerReflectionRequest;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-use crate::fakes::{Barrier, FakeAdmin, FakeKv, FakePeer, serving};
+use crate::fakes::{Barrier, FakeKv, FakePeer, serving};
 use crate::kv::get;
 use crate::running::{Running, TIMEOUT, in_time};
 
@@ -82,8 +83,7 @@ async fn a_request_in_http1_is_told_where_http_is_served() {
 #[tokio::test]
 async fn reflection_lists_the_services_and_describes_them() {
     let builder = serving(ServerConfig::default(), Arc::new(FakeKv::default()))
-        .peer(Arc::new(FakePeer::default()))
-        .admin(Arc::new(FakeAdmin::default()));
+        .peer(Arc::new(FakePeer::default()));
     let server = Running::start(builder).await;
     let mut client = ServerReflectionClient::new(server.channel());
     let mut ask = async |question| {

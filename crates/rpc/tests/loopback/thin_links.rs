@@ -3,11 +3,14 @@
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::node::{UNLIMITED, unless_stalled};
+use dynamokv_coordinator::patience::{UNLIMITED, unless_stalled};
 use dynamokv_coordinator::{ReplicaError, ReplicaTransport, ReplicaWrite};
+use dynamokv_handoff::repair::Request::{FetchRange, SendHints};
+use dynamokv_handoff::repair::Transport;
 use dynamokv_handoff::{Entry, Page, RangeRequest};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_rpc::{AddressBook, Connector, Peers, PeersConfig};
@@ -110,7 +113,7 @@ impl Call {
         let call = async {
             match self {
                 Self::Hints => peers
-                    .send_hints(NODE, fence(), &[large()], UNLIMITED)
+                    .call(NODE, fence(), SendHints(vec![large()]), UNLIMITED)
                     .await
                     .map(drop),
                 Self::Page => {
@@ -122,7 +125,7 @@ impl Call {
                         asker: None,
                     };
                     peers
-                        .fetch_range(NODE, fence(), &request, UNLIMITED)
+                        .call(NODE, fence(), FetchRange(request), UNLIMITED)
                         .await
                         .map(drop)
                 }

@@ -15,12 +15,10 @@ use tokio::sync::mpsc::Receiver;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use crate::courier;
 use crate::dice::Dice;
 use crate::network::Place;
-use crate::size;
-use crate::transport::Wires;
 use crate::world::World;
+use crate::{courier, size};
 
 /// How long the sender of a plain request waits.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -82,7 +80,7 @@ impl Line {
         place: usize,
         request: api::Request,
     ) -> Result<Values, Failure> {
-        let serve = move |parts: Arc<Parts<Wires>>| {
+        let serve = move |parts: Arc<Parts>| {
             let request = request.clone();
             async move { parts.service().send::<Values>(&Trusted, request).await }
         };
@@ -116,7 +114,7 @@ impl Line {
         let cluster = headers.get(CLUSTER_HEADER).cloned();
         let names_cluster = cluster.is_some();
 
-        let serve = move |parts: Arc<Parts<Wires>>| {
+        let serve = move |parts: Arc<Parts>| {
             let front_end = match pinned {
                 Some(_) => KvFrontEnd::standalone(parts.service()),
                 None => parts.service().front_end(),
@@ -144,7 +142,7 @@ impl Line {
         address: String,
         timeout: Duration,
         names_cluster: bool,
-        serve: impl Fn(Arc<Parts<Wires>>) -> F + Send + Sync + 'static,
+        serve: impl Fn(Arc<Parts>) -> F + Send + Sync + 'static,
     ) -> Result<R, AttemptError>
     where
         R: size::Reply + Send + 'static,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::ring::{NodeId, PartitionRing, Placement, Zone};
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::control_call::Operation;
 use dynamokv::rpc::pb::{ControlCall, RemoveZoneRequest};
 use tokio::time::sleep;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{Problem, StatusRequest};
 
 use super::Ballast;

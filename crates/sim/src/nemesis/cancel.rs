@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::cancel_request::Scope;
 use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{CancelResponse, WithdrawnRequest};
 
 use super::Nemesis;
-use crate::admin::answer_of;
-use crate::admin::{Admin, may_hold};
+use crate::admin::{Admin, answer_of, may_hold};
 use crate::invariants::outcomes_hold::{NAME, Wish};
 use crate::limits::Limit;
 use crate::network::Place;

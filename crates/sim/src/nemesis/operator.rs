@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use dynamokv::Parts;
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{LeaveRequest, RemoveRequest, SetPlaceRequest};
 
 use crate::admin::{Admin, answer_of};
@@ -19,7 +18,6 @@ use crate::host::Host;
 use crate::invariants::outcomes_hold::Wish;
 use crate::limits::Limit;
 use crate::network::Place;
-use crate::transport::Wires;
 use crate::world::World;
 
 /// Changes the membership within the limits of the promises: one lost disk at a time, and at least
@@ -227,8 +225,8 @@ impl Operator {
             let Some(id) = id.filter(|_| asked && gone || is_cancelled) else {
                 continue;
             };
-            let others: Vec<Arc<Parts<Wires>>> = self.others(place);
-            let known = |parts: &Arc<Parts<Wires>>| is_in_a_ring(parts, id);
+            let others: Vec<Arc<Parts>> = self.others(place);
+            let known = |parts: &Arc<Parts>| is_in_a_ring(parts, id);
             if others.is_empty() || others.iter().any(known) {
                 continue;
             }
@@ -339,7 +337,7 @@ impl Operator {
     }
 
     /// The nodes that run and are not away, but for one place.
-    fn others(&self, place: usize) -> Vec<Arc<Parts<Wires>>> {
+    fn others(&self, place: usize) -> Vec<Arc<Parts>> {
         let others = self.world.running().into_iter();
         others
             .filter(|other| *other != place && !self.world.is_away(*other))
@@ -348,7 +346,7 @@ impl Operator {
     }
 
     /// The node at a place, if it runs and would answer an operator.
-    fn parts(&self, place: usize) -> Option<Arc<Parts<Wires>>> {
+    fn parts(&self, place: usize) -> Option<Arc<Parts>> {
         Admin::at(&self.world, place).map(|admin| admin.parts)
     }
 
@@ -359,13 +357,13 @@ impl Operator {
     }
 }
 
-fn is_in_a_ring(parts: &Arc<Parts<Wires>>, id: NodeId) -> bool {
+fn is_in_a_ring(parts: &Arc<Parts>, id: NodeId) -> bool {
     let view = parts.view();
     let next = view.next.as_ref();
     view.current.contains(id) || next.is_some_and(|next| next.contains(id))
 }
 
-fn is_known(parts: &Arc<Parts<Wires>>, id: NodeId) -> bool {
+fn is_known(parts: &Arc<Parts>, id: NodeId) -> bool {
     is_in_a_ring(parts, id) || parts.gossip().with(|gossip| gossip.member(id).is_some())
 }
 

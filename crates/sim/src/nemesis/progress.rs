@@ -12,7 +12,6 @@ use crate::admin::Admin;
 use crate::invariants::changes_go_on::Missing;
 use crate::limits::Limit;
 use crate::plan::Fault;
-use crate::transport::Wires;
 use crate::world::World;
 
 /// The nodes that run and are not away, at one moment.
@@ -140,6 +139,6 @@ impl<'a> Progress<'a> {
     }
 }
 
-pub(super) fn mark(parts: &Parts<Wires>) -> Option<StageMark> {
+pub(super) fn mark(parts: &Parts) -> Option<StageMark> {
     parts.gossip().with(|gossip| gossip.local().stage_mark())
 }

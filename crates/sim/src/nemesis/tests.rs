@@ -1,6 +1,5 @@
 //! Rare situations in which the operator once left a cluster without rest.
 
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::RemoveRequest;
 use tokio::time::timeout;
 

@@ -35,11 +35,11 @@ use dynamokv::api::{
 };
 use dynamokv::coordinator::{Fence, ReplicaError, ReplicaRead};
 use dynamokv::ring::{NodeId, ReadRing, WriteRings};
+use dynamokv::rpc::PeerService;
 use dynamokv::rpc::pb::{ChangeSettingsRequest, SetPlaceRequest, SettingChange};
-use dynamokv::rpc::{AdminService, PeerService};
 use dynamokv::storage::{Batch, Family, ObjectKey, ObjectStore};
 use dynamokv_sim::network::{Network, Place};
-use dynamokv_sim::{EngineKind, Fault, Plan, SETTLING_MAX, Wires, World};
+use dynamokv_sim::{EngineKind, Fault, Plan, SETTLING_MAX, World};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -86,7 +86,7 @@ impl Cluster {
         cluster
     }
 
-    fn node(&self, place: usize) -> Arc<Parts<Wires>> {
+    fn node(&self, place: usize) -> Arc<Parts> {
         let parts = self.world.host(place, |host| host.parts().cloned());
         parts.unwrap()
     }

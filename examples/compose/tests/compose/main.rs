@@ -18,6 +18,7 @@ use std::time::Duration;
 use dynamokv_compose::{Node, Result, Transport};
 use dynamokv_coordinator::{Refusal, View};
 use dynamokv_gossip::Stage;
+use dynamokv_handoff::repair::{Request, Response, Transport as _};
 use dynamokv_handoff::{Page, PageFetch};
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use dynamokv_rpc::{AddressBook, Envelope};
@@ -186,17 +187,24 @@ async fn only_the_right_node_accepts_hints_and_sends_partitions() -> Result<()> 
     let view = oslo.view();
     let peers = pipes.peers(Arc::new(OneAddress(oslo.address().to_owned())));
     let page = Page::from(oslo.store().scan(TokenRange::ALL, None, 1, 1)?);
-    let deliver =
-        async |view: &View, to| peers.deliver_hints(view, to, &page.entries, MINUTE).await;
+    let deliver = async |fence, to| {
+        let hints = Request::SendHints(page.entries.clone());
+        peers.call(to, fence, hints, MINUTE).await
+    };
 
     let lima = cluster.nodes["lima"].view().me;
-    assert_eq!(deliver(&view, view.me).await, [true]);
-    assert_eq!(deliver(&view, lima).await, [false], "oslo is not lima");
-    assert_eq!(deliver(&view, NodeId(0)).await, [false], "one of 3 owners");
+    assert_eq!(
+        deliver(view.fence, view.me).await,
+        Ok(Response::Accepted(vec![true]))
+    );
+    assert!(deliver(view.fence, lima).await.is_err(), "oslo is not lima");
 
-    let mut foreign = View::clone(&view);
-    foreign.fence.cluster ^= 1;
-    assert_eq!(deliver(&foreign, view.me).await, [false]);
+    let mut foreign = view.fence;
+    foreign.cluster ^= 1;
+    assert_eq!(
+        deliver(foreign, view.me).await,
+        Err(Refusal::OtherCluster.into())
+    );
 
     let fetch = PageFetch {
         partition: PartitionId(0),
@@ -205,7 +213,7 @@ async fn only_the_right_node_accepts_hints_and_sends_partitions() -> Result<()> 
         further: Vec::new(),
     };
     let request = fetch.request(lima, 1);
-    let fetched = peers.fetch_range(view.me, view.fence, &request, MINUTE);
+    let fetched = peers.call(view.me, view.fence, Request::FetchRange(request), MINUTE);
     assert_eq!(fetched.await, Err(Refusal::NotOwner.into()), "no join");
     Ok(())
 }

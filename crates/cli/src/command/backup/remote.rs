@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use dynamokv::api::KeyspaceSettings;
 use dynamokv::ring::Token;
 use dynamokv_backup::{Account, Cluster, Description, Keyspace, Mode};
-use dynamokv_rpc::RESTORE_HEADER;
+use dynamokv_rpc::operator::RESTORE_HEADER;
 use dynamokv_rpc::pb::{self, RestoreMode};
 use tonic::Request;
 

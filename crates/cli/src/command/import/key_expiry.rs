@@ -1,8 +1,8 @@
 //! Applies the row that has the expiry of a whole key to the rows of its elements, which follow it.
 
 use bytes::Bytes;
+use dynamokv::objects::crdt::element_of;
 use dynamokv::storage::crdt::LIFETIME_SORT;
-use dynamokv_objects::crdt::element_of;
 
 use super::row::Row;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dynamokv::api::KeyspaceSettings;
+use dynamokv::objects::crdt::element_of;
 use dynamokv::storage::{self, ObjectKey};
-use dynamokv_objects::crdt::element_of;
 use dynamokv_rpc::pb::{Record, RecordValue};
 
 use crate::args::ImportArgs;

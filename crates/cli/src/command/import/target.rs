@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dynamokv::api::crdt::Kind;
+use dynamokv::objects::crdt::sort_key;
 use dynamokv::storage::crdt::{NUMBER, parse_number};
 use dynamokv_backup::Spans;
-use dynamokv_objects::crdt::sort_key;
 use dynamokv_redis::inquiry::{Facts, Inquiry};
 use dynamokv_redis::older_peers::exceeded_limit;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol, Reply};

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::cuttable_network::{CutOff, Plug};
-use dynamokv::rpc::Peers;
 use dynamokv::storage::{Error as StorageError, ObjectKey};
 use dynamokv::{EngineKind, NodeConfig, Service};
 use futures_util::FutureExt;
@@ -118,7 +117,7 @@ impl Nodes {
     }
 
     /// Returns the nodes that serve requests.
-    pub(super) fn serving(&self) -> Vec<(Shown, Arc<Service<Peers>>)> {
+    pub(super) fn serving(&self) -> Vec<(Shown, Arc<Service>)> {
         let all = self.all();
         let slots = self.slots.lock();
         let serving = all

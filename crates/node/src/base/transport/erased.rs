@@ -6,16 +6,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
-use dynamokv_coordinator::repair::RepairTransport;
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport,
     ReplicaWrite, Terms,
 };
 use dynamokv_gossip::{GossipTransport, Message, TransportError};
-use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
+use dynamokv_handoff::repair;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::{ItemScan, ItemStates, KeyScan, KeyStates};
+use dynamokv_rpc::{PeerRequest, PeerResponse};
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -32,6 +30,18 @@ pub(crate) struct DynTransport(Box<dyn Calls>);
 impl DynTransport {
     pub(crate) fn new(transport: impl Transport) -> Self {
         Self(Box::new(Boxing(transport)))
+    }
+
+    /// Makes a background call, and returns the content of its response.
+    pub(crate) async fn send<R: TryFrom<PeerResponse, Error = ReplicaError>>(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> Answer<R> {
+        let response = self.0.call_peer(to, fence, request, timeout);
+        response.await?.try_into()
     }
 }
 
@@ -89,29 +99,8 @@ calls! {
     fn exchange_with(to: Option<NodeId>, address: &'a str, message: Message)
         -> BoxFuture<'a, GossipAnswer>;
 
-    fn send_hints(to: NodeId, fence: Fence, entries: &'a [Entry], timeout: Duration)
-        -> BoxedAnswer<'a, Vec<bool>>;
-    fn fetch_hints(from: NodeId, fence: Fence, request: &'a HintRequest, timeout: Duration)
-        -> BoxedAnswer<'a, Page>;
-    fn collect_tombstones(to: NodeId, fence: Fence, request: &'a CollectRequest, timeout: Duration)
-        -> BoxedAnswer<'a, Vec<bool>>;
-    fn fetch_range(from: NodeId, fence: Fence, request: &'a RangeRequest, timeout: Duration)
-        -> BoxedAnswer<'a, Page>;
-    fn restart_ticket(to: NodeId, ticket: (NodeId, u64), redeem: bool, timeout: Duration)
-        -> BoxedAnswer<'a, bool>;
-    fn ask_catalog(to: NodeId, fence: Fence, request: Bytes, timeout: Duration) -> BoxedAnswer<'a, Bytes>;
-
-    fn exchange_trees(
-        to: NodeId,
-        fence: Fence,
-        question: &'a ExchangeRequest<Entry>,
-        timeout: Duration
-    ) -> BoxedAnswer<'a, ExchangeResponse<Entry>>;
-
-    fn fetch_keys(to: NodeId, fence: Fence, scan: &'a KeyScan, timeout: Duration)
-        -> BoxedAnswer<'a, KeyStates>;
-    fn fetch_items(to: NodeId, fence: Fence, scan: &'a ItemScan, timeout: Duration)
-        -> BoxedAnswer<'a, ItemStates>;
+    fn call_peer(to: NodeId, fence: Fence, request: PeerRequest, timeout: Duration)
+        -> BoxedAnswer<'a, PeerResponse>;
 }
 
 // The coordinator, repair and the driver of gossip take a transport by its own trait.
@@ -194,28 +183,15 @@ impl ReplicaTransport for DynTransport {
     }
 }
 
-macro_rules! for_repair {
-    ($($call:ident($request:ty) -> $answer:ty = $own:ident;)*) => {
-        $(async fn $call(
-            &self,
-            to: NodeId,
-            fence: Fence,
-            request: $request,
-            timeout: Duration,
-        ) -> Answer<$answer> {
-            self.0.$own(to, fence, request, timeout).await
-        })*
-    };
-}
-
-impl RepairTransport for DynTransport {
-    for_repair! {
-        send_hints(&[Entry]) -> Vec<bool> = send_hints;
-        fetch_hints(&HintRequest) -> Page = fetch_hints;
-        fetch_range(&RangeRequest) -> Page = fetch_range;
-        exchange_trees(&ExchangeRequest<Entry>) -> ExchangeResponse<Entry> = exchange_trees;
-        fetch_items(&ItemScan) -> ItemStates = fetch_items;
-        ask(Bytes) -> Bytes = ask_catalog;
+impl repair::Transport for DynTransport {
+    fn call(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: repair::Request,
+        timeout: Duration,
+    ) -> BoxedAnswer<'_, repair::Response> {
+        Box::pin(self.send(to, fence, PeerRequest::Repair(request), timeout))
     }
 }
 

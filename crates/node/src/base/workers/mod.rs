@@ -13,10 +13,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::Membership;
-use dynamokv_coordinator::repair::Event;
-use dynamokv_coordinator::repair::node::Pace;
+use dynamokv_coordinator::{Membership, Pace};
 use dynamokv_handoff::Backoff;
+use dynamokv_handoff::repair::Event;
 use dynamokv_rpc::pb;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

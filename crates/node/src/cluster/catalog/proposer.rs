@@ -23,7 +23,6 @@ use std::time::Duration;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_handoff::Backoff;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::planted;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -33,6 +32,7 @@ use super::quorum::{Answers, Members, votes};
 use super::{Ballot, Catalog, CatalogRecord, Entry, reachable};
 use crate::base::Base;
 use crate::base::question::Question;
+use crate::local::admin_error::AdminError;
 
 /// Longest wait for one member. One that is silent for longer counts as not reached.
 const ANSWER_MAX: Duration = Duration::from_secs(2);

@@ -17,9 +17,7 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_api::databases::database_number;
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::ClusterSettings;
-use dynamokv_rpc::AdminError;
-use dynamokv_storage::planted;
-use dynamokv_storage::{Batch, Keyspace, ObjectStore, visible_values};
+use dynamokv_storage::{Batch, Keyspace, ObjectStore, planted, visible_values};
 
 use crate::Error;
 use crate::base::workers::{Ended, Worker};
@@ -29,6 +27,7 @@ use crate::cluster::settings::definitions::{ADOPTED_RANK, FORMAT_11};
 use crate::cluster::settings::keyspace_entry::KeyspaceEntry;
 use crate::cluster::settings::names::ON;
 use crate::cluster::settings::{COMMAND_WAIT, Metadata};
+use crate::local::admin_error::AdminError;
 
 /// Key in the store that spares later starts the search.
 const SEARCHED: &str = "catalog/keyspaces-searched";

@@ -1,7 +1,6 @@
 //! What the catalog keeps for backups: the last complete one, and the unfinished restores.
 //! These entries need no vote: their rank is a time, and the later one holds.
 
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -9,6 +8,7 @@ use super::names::Name;
 use super::{COMMAND_WAIT, Metadata};
 use crate::base::Base;
 use crate::cluster::catalog::{CatalogRecord, Entry, fetch};
+use crate::local::admin_error::AdminError;
 
 const LAST: Name<'static> = Name::Backup("last");
 const NAME_BYTES_MAX: usize = 256;

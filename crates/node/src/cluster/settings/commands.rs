@@ -15,7 +15,6 @@ use std::time::Duration;
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::View;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 
 use super::deletion::Deletion;
 use super::dry_run::DryRun;
@@ -27,6 +26,7 @@ use super::rules::{self, Assumed, Change};
 use super::{Metadata, majority_loss, token_commands};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Proposer, fetch, reachable};
+use crate::local::admin_error::AdminError;
 
 /// The result of confirmed changes.
 #[derive(Debug, Default)]

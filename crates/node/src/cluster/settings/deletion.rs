@@ -12,12 +12,12 @@ use dynamokv_api::KeyspaceQuorum;
 use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::planted;
 
 use super::keyspace_entry::KeyspaceEntry;
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, reachable};
+use crate::local::admin_error::AdminError;
 
 /// What the end of an incarnation waits for.
 pub(super) enum Deletion {

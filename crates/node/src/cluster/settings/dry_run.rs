@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use dynamokv_rpc::AdminError;
 use dynamokv_security::serial_number;
 use dynamokv_storage::Keyspace;
 
@@ -19,6 +18,7 @@ use super::tokens::unknown;
 use super::{Metadata, majority_loss, token_commands};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, fetch};
+use crate::local::admin_error::AdminError;
 
 /// What a command does, if this node's copy of the catalog is current.
 #[derive(Default)]

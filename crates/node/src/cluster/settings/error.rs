@@ -1,7 +1,6 @@
 //! The errors of the commands of operators.
 
-use dynamokv_rpc::AdminError;
-
+use crate::local::admin_error::AdminError;
 use crate::local::words::counted;
 
 /// Why a command failed.

@@ -10,18 +10,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynamokv_gossip::{ClusterSettings, Gossip, KEY_FEATURES};
-use dynamokv_rpc::AdminError;
 use dynamokv_rpc::operator::KEY_ROLLBACK_ENDS;
 use tokio::time::Instant;
 
-use super::definitions;
 use super::names::ON;
-use super::{COMMAND_WAIT, Metadata};
+use super::{COMMAND_WAIT, Metadata, definitions};
 use crate::Error;
 use crate::base::Base;
 use crate::base::workers::Worker;
 use crate::cluster::catalog::{Entry, Next, Proposer};
 use crate::cluster::migration;
+use crate::local::admin_error::AdminError;
 
 /// Tells gossip which features this node supports.
 pub(super) fn announce(base: &Base) -> Result<(), Error> {

@@ -2,10 +2,10 @@
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_redis::database_number;
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::DEFAULT_KEYSPACE;
 
 use super::error::invalid;
+use crate::local::admin_error::AdminError;
 
 /// A command for a keyspace, with the text of its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

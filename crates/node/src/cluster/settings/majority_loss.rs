@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use dynamokv_gossip::{format_ids, parse_ids};
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 
 use super::names::{ACCEPTED, Name};
 use super::{COMMAND_WAIT, Metadata};
 use crate::base::Base;
 use crate::cluster::catalog::{Proposer, fetch};
+use crate::local::admin_error::AdminError;
 
 /// Returns the nodes whose loss is reported, and not accepted yet.
 pub(crate) fn unaccepted(metadata: &Metadata) -> Option<BTreeSet<NodeId>> {

@@ -40,7 +40,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -53,6 +52,7 @@ use crate::base::{Base, saved_state};
 use crate::cluster::catalog::{Catalog, Changes, Proposer, fetch};
 use crate::cluster::migration;
 use crate::cluster::quotas::Quotas;
+use crate::local::admin_error::AdminError;
 
 /// Longest interval between checks whether a feature can be switched on automatically.
 const LOOK_EVERY: Duration = Duration::from_secs(10);

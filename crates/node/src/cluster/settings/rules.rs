@@ -5,7 +5,6 @@
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
 use super::definitions::{Definition, FORMAT_11, Kind, REPLICAS_MAX};
@@ -17,6 +16,7 @@ use super::names::{ACCEPTED, DENIED, Name, ON, REPLICAS, REVOKED};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next};
 use crate::cluster::migration::switches::fixed_value;
+use crate::local::admin_error::AdminError;
 
 /// Greatest number of keyspaces that were created and not dropped.
 pub(crate) const KEYSPACES_MAX: usize = 10_000;

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dynamokv_api::KeyspaceSettings;
-use dynamokv_rpc::AdminError;
 
 use super::Metadata;
 use super::dry_run::DryRun;
@@ -17,6 +16,7 @@ use super::names::Name;
 use super::rules::Change;
 use crate::base::Base;
 use crate::base::keyspaces::Table;
+use crate::local::admin_error::AdminError;
 
 /// A setting that keeps clients from some data of a keyspace.
 #[derive(Debug, Clone, Copy)]

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 use dynamokv_security::{Identity, Role, Token, TokenRecord};
 
 use super::names::Name;
@@ -16,6 +15,7 @@ use super::{COMMAND_WAIT, Metadata};
 use crate::base::Base;
 use crate::cluster::catalog::{Proposer, fetch};
 use crate::cluster::migration;
+use crate::local::admin_error::AdminError;
 
 const RECORD_BYTES_MAX: usize = 1_024;
 

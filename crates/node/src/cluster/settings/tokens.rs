@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dynamokv_rpc::AdminError;
 use dynamokv_security::{TokenRecord, Tokens};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::names::Name;
 use crate::base::Base;
 use crate::cluster::catalog::{CatalogRecord, Entry};
+use crate::local::admin_error::AdminError;
 
 /// Greatest number of valid tokens.
 pub(crate) const TOKENS_MAX: usize = 100_000;

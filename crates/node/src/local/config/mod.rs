@@ -13,8 +13,7 @@ use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dynamokv_coordinator::repair;
-use dynamokv_handoff::HintBounds;
+use dynamokv_handoff::{HintBounds, repair};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{PeersConfig, ServerConfig, host_port};
 use dynamokv_security::{ClientSecurity, Guard, Role, Secret, SecuritySettings, TlsMode};

@@ -5,7 +5,7 @@
 //! of the store have that form too.
 
 /// Names a key in an error, in the form that [`redact`] removes.
-pub(crate) use dynamokv_coordinator::repair::node::KeyName;
+pub(crate) use dynamokv_handoff::repair::node::KeyName;
 
 const OPENING: &str = "key \"";
 

@@ -28,10 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_coordinator::repair::node::positions;
 use dynamokv_gossip::{
     Change, ChangeProgress, ClusterFacts, Gossip, KEY_REPLACES, Stage, StageMark, Status,
 };
+use dynamokv_handoff::repair::node::positions;
 use dynamokv_ring::PartitionId;
 
 use crate::Error;

@@ -19,13 +19,13 @@ use std::time::Duration;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{Change, ChangeId, RingMembers, Stage};
 use dynamokv_ring::{NodeId, ReadRing};
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::planted;
 
 use self::ledger::{Ledger, Verdict};
 use crate::base::Base;
 use crate::cluster::catalog::{Catalog, Entry, Proposer};
 use crate::cluster::settings::names::Name;
+use crate::local::admin_error::AdminError;
 use crate::membership::choice::{self, Terms};
 
 /// The open change.

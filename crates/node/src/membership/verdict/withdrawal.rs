@@ -8,7 +8,6 @@
 
 use dynamokv_gossip::{Gossip, KEY_REPLACES, Status};
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::planted;
 use tokio::sync::MutexGuard;
 
@@ -18,6 +17,7 @@ use crate::Error;
 use crate::base::Base;
 use crate::base::saved_state::{self, WeightAndZone};
 use crate::cluster::settings::Metadata;
+use crate::local::admin_error::AdminError;
 
 /// Gossip key of the serial of the last withdrawal that a node has carried out.
 const KEY_WITHDRAWN: &str = "withdrawn";

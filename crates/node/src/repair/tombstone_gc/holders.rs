@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::node::{accepted_by_all, by_recipient};
 use dynamokv_coordinator::{Fence, ReplicaError, View};
+use dynamokv_handoff::repair::node::{accepted_by_all, by_recipient};
 use dynamokv_handoff::{CollectRequest, CollectStep};
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, StateHash};
+use dynamokv_rpc::PeerRequest;
+use dynamokv_storage::{ObjectKey, StateHash, planted};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -45,7 +45,12 @@ pub(super) async fn ask(
         let asked = Instant::now();
         let answer = gc
             .transport
-            .collect_tombstones(from, fence, &request, ANSWER_TIMEOUT)
+            .send(
+                from,
+                fence,
+                PeerRequest::CollectTombstones(request),
+                ANSWER_TIMEOUT,
+            )
             .await;
         gc.coordinator
             .report_timed(from, &answer, asked, asked + ANSWER_TIMEOUT);

@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
 use dynamokv_handoff::{CollectRequest, CollectStep};
-use dynamokv_objects::crdt::lifetime_and_elements;
 use dynamokv_storage::crdt::is_lifetime;
 use dynamokv_storage::{Error, ObjectKey, State, StateHash, WriteSeq, lives_until};
 use tokio::time::Instant;
 
 use super::{PAUSED, TombstoneGc};
+use crate::objects::crdt::lifetime_and_elements;
 
 /// Answers the collector of a partition. Agrees only under the same ring and open change, and not
 /// within a minute after a pause of this process. An owner must have exactly the tombstone, any

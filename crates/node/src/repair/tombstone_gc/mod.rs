@@ -34,13 +34,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::Hints;
-use dynamokv_coordinator::repair::node::accepted_by_all;
 use dynamokv_coordinator::{Membership, PauseDetector, ReplicaError, View};
 use dynamokv_handoff::CollectStep;
+use dynamokv_handoff::repair::Hints;
+use dynamokv_handoff::repair::node::accepted_by_all;
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation};
+use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation, planted};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -6,13 +6,13 @@
 use bytes::Bytes;
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Degrade, Error, Options, PutRequest, Terms};
-use dynamokv_objects::ItemsRequest;
 use dynamokv_storage::crdt::{LIFETIME_SORT, Lifetime, siblings};
 use dynamokv_storage::{ItemRange, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
 use futures_util::StreamExt;
 
 use super::AT_ONCE;
+use crate::objects::ItemsRequest;
 use crate::repair::expiry::deletion;
 use crate::requests::data_path::DataPath;
 use crate::requests::items::{self, OnLoss, Scope};

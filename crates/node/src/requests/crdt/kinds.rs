@@ -7,13 +7,13 @@ use bytes::Bytes;
 use dynamokv_api::crdt::Kind;
 use dynamokv_api::{DataType, ErrorKind, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest};
-use dynamokv_objects::crdt::{all_elements, element_of, lifetime_and_elements, range_of};
 use dynamokv_storage::crdt::{Content, is_counter, parse_number};
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 use futures_util::future::join;
 
 use super::CrdtRequest;
 use super::read::Purpose;
+use crate::objects::crdt::{all_elements, element_of, lifetime_and_elements, range_of};
 use crate::repair::expiry;
 use crate::requests::data_types::Search;
 use crate::requests::ordinary;

@@ -15,7 +15,6 @@ use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, PutRequest, QuorumMode, ReplicaAnswer,
     ReplicaRead, ReplicaTransport, Terms,
 };
-use dynamokv_objects::crdt::{all_elements, check_ttl};
 use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime, Stamp, siblings};
 use dynamokv_storage::{ObjectKey, State, Value, join_states};
 use futures_util::future::join_all;
@@ -26,6 +25,7 @@ use super::read::{Purpose, Seen};
 use crate::base::lost;
 use crate::base::relayed::reported;
 use crate::local::clock::Basis;
+use crate::objects::crdt::{all_elements, check_ttl};
 use crate::repair::expiry;
 
 /// Greatest number of nodes that a write asks for an extension of an expired key.

@@ -23,8 +23,6 @@ use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
 use dynamokv_api::{Attempt, Deleted, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Error, Options, QuorumMode};
-use dynamokv_objects::DeleteKeyCall;
-use dynamokv_objects::crdt::{CrdtCall, sort_key};
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, State};
 
 use self::locks::{Claim, KeyLock};
@@ -33,6 +31,8 @@ use super::items::Filling;
 use super::time_left::{TimeLeft, check_after_read};
 use crate::base::relayed::reported;
 use crate::cluster::settings::first_use;
+use crate::objects::DeleteKeyCall;
+use crate::objects::crdt::{CrdtCall, sort_key};
 
 /// Elements that are read or written at the same time. They share messages and syncs.
 const AT_ONCE: usize = 64;

@@ -6,8 +6,6 @@ use dynamokv_api::{Failure, NodeId, Reason};
 use dynamokv_coordinator::{
     AnswerKind, Degrade, Error, ErrorKind, GetReply, GetRequest, Membership, QuorumMode,
 };
-use dynamokv_objects::ItemsRequest;
-use dynamokv_objects::crdt::{element_of, range_of};
 use dynamokv_storage::crdt::{Content, Lifetime, parse_number, siblings};
 use dynamokv_storage::{ItemRange, ObjectKey, State, Value};
 use futures_util::StreamExt;
@@ -16,6 +14,8 @@ use futures_util::future::join;
 use super::{AT_ONCE, CrdtRequest};
 use crate::base::lost;
 use crate::base::relayed::reported;
+use crate::objects::ItemsRequest;
+use crate::objects::crdt::{element_of, range_of};
 use crate::repair::expiry;
 use crate::requests::items::{self, Filling, OnLoss, PageRead, Scope};
 

@@ -18,7 +18,6 @@ use dynamokv_api::crdt::Kind;
 use dynamokv_coordinator::{
     Error, GetRequest, Membership, Options, PutRequest, QuorumMode, Terms, View,
 };
-use dynamokv_objects::crdt::{all_elements, sort_key};
 use dynamokv_storage::crdt::records::is_string;
 use dynamokv_storage::crdt::{End, Lifetime, Stamp, siblings};
 use dynamokv_storage::{Cursor, ObjectKey, State};
@@ -28,6 +27,7 @@ use tokio::time::Instant;
 use super::AT_ONCE;
 use super::expired::{Removal, lifetime_write};
 use crate::base::workers::{Ended, Worker};
+use crate::objects::crdt::{all_elements, sort_key};
 use crate::repair::tombstone_gc::{TombstoneGc, holders, is_collector};
 use crate::requests::data_path::DataPath;
 

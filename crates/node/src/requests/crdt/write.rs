@@ -7,11 +7,9 @@ use bytes::Bytes;
 use dynamokv_api::ErrorKind;
 use dynamokv_api::crdt::{Entry, Kind};
 use dynamokv_coordinator::{Error, PutRequest, Terms};
-use dynamokv_objects::crdt::{range_of, sort_key};
 use dynamokv_storage::crdt::records::string_time;
 use dynamokv_storage::crdt::{self, Lifetime};
-use dynamokv_storage::planted;
-use dynamokv_storage::{ItemRange, Usage};
+use dynamokv_storage::{ItemRange, Usage, planted};
 use dynamokv_vclock::HybridTime;
 use futures_util::StreamExt;
 
@@ -19,6 +17,7 @@ use super::lifetime::unless_full;
 use super::read::{Purpose, Seen, count_present};
 use super::{AT_ONCE, CrdtRequest, incomplete_read};
 use crate::base::{keyspaces, lost};
+use crate::objects::crdt::{range_of, sort_key};
 use crate::repair::expiry;
 use crate::requests::room;
 

@@ -7,13 +7,13 @@
 use bytes::Bytes;
 use dynamokv_api::Failure;
 use dynamokv_api::crdt::Kind;
-use dynamokv_objects::crdt::{EXPORTED_STRING_SORT, element_of, sort_key};
 use dynamokv_rpc::pb::RecordValue;
 use dynamokv_storage::crdt::records::string_time;
 use dynamokv_storage::crdt::{self, Content, NUMBER};
 use dynamokv_storage::{Error, State};
 
 use super::write::Checked;
+use crate::objects::crdt::{EXPORTED_STRING_SORT, element_of, sort_key};
 
 /// Returns the values of an element whose expired siblings are hidden.
 pub(super) fn values(state: &State) -> Result<Vec<RecordValue>, Error> {

@@ -9,12 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use dynamokv_coordinator::repair::node::call_patiently;
+use dynamokv_coordinator::patience::call_patiently;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ReplicaError, View};
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Placement};
-use dynamokv_storage::ObjectKey;
-use dynamokv_storage::planted;
+use dynamokv_storage::{ObjectKey, planted};
 use futures_util::future::join_all;
 
 use super::TIMEOUT;

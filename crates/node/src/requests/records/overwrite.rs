@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dynamokv_api::{Action, Failure, KeyspaceSettings, Put, Request};
 use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
-use dynamokv_objects::{Call, TTL_MS_MAX, parse};
 use dynamokv_rpc::pb;
 use dynamokv_storage::crdt::records::has_additions;
 use dynamokv_storage::{ObjectKey, State, Value, crdt};
@@ -15,6 +14,7 @@ use super::read::shown;
 use super::steps::{Present, Step};
 use super::write::{Checked, Done, options};
 use crate::base::{keyspaces, lost};
+use crate::objects::{Call, TTL_MS_MAX, parse};
 use crate::registers::programs;
 use crate::requests::Gate;
 

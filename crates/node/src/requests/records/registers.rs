@@ -9,12 +9,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dynamokv_coordinator::{AnswerKind, Config, Error, ErrorKind, GetRequest, Options, View};
-use dynamokv_objects::Versioned;
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::ObjectKey;
 
 use super::TIMEOUT;
+use crate::objects::Versioned;
 use crate::registers::{requests, restore};
 use crate::requests::data_path::DataPath;
 

@@ -6,15 +6,14 @@ use bytes::Bytes;
 use dynamokv_api::Failure;
 use dynamokv_api::crdt::ELEMENTS_MAX;
 use dynamokv_coordinator::{Degrade, Error};
-use dynamokv_objects::ItemsRequest;
-use dynamokv_objects::crdt::{all_elements, element_of};
-use dynamokv_rpc::ItemPage;
 use dynamokv_rpc::pb::RecordValue;
 use dynamokv_storage::crdt::Lifetime;
 use dynamokv_storage::crdt::records::{FROM, KEPT, TO};
 use dynamokv_storage::{ItemRange, ObjectKey};
 
 use super::write::{Checked, Done, options};
+use crate::objects::crdt::{all_elements, element_of};
+use crate::objects::{ItemPage, ItemsRequest};
 use crate::requests::Gate;
 use crate::requests::items::{self, Filling, OnLoss, Scope};
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use dynamokv_api::{Failure, QuorumMode, Request, Response, Watch};
 use dynamokv_coordinator::{Membership, ReplicaAnswer, ReplicaRead, ReplicaTransport, View};
-use dynamokv_objects::parse;
 use dynamokv_ring::NodeId;
 use dynamokv_serve::Budget;
 use dynamokv_storage::ObjectKey;
@@ -24,6 +23,7 @@ use super::content::Content;
 use super::feed::{Feed, Summary};
 use super::seen::{Seen, Visibility};
 use crate::NodeConfig;
+use crate::objects::parse;
 use crate::repair::expiry::hidden_until_ms;
 use crate::requests::Gate;
 

@@ -8,8 +8,6 @@ use dynamokv_api::{
     Caller, ErrorKind, Failure, Operation, Reason, Request, Response, Watch, Watched,
 };
 use dynamokv_coordinator::Membership;
-use dynamokv_objects::crdt::sort_key;
-use dynamokv_objects::{Call, parse};
 use dynamokv_proto::pb;
 use dynamokv_storage::ObjectKey;
 use prost::Message;
@@ -20,6 +18,8 @@ use super::feed::{Feed, Summary};
 use super::places::{Place, Places};
 use super::read::{Audit, Elsewhere, Reading, audit, read};
 use super::seen::{Seen, Verdict};
+use crate::objects::crdt::sort_key;
+use crate::objects::{Call, parse};
 use crate::requests::Gate;
 
 /// Long waits end at multiples of this time, so that their reads and replies share messages.

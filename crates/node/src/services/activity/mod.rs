@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_coordinator::repair::Hints;
+use dynamokv_handoff::repair::Hints;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::pb;
 use parking_lot::Mutex;

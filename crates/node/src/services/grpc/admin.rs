@@ -6,7 +6,7 @@ use dynamokv_coordinator::{Membership, ReplicaState};
 use dynamokv_gossip::Status;
 use dynamokv_handoff::Held;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::{AdminError, AdminService, local_copy, pb};
+use dynamokv_rpc::pb;
 use dynamokv_security::{Access, Role};
 use dynamokv_storage::ObjectKey;
 
@@ -15,20 +15,23 @@ use super::admin_format::{
     count, listed, locate, members, open_change, pending_requests, problem, ring_shares, transfers,
     unmet,
 };
+use super::visible::local_copy;
 use super::{
     Services, admin_settings, admin_tokens, control, exchanges, keyspace_count, keyspace_size,
     preview, removal, snapshot,
 };
 use crate::base::saved_state::{self, WeightAndZone};
+use crate::local::admin_error::AdminError;
 use crate::local::config::DurabilityMode;
 use crate::local::problems::{Kind, Problem};
 use crate::membership::verdict::withdrawal;
 use crate::registers;
-use crate::services::health;
-use crate::services::health::{certificate, losses};
+use crate::services::health::{self, certificate, losses};
 
-impl AdminService for Services {
-    async fn status(&self, _: pb::StatusRequest) -> Result<pb::StatusResponse, AdminError> {
+/// The `.proto` files describe each call.
+#[allow(missing_docs)]
+impl Services {
+    pub async fn status(&self, _: pb::StatusRequest) -> Result<pb::StatusResponse, AdminError> {
         let core = &self.core;
         let view = core.cluster.view();
         let mut problems = health::report(&self.health);
@@ -81,7 +84,7 @@ impl AdminService for Services {
         }))
     }
 
-    async fn members(&self, _: pb::MembersRequest) -> Result<pb::MembersResponse, AdminError> {
+    pub async fn members(&self, _: pb::MembersRequest) -> Result<pb::MembersResponse, AdminError> {
         let view = self.core.cluster.view();
         let members = self
             .core
@@ -91,7 +94,7 @@ impl AdminService for Services {
         Ok(pb::MembersResponse { members })
     }
 
-    async fn ring(&self, request: pb::RingRequest) -> Result<pb::RingResponse, AdminError> {
+    pub async fn ring(&self, request: pb::RingRequest) -> Result<pb::RingResponse, AdminError> {
         let view = self.core.cluster.view();
         let ring = view.current.as_ref();
         let location = request
@@ -121,7 +124,7 @@ impl AdminService for Services {
         })
     }
 
-    async fn hints(&self, _: pb::HintsRequest) -> Result<pb::HintsResponse, AdminError> {
+    pub async fn hints(&self, _: pb::HintsRequest) -> Result<pb::HintsResponse, AdminError> {
         let hints = &self.hints;
         let mut held = self.held()?;
         let deliveries = hints.deliveries();
@@ -147,14 +150,14 @@ impl AdminService for Services {
         })
     }
 
-    async fn exchanges(
+    pub async fn exchanges(
         &self,
         _: pb::ExchangesRequest,
     ) -> Result<pb::ExchangesResponse, AdminError> {
         Ok(exchanges::report(&self.repair))
     }
 
-    async fn read_local(
+    pub async fn read_local(
         &self,
         request: pb::ReadLocalRequest,
     ) -> Result<pb::ReadLocalResponse, AdminError> {
@@ -162,7 +165,7 @@ impl AdminService for Services {
         Ok(local_copy(&named, &self.own_copy(named.clone())?))
     }
 
-    async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
+    pub async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
         let core = &self.core;
         let gossip = core.cluster.gossip();
         let _alone = withdrawal::apply(core, &core.metadata).await?;
@@ -195,7 +198,7 @@ impl AdminService for Services {
         Ok(pb::LeaveResponse {})
     }
 
-    async fn snapshot(
+    pub async fn snapshot(
         &self,
         request: pb::SnapshotRequest,
     ) -> Result<pb::SnapshotResponse, AdminError> {
@@ -206,7 +209,7 @@ impl AdminService for Services {
         })
     }
 
-    async fn set_place(
+    pub async fn set_place(
         &self,
         request: pb::SetPlaceRequest,
     ) -> Result<pb::SetPlaceResponse, AdminError> {
@@ -241,14 +244,14 @@ impl AdminService for Services {
         Ok(pb::SetPlaceResponse {})
     }
 
-    async fn preview_change(
+    pub async fn preview_change(
         &self,
         request: pb::PreviewChangeRequest,
     ) -> Result<pb::PreviewChangeResponse, AdminError> {
         preview::preview(&self.core, &request)
     }
 
-    async fn transfers(
+    pub async fn transfers(
         &self,
         _: pb::TransfersRequest,
     ) -> Result<pb::TransfersResponse, AdminError> {
@@ -256,7 +259,7 @@ impl AdminService for Services {
         Ok(transfers(self.streaming.borrow().as_ref(), &config))
     }
 
-    async fn settings(
+    pub async fn settings(
         &self,
         request: pb::SettingsRequest,
     ) -> Result<pb::SettingsResponse, AdminError> {
@@ -264,7 +267,7 @@ impl AdminService for Services {
         Ok(self.core.blocking.run(shown).await)
     }
 
-    async fn change_settings(
+    pub async fn change_settings(
         &self,
         request: pb::ChangeSettingsRequest,
     ) -> Result<pb::SettingsResponse, AdminError> {
@@ -274,7 +277,7 @@ impl AdminService for Services {
             .await
     }
 
-    async fn keyspace_size(
+    pub async fn keyspace_size(
         &self,
         request: pb::KeyspaceSizeRequest,
     ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
@@ -282,7 +285,7 @@ impl AdminService for Services {
         self.core.blocking.run(size).await
     }
 
-    async fn count_keyspaces(
+    pub async fn count_keyspaces(
         &self,
         request: pb::CountKeyspacesRequest,
     ) -> Result<pb::CountKeyspacesResponse, AdminError> {
@@ -300,18 +303,21 @@ impl AdminService for Services {
         Ok(part)
     }
 
-    async fn control(&self, call: pb::ControlCall) -> Result<pb::ControlReply, AdminError> {
+    pub async fn control(&self, call: pb::ControlCall) -> Result<pb::ControlReply, AdminError> {
         control::run(&self.core, call).await
     }
 
-    async fn create_token(
+    pub async fn create_token(
         &self,
         request: pb::CreateTokenRequest,
     ) -> Result<pb::CreateTokenResponse, AdminError> {
         admin_tokens::create(&self.core, request).await
     }
 
-    async fn tokens(&self, request: pb::TokensRequest) -> Result<pb::TokensResponse, AdminError> {
+    pub async fn tokens(
+        &self,
+        request: pb::TokensRequest,
+    ) -> Result<pb::TokensResponse, AdminError> {
         Ok(self
             .core
             .blocking
@@ -319,14 +325,17 @@ impl AdminService for Services {
             .await)
     }
 
-    async fn revoke_token(
+    pub async fn revoke_token(
         &self,
         request: pb::RevokeTokenRequest,
     ) -> Result<pb::RevokeTokenResponse, AdminError> {
         admin_tokens::revoke(&self.core, &request.id).await
     }
 
-    async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {
+    pub async fn remove(
+        &self,
+        request: pb::RemoveRequest,
+    ) -> Result<pb::RemoveResponse, AdminError> {
         removal::remove_node(&self.core, &request).await?;
         Ok(pb::RemoveResponse {})
     }

@@ -4,8 +4,9 @@ use std::num::NonZeroU32;
 
 use dynamokv_gossip::TEXT_BYTES_MAX;
 use dynamokv_ring::{NodeId, Zone};
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
+
+use crate::local::admin_error::AdminError;
 
 /// Parses the node id in a field.
 pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, AdminError> {

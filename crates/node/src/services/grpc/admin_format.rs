@@ -9,10 +9,11 @@ use dynamokv_gossip::{
 };
 use dynamokv_handoff::{Progress, Stream, TransferConfig};
 use dynamokv_ring::{Member, NodeId, Placement};
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 
 use super::admin_fields::object_key;
 use crate::cluster::settings::names::TOKEN;
+use crate::local::admin_error::AdminError;
 use crate::local::problems::Problem;
 use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::membership::advice;

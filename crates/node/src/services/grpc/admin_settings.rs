@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_gossip::{ClusterSettings, Gossip};
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 use dynamokv_storage::Keyspace;
 use tokio::time::{Instant, timeout};
 
 use super::admin_format::names;
-use crate::cluster::migration::{self, switches::SWITCHES};
+use crate::cluster::migration;
+use crate::cluster::migration::switches::SWITCHES;
 use crate::cluster::settings::definitions::{DEFINITIONS, Definition, Kind};
-use crate::cluster::settings::names::{DENIED, Name, ON};
+use crate::cluster::settings::names::{self, DENIED, Name, ON};
 use crate::cluster::settings::rules::Change;
-use crate::cluster::settings::{COMMAND_WAIT, commands, dry_run, names};
+use crate::cluster::settings::{COMMAND_WAIT, commands, dry_run};
+use crate::local::admin_error::AdminError;
 use crate::requests::data_path::DataPath;
 use crate::requests::keys;
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 use dynamokv_security::{Grant, Identity};
 
 use super::admin_format::names;
 use super::admin_settings::wait;
 use crate::cluster::settings::COMMAND_WAIT;
 use crate::cluster::settings::token_commands::{self, Created};
+use crate::local::admin_error::AdminError;
 use crate::requests::data_path::DataPath;
 
 pub(super) async fn create(

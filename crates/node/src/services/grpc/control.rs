@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
+use dynamokv_rpc::pb;
 use dynamokv_rpc::pb::control_call::Operation;
 use dynamokv_rpc::pb::control_reply::Outcome;
-use dynamokv_rpc::{AdminError, pb};
 
 use super::admin_fields::node_id;
 use super::admin_settings::wait;
 use super::{preview, removal, stranded, survival};
+use crate::local::admin_error::AdminError;
 use crate::local::words::counted;
 use crate::membership::cancel::{self, Request, Scope};
 use crate::requests::data_path::DataPath;

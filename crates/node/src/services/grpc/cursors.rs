@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::AdminError;
+
+use crate::local::admin_error::AdminError;
 
 /// A count needs only its latest cursor, so this many can run at once.
 const KEPT_MAX: usize = 256;

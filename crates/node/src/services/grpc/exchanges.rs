@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_antientropy::Prefix;
-use dynamokv_coordinator::repair::Repair;
+use dynamokv_handoff::repair::Repair;
 use dynamokv_rpc::pb;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Golden bytes of the questions between nodes, and of their answers.
 
-use dynamokv_coordinator::repair::node::decode_request;
+use dynamokv_handoff::repair::node::decode_request;
 use dynamokv_testkit::golden::{check_fields, from_hex};
 
 use super::keyspace_count::{Count, CountKeys, Cursor, Part, Types};

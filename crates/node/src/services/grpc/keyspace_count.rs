@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_coordinator::{Membership, Refusal, ReplicaError};
 use dynamokv_ring::{Token, TokenRange};
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 use dynamokv_storage::crdt::{Content, is_element};
 use dynamokv_storage::{ObjectKey, State, Usage, visible_values};
 use prost::Message;
@@ -15,6 +15,7 @@ use prost::Message;
 use crate::base::Base;
 use crate::base::question::{Question, question};
 use crate::cluster::quotas::counting::walk_linearizable;
+use crate::local::admin_error::AdminError;
 
 /// Work for one part. A record counts as `OVERHEAD_BYTES` more than it has.
 const PART_BYTES: usize = 32 << 20;

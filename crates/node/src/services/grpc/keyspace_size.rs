@@ -4,12 +4,13 @@ use std::ops::ControlFlow;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_ring::TokenRange;
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 
 use super::admin_fields::keyspace_named;
 use crate::base::Base;
 use crate::cluster::quotas::counting::{walk_linearizable, walk_ordinary};
+use crate::local::admin_error::AdminError;
 
 /// Records that are read at most. Keys are spread evenly over the tokens, so the numbers for a part
 /// of the tokens stand for all.

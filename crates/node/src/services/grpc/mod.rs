@@ -1,6 +1,7 @@
 //! Services of a node: for clients (`topology`, and the gate of [`request`](crate::requests)), for
 //! other nodes (`peer`, `questions`), for operators (`admin` and what it uses), for backups
-//! (`records`), and for the console (`monitor`). Their gRPC side is in `dynamokv_rpc`.
+//! (`records`), and for the console (`monitor`). The gRPC side of the last three is in `handlers`,
+//! and that of the others in `dynamokv_rpc`.
 //!
 //! Rule: a node in quarantine serves nobody. Requests wait for up to a second after a start, and
 //! are then refused.
@@ -15,6 +16,7 @@ pub(crate) mod cursors;
 mod exchanges;
 #[cfg(test)]
 mod golden;
+mod handlers;
 mod keyspace_count;
 mod keyspace_size;
 mod monitor;
@@ -27,13 +29,14 @@ mod snapshot;
 mod stranded;
 mod survival;
 mod topology;
+mod visible;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
 use dynamokv_coordinator::Error;
-use dynamokv_coordinator::repair::{Hints, Repair};
+use dynamokv_handoff::repair::{Hints, Repair};
 use dynamokv_rpc::{Health, KvFrontEnd, Listener, RunningServer, ServerBuilder};
 use dynamokv_security::Guard;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -49,7 +52,7 @@ use crate::services::activity::Activity;
 use crate::services::health::{self, HealthChecks, disk_space, file_descriptors};
 
 /// The services of one node.
-pub(crate) struct Services {
+pub struct Services {
     pub(crate) core: Arc<DataPath>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) hints: Arc<Hints>,
@@ -92,18 +95,14 @@ impl Services {
     fn server(self: Arc<Self>, guard: Guard) -> (ServerBuilder, BoxFuture<'static, ()>) {
         let guard = Arc::new(guard.with_tokens(Arc::clone(&self.core.metadata.tokens.valid)));
         let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
-        let workers = self.workers.lock().clone();
         let builder = ServerBuilder::new(self.core.config.server());
         let builder = builder
             .close_after_pauses(Arc::clone(&self.core.pauses))
             .guard(guard)
             .http_address(self.core.config.http_listen.clone())
             .store(self.front_end())
-            .peer(Arc::clone(&self))
-            .admin(Arc::clone(&self))
-            .records(Arc::clone(&self))
-            .monitor(Arc::clone(&self))
-            .workers(move || workers.iter().map(|worker| worker.report()).collect());
+            .peer(Arc::clone(&self));
+        let builder = handlers::add_to(builder, Arc::clone(&self));
         let readiness = follow_health(self, builder.health());
         (builder, Box::pin(readiness))
     }

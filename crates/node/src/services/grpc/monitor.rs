@@ -2,22 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use dynamokv_rpc::{AdminError, MonitorService, pb, values};
+use dynamokv_rpc::pb;
 use dynamokv_serve::system::System;
 use tokio::time::Instant;
 
 use super::Services;
 use super::admin_fields::object_key;
 use super::admin_format::{problem, transfers};
+use super::visible::values;
 use crate::cluster::settings::backups;
+use crate::local::admin_error::AdminError;
 use crate::services::activity::orders;
 use crate::services::health;
 
 /// Bytes that are shown of a value: enough to tell values apart at a glance.
 const VALUE_START_BYTES: usize = 256;
 
-impl MonitorService for Services {
-    fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
+/// The `.proto` files describe each call.
+#[allow(missing_docs)]
+impl Services {
+    pub fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
         let core = &self.core;
         let activity = &self.activity;
         let mut transfers = transfers(
@@ -49,7 +53,7 @@ impl MonitorService for Services {
         }
     }
 
-    fn read_usage(&self) -> pb::ReadUsageResponse {
+    pub fn read_usage(&self) -> pb::ReadUsageResponse {
         let counted = self.activity.survey.look();
         let rates = self
             .activity
@@ -85,7 +89,7 @@ impl MonitorService for Services {
         }
     }
 
-    fn read_resources(&self) -> pb::ReadResourcesResponse {
+    pub fn read_resources(&self) -> pb::ReadResourcesResponse {
         let mut resources = pb::ReadResourcesResponse::default();
 
         let reading = self.health.memory.get().and_then(|memory| memory.reading());
@@ -103,7 +107,7 @@ impl MonitorService for Services {
         resources
     }
 
-    async fn read_copy(
+    pub async fn read_copy(
         &self,
         request: pb::ReadCopyRequest,
     ) -> Result<pb::ReadCopyResponse, AdminError> {
@@ -128,7 +132,7 @@ impl MonitorService for Services {
         })
     }
 
-    fn order_ended(&self, by: &str, text: String) {
+    pub fn order_ended(&self, by: &str, text: String) {
         let cluster = &self.core.cluster;
         let text = cluster.with_names(&text.replace("this node", &self.core.me.to_string()));
         let order = orders::event(self.core.clock.now_ms(), by, &text);

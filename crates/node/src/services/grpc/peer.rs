@@ -3,21 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_api::{ErrorKind, Reason};
-use dynamokv_coordinator::repair::node::source;
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
     ReplicaWrite, Terms, View,
 };
 use dynamokv_gossip::Message;
-use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
+use dynamokv_handoff::repair;
+use dynamokv_handoff::repair::node::source;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
-use dynamokv_storage::planted;
-use dynamokv_storage::{ObjectKey, RecordKind};
-use futures_util::FutureExt;
-use futures_util::future::join_all;
+use dynamokv_rpc::{Envelope, PeerRequest, PeerResponse, PeerService, WrongNode};
+use dynamokv_storage::{ObjectKey, RecordKind, planted};
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::timeout;
 
 use super::Services;
@@ -110,14 +108,6 @@ impl PeerService for Services {
         registers::answer::encoded(&self.core.registers, fence, request).await
     }
 
-    async fn ask_catalog(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
-        self.answer(fence, request).await
-    }
-
-    async fn forward_put(&self, forwarded: Forwarded) -> Result<PutReply, Error> {
-        self.forward_write(forwarded, Terms::default()).await
-    }
-
     async fn forward_write(
         &self,
         mut forwarded: Forwarded,
@@ -155,73 +145,40 @@ impl PeerService for Services {
         })
     }
 
-    async fn send_hints(
+    fn answer(
         &self,
         fence: Fence,
-        entries: Vec<Entry>,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        let answer = async {
-            let view = self.admit(&fence)?;
-            self.repair.accept_hints(&view, &entries).await
-        };
-        self.core.blocking.run(answer).await
-    }
-
-    async fn collect_tombstones(
-        &self,
-        fence: Fence,
-        request: CollectRequest,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        let answer = async {
-            self.admit(&fence)?;
-            tombstone_gc::answer(&self.tombstone_gc, fence, request).await
-        };
-        self.core.blocking.run(answer).await
-    }
-
-    async fn fetch_hints(&self, fence: Fence, request: HintRequest) -> Result<Page, ReplicaError> {
-        self.admit(&fence)?;
-        let page = async { self.repair.page_of_hints(&request) };
-        self.core.blocking.run(page).await
-    }
-
-    async fn fetch_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
-        let page = async {
-            let view = self.admit(&fence)?;
-            let partitions = source::partitions(&self.repair, &view, &request)?;
-            self.core.cluster.seal_as_source(&fence)?;
-            source::page(&self.repair, &view, &request, &partitions).await
-        };
-        self.core.blocking.run(page).await
-    }
-
-    async fn fetch_keys(&self, fence: Fence, scan: KeyScan) -> Result<KeyStates, ReplicaError> {
-        let page = async {
-            let view = self.admit(&fence)?;
-            keys::scan(&self.core, &view, &scan)
-        };
-        self.core.blocking.run(page).await
-    }
-
-    async fn fetch_items(&self, fence: Fence, scan: ItemScan) -> Result<ItemStates, ReplicaError> {
-        let page = async {
-            let view = self.admit(&fence)?;
-            self.check_ordinary(&scan.key)?;
-            items::scan(&self.core, &view, fence, &scan)
-        };
-        self.core.blocking.run(page).await
-    }
-
-    async fn exchange_trees(
-        &self,
-        fence: Fence,
-        question: ExchangeRequest<Entry>,
-    ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
-        let answer = async {
-            let view = self.admit(&fence)?;
-            self.repair.answer_exchange(&view, question).await
-        };
-        self.core.blocking.run(answer).await
+        request: PeerRequest,
+    ) -> BoxFuture<'_, Result<PeerResponse, ReplicaError>> {
+        let blocking = &self.core.blocking;
+        match request {
+            PeerRequest::Repair(repair::Request::Ask(question)) => Box::pin(async move {
+                let answer = self.answer_question(fence, question).await?;
+                Ok(PeerResponse::Repair(repair::Response::Answer(answer)))
+            }),
+            PeerRequest::Repair(request) => Box::pin(blocking.run(async move {
+                Ok(PeerResponse::Repair(
+                    self.answer_repair(fence, request).await?,
+                ))
+            })),
+            PeerRequest::CollectTombstones(request) => Box::pin(blocking.run(async move {
+                self.admit(&fence)?;
+                let agreed = tombstone_gc::answer(&self.tombstone_gc, fence, request).await?;
+                Ok(PeerResponse::Agreed(agreed))
+            })),
+            PeerRequest::FetchKeys(scan) => Box::pin(blocking.run(async move {
+                let view = self.admit(&fence)?;
+                Ok(PeerResponse::Keys(keys::scan(&self.core, &view, &scan)?))
+            })),
+            PeerRequest::RestartTicket {
+                node,
+                ticket,
+                redeem,
+            } => Box::pin(
+                self.restart_ticket(node, ticket, redeem)
+                    .map_ok(PeerResponse::Done),
+            ),
+        }
     }
 
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
@@ -262,6 +219,38 @@ impl PeerService for Services {
         }
     }
 
+    async fn push_gossip(
+        &self,
+        message: Message,
+    ) -> Result<Option<Message>, dynamokv_gossip::Error> {
+        self.core.cluster.gossip().receive(message)
+    }
+}
+
+impl Services {
+    /// Answers as repair does, but with this node's own rules for transfers and items. Blocks on
+    /// the disk.
+    async fn answer_repair(
+        &self,
+        fence: Fence,
+        request: repair::Request,
+    ) -> Result<repair::Response, ReplicaError> {
+        let view = self.admit(&fence)?;
+        match request {
+            repair::Request::FetchRange(request) => {
+                let partitions = source::partitions(&self.repair, &view, &request)?;
+                self.core.cluster.seal_as_source(&fence)?;
+                let page = source::page(&self.repair, &view, &request, &partitions);
+                page.await.map(repair::Response::Page)
+            }
+            repair::Request::FetchItems(scan) => {
+                self.check_ordinary(&scan.key)?;
+                items::scan(&self.core, &view, fence, &scan).map(repair::Response::Items)
+            }
+            request => self.repair.answer_admitted(&view, fence, request).await,
+        }
+    }
+
     async fn restart_ticket(
         &self,
         node: NodeId,
@@ -277,15 +266,6 @@ impl PeerService for Services {
         Ok(done)
     }
 
-    async fn push_gossip(
-        &self,
-        message: Message,
-    ) -> Result<Option<Message>, dynamokv_gossip::Error> {
-        self.core.cluster.gossip().receive(message)
-    }
-}
-
-impl Services {
     /// Returns whether a read needs more than the hash that the cache has.
     fn needs_record(&self, read: &ReplicaRead) -> bool {
         let is_cached = |known| self.core.store.has_cached_hash(&read.key, known);

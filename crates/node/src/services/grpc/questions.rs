@@ -1,10 +1,11 @@
 //! Answers each [`Question`] of other nodes.
 
 use bytes::Bytes;
-use dynamokv_coordinator::repair::node::{
+use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
+use dynamokv_handoff::repair::Request;
+use dynamokv_handoff::repair::node::{
     COMPARE_ITEMS, COMPARE_PARTITIONS, OFFER_STATES, decode_request,
 };
-use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
 
 use super::Services;
 use super::keyspace_count::{CountKeys, count_own};
@@ -27,7 +28,11 @@ const NON_BLOCKING: [u32; 3] = [
 ];
 
 impl Services {
-    pub(super) async fn answer(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+    pub(super) async fn answer_question(
+        &self,
+        fence: Fence,
+        request: Bytes,
+    ) -> Result<Bytes, ReplicaError> {
         if fence.cluster != self.core.cluster.fence().cluster {
             return Err(Refusal::OtherCluster.into());
         }
@@ -82,7 +87,10 @@ impl Services {
 
             OFFER_STATES | COMPARE_PARTITIONS | COMPARE_ITEMS => {
                 let view = self.admit(&fence)?;
-                self.repair.answer_question(&view, request).await?
+                let answer = self
+                    .repair
+                    .answer_admitted(&view, fence, Request::Ask(request));
+                answer.await?.try_into()?
             }
 
             RenewSubscriptions::NUMBER => {

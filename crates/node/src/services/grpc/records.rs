@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dynamokv_api::{Caller, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::Membership;
-use dynamokv_rpc::{AdminError, RecordService, pb};
+use dynamokv_rpc::pb;
 use dynamokv_storage::Keyspace;
 use futures_util::future::join_all;
 
@@ -13,6 +13,7 @@ use super::Services;
 use crate::base::question::{Question, question};
 use crate::cluster::settings::deletion::has_most_owners;
 use crate::cluster::settings::{COMMAND_WAIT, backups, token_commands};
+use crate::local::admin_error::AdminError;
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::requests::records::{self, Mode};
 
@@ -23,8 +24,10 @@ question! {
     7: RaiseFloor(u64 as uint64) -> ()
 }
 
-impl RecordService for Services {
-    async fn read_records(
+/// The `.proto` files describe each call.
+#[allow(missing_docs)]
+impl Services {
+    pub async fn read_records(
         &self,
         caller: &dyn Caller,
         request: pb::ReadRecordsRequest,
@@ -32,7 +35,7 @@ impl RecordService for Services {
         self.gate.read_records(caller, request).await
     }
 
-    async fn write_records(
+    pub async fn write_records(
         &self,
         caller: &dyn Caller,
         request: pb::WriteRecordsRequest,
@@ -45,7 +48,7 @@ impl RecordService for Services {
         Ok(without_kept(written))
     }
 
-    async fn restore_batch(
+    pub async fn restore_batch(
         &self,
         caller: &dyn Caller,
         request: pb::RestoreBatchRequest,
@@ -93,7 +96,7 @@ impl RecordService for Services {
         self.gate.write_records(caller, request.records, mode).await
     }
 
-    async fn finish_backup(
+    pub async fn finish_backup(
         &self,
         caller: &dyn Caller,
         request: pb::FinishBackupRequest,
@@ -116,7 +119,7 @@ impl RecordService for Services {
         Ok(pb::FinishBackupResponse {})
     }
 
-    async fn read_cluster_state(&self) -> pb::ClusterState {
+    pub async fn read_cluster_state(&self) -> pb::ClusterState {
         let core = &self.core;
         let metadata = &core.metadata;
         // A backup must be possible in a minority too, so an incomplete fetch is no error.
@@ -143,7 +146,7 @@ impl RecordService for Services {
         state
     }
 
-    async fn read_tokens(
+    pub async fn read_tokens(
         &self,
         request: pb::ReadTokensRequest,
     ) -> Result<pb::ReadTokensResponse, AdminError> {
@@ -165,7 +168,7 @@ impl RecordService for Services {
         })
     }
 
-    async fn restore_tokens(
+    pub async fn restore_tokens(
         &self,
         request: pb::RestoreTokensRequest,
     ) -> Result<pb::RestoreTokensResponse, AdminError> {
@@ -183,7 +186,7 @@ impl RecordService for Services {
         Ok(pb::RestoreTokensResponse {})
     }
 
-    async fn raise_versions(
+    pub async fn raise_versions(
         &self,
         pb::RaiseVersionsRequest { floor }: pb::RaiseVersionsRequest,
     ) -> Result<pb::RaiseVersionsResponse, AdminError> {
@@ -213,7 +216,7 @@ impl RecordService for Services {
         Ok(pb::RaiseVersionsResponse {})
     }
 
-    async fn checkpoint(
+    pub async fn checkpoint(
         &self,
         request: pb::CheckpointRequest,
     ) -> Result<pb::CheckpointResponse, AdminError> {

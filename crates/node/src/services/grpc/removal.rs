@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use dynamokv_gossip::Gossip;
 use dynamokv_ring::{Member, NodeId, Zone};
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 use dynamokv_storage::planted;
 
 use super::admin_fields::{node_id, zone};
 use super::admin_format::names;
 use super::preview::{REPLICAS_MAX, warn};
 use crate::base::saved_state::{self, SavedRemovals};
+use crate::local::admin_error::AdminError;
 use crate::local::words::counted;
 use crate::membership::{advice, cancel};
 use crate::registers;

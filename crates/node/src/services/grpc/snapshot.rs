@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::{Engine, Error, Keyspace, NAME_BYTES_MAX};
+
+use crate::local::admin_error::AdminError;
 
 /// Writes a snapshot named `name` into `folder`, on a thread for blocking work. Returns its path.
 pub(super) async fn write(

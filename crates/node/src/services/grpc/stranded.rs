@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 use tokio::time::{Instant, timeout_at};
 
 use super::admin_settings::changes_in;
 use super::keyspace_count::{self, Count};
 use crate::cluster::settings::stranding::{Forecast, Obstacle};
+use crate::local::admin_error::AdminError;
 use crate::requests::data_path::DataPath;
 
 pub(super) async fn find(

@@ -25,9 +25,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dynamokv_coordinator::repair::Hints;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{Contact, Gossip, NodeState, Status};
+use dynamokv_handoff::repair::Hints;
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_security::Guard;
 use dynamokv_storage::Error;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dynamokv_antientropy::Prefix;
 use dynamokv_coordinator::Membership;
-use dynamokv_coordinator::repair::{Hints, Repair};
+use dynamokv_handoff::repair::{Hints, Repair};
 use dynamokv_http::Page;
 use dynamokv_ring::NodeId;
 use tokio::time::Instant;

@@ -2,7 +2,6 @@
 
 use dynamokv::Error;
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::RemoveRequest;
 
 use super::{Loss, Operator, Replacement, is_known};

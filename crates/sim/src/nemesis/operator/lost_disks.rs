@@ -1,5 +1,12 @@
 //! Destroys, restores or copies the disk of a node, and then does what the manual says.
 
+use std::sync::Arc;
+
+use dynamokv::gossip::WaitReason;
+use dynamokv::ring::NodeId;
+use dynamokv::rpc::pb::RemoveRequest;
+use dynamokv::{AdminError, Parts};
+
 use super::{Loss, Operator, Replacement, is_in_a_ring, is_known};
 use crate::admin::answer_of;
 use crate::dice::Dice;
@@ -10,13 +17,6 @@ use crate::limits::Limit;
 use crate::nemesis::{LONG, SHORT};
 use crate::network::Place;
 use crate::plan::Fault;
-use crate::transport::Wires;
-use dynamokv::Parts;
-use dynamokv::gossip::WaitReason;
-use dynamokv::ring::NodeId;
-use dynamokv::rpc::pb::RemoveRequest;
-use dynamokv::rpc::{AdminError, AdminService};
-use std::sync::Arc;
 
 impl Operator {
     /// Loses a disk, unless the data of the last one is not yet on enough disks again. Returns
@@ -246,7 +246,7 @@ impl Operator {
         }
 
         // Only a member can be replaced.
-        let member = |parts: &Arc<Parts<Wires>>| is_in_a_ring(parts, gone);
+        let member = |parts: &Arc<Parts>| is_in_a_ring(parts, gone);
         let takes_place = loss == Loss::Replaced && self.others(place).iter().any(member);
         let replace = takes_place.then_some(gone);
         self.world
@@ -396,9 +396,9 @@ impl Operator {
     }
 
     /// Vacates the place of a running node once the members have removed it.
-    fn see_removed(&self, place: usize, gone: NodeId, others: &[Arc<Parts<Wires>>]) {
+    fn see_removed(&self, place: usize, gone: NodeId, others: &[Arc<Parts>]) {
         let is_there = self.world.host(place, |host| host.id == Some(gone));
-        let member = |parts: &Arc<Parts<Wires>>| is_in_a_ring(parts, parts.id());
+        let member = |parts: &Arc<Parts>| is_in_a_ring(parts, parts.id());
         if is_there && others.iter().any(member) {
             self.world.crash(place, 0);
             self.world.host(place, Host::vacate);
@@ -462,7 +462,7 @@ impl Operator {
 
     /// Restarts a waiting replacement as an ordinary new node. If the dead node had been leaving,
     /// there may be no member left to replace.
-    fn take_back_wish(&self, place: usize, others: &[Arc<Parts<Wires>>]) {
+    fn take_back_wish(&self, place: usize, others: &[Arc<Parts>]) {
         let id = self.world.host(place, |host| host.id);
         let in_a_ring = |id| others.iter().any(|parts| is_in_a_ring(parts, id));
         let waits = self.world.host(place, |host| host.config.replaces_by_id());
@@ -478,7 +478,7 @@ impl Operator {
 
 /// Returns whether a removal was requested, by an operator or for a replacement, and cannot begin
 /// because linearizable keys would lose most of their owners.
-fn is_removal_held(parts: &Parts<Wires>, removed: NodeId) -> bool {
+fn is_removal_held(parts: &Parts, removed: NodeId) -> bool {
     let pending = parts.gossip().with(|gossip| gossip.pending());
     let reason = Some(WaitReason::Owners { removed });
     pending.iter().any(|request| request.waits_for == reason)

@@ -9,7 +9,6 @@ use dynamokv::ring::NodeId;
 
 use super::Operator;
 use crate::network::Place;
-use crate::transport::Wires;
 
 /// After this time the operator removes a former self that its heir still waits for.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -19,7 +18,7 @@ impl Operator {
     /// knows another address could not recognise the heir.
     pub(super) fn is_known_at_its_address(&self, place: usize, id: NodeId) -> bool {
         let address = self.world.host(place, |host| host.address().to_owned());
-        let knows = |parts: &Arc<Parts<Wires>>| {
+        let knows = |parts: &Arc<Parts>| {
             parts.view().current.contains(id)
                 && parts
                     .gossip()
@@ -31,15 +30,9 @@ impl Operator {
     }
 
     /// Returns whether the operator leaves the replacement to the heir.
-    pub(super) fn awaits_heir(
-        &self,
-        gone: NodeId,
-        since: Duration,
-        others: &[Arc<Parts<Wires>>],
-    ) -> bool {
-        let is_under_way = |parts: &Arc<Parts<Wires>>| {
-            parts.gossip().with(|gossip| is_being_removed(gossip, gone))
-        };
+    pub(super) fn awaits_heir(&self, gone: NodeId, since: Duration, others: &[Arc<Parts>]) -> bool {
+        let is_under_way =
+            |parts: &Arc<Parts>| parts.gossip().with(|gossip| is_being_removed(gossip, gone));
         let is_patient = self.world.now() < since + PATIENCE;
         if is_patient && others.iter().any(is_under_way) {
             self.world
@@ -53,7 +46,7 @@ impl Operator {
         &self,
         place: usize,
         gone: NodeId,
-        others: &[Arc<Parts<Wires>>],
+        others: &[Arc<Parts>],
     ) {
         let Some(heir) = self.world.host(place, |host| host.id) else {
             return;

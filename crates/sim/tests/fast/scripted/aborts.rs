@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use dynamokv::AdminError;
 use dynamokv::ring::{NodeId, ReadRing, WriteRings};
 use dynamokv::rpc::operator::cancel_call;
 use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::rpc::pb::cancel_request::Scope;
-use dynamokv::rpc::{AdminError, AdminService};
 use dynamokv::storage::ObjectKey;
 use dynamokv_sim::migration::stop_without_catalog;
 use dynamokv_sim::{EngineKind, Fault, Plan};

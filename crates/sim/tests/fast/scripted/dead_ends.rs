@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dynamokv::api::{KeyspaceSettings, Trusted};
-use dynamokv::rpc::RecordService;
 use dynamokv::rpc::pb::ReadRecordsRequest;
 use dynamokv::storage::ObjectKey;
 use dynamokv_sim::dead_ends::{

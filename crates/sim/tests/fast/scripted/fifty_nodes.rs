@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use dynamokv::rpc::AdminService;
 use dynamokv::storage::ObjectKey;
 use tokio::time::timeout;
 

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use dynamokv::ring::WriteRings;
-use dynamokv::rpc::AdminService;
 use dynamokv::storage::ObjectKey;
-
 use dynamokv_sim::network::Place;
 use tokio::time::sleep;
 

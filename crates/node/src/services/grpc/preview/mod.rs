@@ -8,12 +8,13 @@ use std::num::NonZeroU32;
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{ClusterFacts, Gossip, RingMembers, Status};
 use dynamokv_ring::{Forecast, Member, NodeId, PartitionRing, Placement, Zone};
-use dynamokv_rpc::{AdminError, pb};
+use dynamokv_rpc::pb;
 
 use super::admin_fields::{node_id, weight, zone};
 use super::admin_format::{count, names};
 use super::survival;
 use crate::base::density::Density;
+use crate::local::admin_error::AdminError;
 use crate::membership::cancel::{self, Scope};
 use crate::requests::data_path::DataPath;
 

@@ -1,0 +1,88 @@
+//! Answers the repair of other nodes.
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Fence, ReplicaError, View};
+use prost::Message;
+
+use super::item_scan::scan_for_repair;
+use super::question::{Flags, Question};
+use super::recipients::offer;
+use super::transfer::source;
+use super::{Repair, Request, Response, anti_entropy};
+use crate::Entry;
+
+impl Repair {
+    /// Answers a request that a [`Transport`](super::Transport) has brought.
+    ///
+    /// # Errors
+    /// A [`Refusal`](dynamokv_coordinator::Refusal) if the sender's fence is outdated or of another
+    /// cluster, or a failure of the store. Send any error back as it is.
+    pub async fn answer(&self, fence: Fence, request: Request) -> Result<Response, ReplicaError> {
+        let answer = async {
+            let view = self.cluster.view();
+            view.fence.admit(&fence, view.required)?;
+            self.answer_admitted(&view, fence, request).await
+        };
+        self.blocking(answer).await
+    }
+
+    /// As [`answer`](Self::answer), for a caller that has admitted the sender by rules of its own.
+    /// It blocks on the disk.
+    #[doc(hidden)]
+    pub async fn answer_admitted(
+        &self,
+        view: &View,
+        fence: Fence,
+        request: Request,
+    ) -> Result<Response, ReplicaError> {
+        Ok(match request {
+            Request::SendHints(entries) => {
+                Response::Accepted(self.accept_hints(view, &entries).await?)
+            }
+            Request::FetchHints(request) => Response::Page(self.page_of_hints(&request)?),
+            Request::FetchRange(request) => {
+                let partitions = source::partitions(self, view, &request)?;
+                Response::Page(source::page(self, view, &request, &partitions).await?)
+            }
+            Request::ExchangeTrees(request) => {
+                Response::Exchange(anti_entropy::answer(self, view, request).await?)
+            }
+            Request::FetchItems(scan) => {
+                let is_recovering = |node| self.cluster.is_recovering(node);
+                Response::Items(scan_for_repair(
+                    &self.store,
+                    view,
+                    fence,
+                    &scan,
+                    is_recovering,
+                )?)
+            }
+            Request::Ask(question) => Response::Answer(self.answer_question(view, question).await?),
+        })
+    }
+
+    /// Merges the entries that this node owns in the current or the next ring, and syncs them.
+    /// Returns for each entry whether it is one of those.
+    pub(super) async fn accept_hints(
+        &self,
+        view: &View,
+        entries: &[Entry],
+    ) -> Result<Vec<bool>, ReplicaError> {
+        let is_owned = |entry: &Entry| view.stores(self.me, entry.key.token());
+        let owned = entries.iter().filter(|entry| is_owned(entry));
+
+        if let Some(newest) = self.join_all(owned).await? {
+            self.store.wait_fsync(newest).await?;
+        }
+        Ok(entries.iter().map(is_owned).collect())
+    }
+
+    async fn answer_question(&self, view: &View, question: Bytes) -> Result<Bytes, ReplicaError> {
+        let flags = match Question::decode(question)? {
+            Question::OfferStates(states) => offer::answer(self, view, states).await?,
+            Question::ComparePartitions(spans) => spans.matches(self, view),
+            Question::CompareItems(sums) => sums.matches(self, view)?,
+        };
+        Ok(Flags { flags }.encode_to_vec().into())
+    }
+}

@@ -1,0 +1,74 @@
+//! Serves `Admin` and `Keyspaces`.
+
+use std::sync::Arc;
+
+use dynamokv_api::{Caller, Get};
+use dynamokv_rpc::{pb, status_of};
+use tonic::{Request, Response};
+
+use super::{Answer, Handler, access};
+
+macro_rules! admin {
+    (
+        queries { $($call:ident($request:ident) -> $response:ident;)* }
+        orders { $($order:ident($asked:ident) -> $done:ident;)* }
+    ) => {
+        #[tonic::async_trait]
+        impl pb::admin_server::Admin for Handler {
+            $(async fn $call(&self, request: Request<pb::$request>) -> Answer<pb::$response> {
+                Ok(Response::new(self.service.$call(request.into_inner()).await?))
+            })*
+
+            $(async fn $order(&self, request: Request<pb::$asked>) -> Answer<pb::$done> {
+                let service = Arc::clone(&self.service);
+                let serve = |order| async move { service.$order(order).await };
+                self.orders.run(request, serve).await
+            })*
+
+            async fn read_local(
+                &self,
+                request: Request<pb::ReadLocalRequest>,
+            ) -> Answer<pb::ReadLocalResponse> {
+                let pb::ReadLocalRequest { keyspace, key } = request.get_ref().clone();
+                let read = dynamokv_api::Request::new(keyspace, key, Get::default());
+                access(&request)?.authorize(&read).map_err(|failure| status_of(failure.into()))?;
+                Ok(Response::new(self.service.read_local(request.into_inner()).await?))
+            }
+        }
+    };
+}
+
+admin! {
+    queries {
+        status(StatusRequest) -> StatusResponse;
+        members(MembersRequest) -> MembersResponse;
+        ring(RingRequest) -> RingResponse;
+        hints(HintsRequest) -> HintsResponse;
+        exchanges(ExchangesRequest) -> ExchangesResponse;
+        preview_change(PreviewChangeRequest) -> PreviewChangeResponse;
+        transfers(TransfersRequest) -> TransfersResponse;
+        settings(SettingsRequest) -> SettingsResponse;
+        keyspace_size(KeyspaceSizeRequest) -> KeyspaceSizeResponse;
+    }
+    orders {
+        leave(LeaveRequest) -> LeaveResponse;
+        snapshot(SnapshotRequest) -> SnapshotResponse;
+        remove(RemoveRequest) -> RemoveResponse;
+        set_place(SetPlaceRequest) -> SetPlaceResponse;
+        change_settings(ChangeSettingsRequest) -> SettingsResponse;
+        create_token(CreateTokenRequest) -> CreateTokenResponse;
+        tokens(TokensRequest) -> TokensResponse;
+        revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
+    }
+}
+
+#[tonic::async_trait]
+impl pb::keyspaces_server::Keyspaces for Handler {
+    async fn count_keyspaces(
+        &self,
+        request: Request<pb::CountKeyspacesRequest>,
+    ) -> Answer<pb::CountKeyspacesResponse> {
+        let counted = self.service.count_keyspaces(request.into_inner()).await?;
+        Ok(Response::new(counted))
+    }
+}

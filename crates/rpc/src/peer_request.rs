@@ -1,0 +1,42 @@
+//! The background calls between nodes: those of repair, and those that only DynamoKV's nodes make.
+
+use dynamokv_coordinator::ReplicaError;
+use dynamokv_handoff::{CollectRequest, repair};
+use dynamokv_ring::NodeId;
+
+use crate::{KeyScan, KeyStates};
+
+/// What a node asks of another one, apart from reads, writes and gossip.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PeerRequest {
+    /// Gets [`PeerResponse::Repair`].
+    Repair(repair::Request),
+    /// Confirm or delete tombstones. Gets [`PeerResponse::Agreed`].
+    CollectTombstones(CollectRequest),
+    /// Send the [keys](PeerResponse::Keys) that you have of a partition.
+    FetchKeys(KeyScan),
+    /// See [`RestartTicketRequest`](crate::pb::RestartTicketRequest). It travels without its fence,
+    /// and gets [`PeerResponse::Done`].
+    RestartTicket {
+        /// The node whose ticket it is.
+        node: NodeId,
+        /// The ticket, which replaces an earlier one.
+        ticket: u64,
+        /// Whether to delete the ticket instead.
+        redeem: bool,
+    },
+}
+
+dynamokv_handoff::responses! {
+    /// The answer to a [`PeerRequest`].
+    PeerResponse {
+        /// The answer of repair.
+        Repair(repair::Response),
+        /// For each tombstone, whether the receiver has it too, or has deleted it.
+        Agreed(Vec<bool>),
+        /// The keys of a partition.
+        Keys(KeyStates),
+        /// Whether the ticket was stored or deleted, durably.
+        Done(bool),
+    }
+}
