@@ -26,10 +26,15 @@ use crate::paths::Path;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The functions of that allocator whose calls count as allocations.
-const ALLOCATING: [&str; 3] = [
+const ALLOCATING: [&str; 8] = [
+    "mi_malloc",
     "mi_malloc_aligned",
-    "mi_zalloc_aligned",
+    "mi_realloc",
     "mi_realloc_aligned",
+    "mi_wmalloc_small",
+    "mi_wzalloc_small",
+    "mi_zalloc",
+    "mi_zalloc_aligned",
 ];
 
 /// Keeps `memcpy` and `memset` from `rep`, which callgrind counts as an instruction for each byte.
