@@ -5,6 +5,7 @@ pub mod announcement;
 mod caller;
 #[doc(hidden)]
 pub mod cluster_id;
+mod cluster_settings;
 pub mod crdt;
 mod creation;
 mod data_type;
@@ -24,6 +25,7 @@ pub mod versions;
 mod watch;
 
 pub use caller::{Caller, Credential, Trusted};
+pub use cluster_settings::ClusterSettings;
 pub use creation::Creation;
 pub use data_type::DataType;
 pub use failure::{Failure, Reason};

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_api::{Failure, KeyspaceSettings};
-use dynamokv_gossip_core::ClusterSettings;
+use dynamokv_api::{ClusterSettings, Failure, KeyspaceSettings};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

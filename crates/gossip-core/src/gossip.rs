@@ -37,8 +37,8 @@ use crate::node::too_long;
 use crate::node_table::{NodeTable, Row};
 use crate::timestamp::Timestamp;
 use crate::{
-    ClusterFacts, Config, Error, Event, LocalNode, NodeState, Profile, Refusal, Result, Seen,
-    Snapshot, Status,
+    ClusterFacts, Config, Error, Event, LocalNode, NodeState, Profile, Refusal, Result, RingRules,
+    Seen, Snapshot, Status,
 };
 
 pub use features::KEY_FEATURES;
@@ -105,6 +105,7 @@ pub struct Gossip {
     /// See [`set_absent`](Self::set_absent).
     absent: BTreeSet<NodeId>,
     held: HeldRequests,
+    rules: RingRules,
     /// See [`require_feature`](Self::require_feature).
     required_feature: Option<&'static str>,
     rng: ChaCha8Rng,
@@ -195,6 +196,7 @@ impl Gossip {
             barrier: None,
             absent: BTreeSet::new(),
             held: HeldRequests::default(),
+            rules: RingRules::default(),
             required_feature: None,
             process: rng.next_u64(),
             rng,

@@ -16,7 +16,7 @@ mod message;
 mod node;
 mod node_table;
 mod own_keys;
-mod settings;
+mod ring_rules;
 mod snapshot;
 mod stage;
 mod status;
@@ -46,7 +46,7 @@ pub use node::{
     NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
 };
 pub use own_keys::KEY_STOPPING;
-pub use settings::{ClusterSettings, KEY_SETTINGS, KEY_USAGE, UsageReport};
+pub use ring_rules::RingRules;
 pub use snapshot::{Seen, Snapshot};
 pub use stage::{Stage, StageMark};
 pub use status::Status;

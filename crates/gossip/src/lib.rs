@@ -26,15 +26,10 @@ pub use dynamokv_gossip_core::{
 pub use dynamokv_gossip_core::{
     Ack, ClockCheck, ClusterTime, Contact, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION,
     FactsDigest, FactsPart, FactsState, Header, Heartbeat, HeartbeatBlock, HeartbeatBucket,
-    IndirectAck, KEY_STOPPING, KeySpan, KnownNode, News, Outgoing, PingRequest, Seen, Snapshot,
-    Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
+    IndirectAck, KEY_FEATURES, KEY_STOPPING, KeySpan, KnownNode, News, Outgoing, PingRequest, Seen,
+    Snapshot, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
 };
 
-// What only the nodes of DynamoKV gossip.
-#[doc(no_inline)]
-pub use dynamokv_gossip_core::{
-    ClusterSettings, KEY_FEATURES, KEY_SETTINGS, KEY_USAGE, UsageReport,
-};
 #[doc(hidden)]
 pub use dynamokv_gossip_core::{HeldRequests, KEY_JOINT_REMOVAL, KEY_RECOVERING};
 

@@ -6,5 +6,6 @@ pub use dynamokv_gossip_core::{
     Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, ClusterFacts,
     KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE, KEY_REPLACES, Member,
     MembershipRequest, PartitionRing, PendingRequest, Placement, ReadRing, RingError, RingMembers,
-    Stage, StageMark, StageRefusal, Status, WaitReason, WriteRings, Zone, format_ids, parse_ids,
+    RingRules, Stage, StageMark, StageRefusal, Status, WaitReason, WriteRings, Zone, format_ids,
+    parse_ids,
 };

@@ -42,6 +42,8 @@ pub use dynamokv_storage as storage;
 pub use dynamokv_vclock as vclock;
 
 pub use base::transport::{Network, Transport};
+#[doc(hidden)]
+pub use cluster::quotas::usage::{KEY_USAGE, UsageReport};
 pub use dynamokv_security::Secret;
 pub use dynamokv_settings::Invalid as ConfigError;
 #[doc(hidden)]

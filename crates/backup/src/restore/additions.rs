@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_gossip_core::ClusterSettings;
+use dynamokv_api::ClusterSettings;
 
 use super::RestoreOptions;
 use crate::manifest::CERTIFICATE;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv::api::KeyspaceSettings;
-use dynamokv::gossip::ClusterSettings;
+use dynamokv::api::{ClusterSettings, KeyspaceSettings};
 use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsResponse};
 
 use crate::error::Result;

@@ -51,7 +51,7 @@ impl fmt::Display for JointRemoval {
 #[doc(hidden)]
 impl Gossip {
     /// Requests the removal of nodes of the rings, and a new number of copies with it. The program
-    /// must then make that number the [setting](Self::replicas_to_set).
+    /// must then [order](Self::replicas_to_set) that number.
     ///
     /// # Errors
     /// As for [`request_removal`](Self::request_removal). Nothing is requested then.
@@ -77,7 +77,7 @@ impl Gossip {
         Some(self.joint_removal()?.replicas)
     }
 
-    /// Returns the value that the setting `replicas` must get before a joint removal is planned.
+    /// Returns the number that [`RingRules`](crate::RingRules) must order before a joint removal is planned.
     /// Otherwise the next change would restore the old N. The value is due once all other nodes
     /// have fenced the dead ones, so that no vote waits for those.
     pub fn replicas_to_set(&self) -> Option<usize> {
@@ -97,7 +97,7 @@ impl Gossip {
     }
 
     pub(super) fn has_replicas_set(&self, replicas: usize) -> bool {
-        self.settings().replicas() == Some(replicas) && !self.held.replicas
+        (self.rules.replicas)(self) == Some(replicas) && !self.held.replicas
     }
 
     /// Repeats the joint removal of the other nodes, or drops one that has finished.

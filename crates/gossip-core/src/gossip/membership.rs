@@ -17,7 +17,7 @@ use crate::wire::{read_facts, write_facts};
 use crate::{
     Candidate, Change, ChangeId, ChangePlanner, ChangeView, ClusterFacts, Error, Event,
     FactsDigest, FactsPart, FactsState, KEY_CHANGE, MembershipRequest, NodeState, PendingRequest,
-    Result, RingMembers, StageMark, Status, WaitReason,
+    Result, RingMembers, RingRules, StageMark, Status, WaitReason,
 };
 
 /// Facts of which only the first part has arrived.
@@ -42,7 +42,7 @@ impl Gossip {
     ///
     /// - the generation, which must grow with each start;
     /// - the cluster facts;
-    /// - the values of the keys `change`, `remove` and `settings`, on which other nodes rely.
+    /// - the values of the keys `change` and `remove`, on which other nodes rely.
     ///
     /// To detect stale data directories, let the heartbeat counter continue across restarts
     /// (`LocalNode::heartbeats_before`, `Gossip::allow_heartbeats`), and periodically save an upper
@@ -53,6 +53,11 @@ impl Gossip {
     /// [`ClusterFacts::merge`].
     pub fn set_facts(&mut self, facts: ClusterFacts) -> Result<bool> {
         self.merge_facts(facts, |known, facts| known.merge(facts))
+    }
+
+    /// Sets the rules that changes follow from now on. All nodes must have the same.
+    pub fn set_ring_rules(&mut self, rules: RingRules) {
+        self.rules = rules;
     }
 
     /// Returns the open membership change.
@@ -109,7 +114,7 @@ impl Gossip {
         planned: Option<Change>,
     ) -> Option<Change> {
         let current = &planner.facts.current;
-        let ordered = self.settings().replicas().filter(|_| !self.held.replicas);
+        let ordered = (self.rules.replicas)(self).filter(|_| !self.held.replicas);
         let ordered = self.replicas_of_removal().or(ordered);
         let Some(replicas) = ordered.filter(|ordered| *ordered != current.replicas) else {
             return planned;

@@ -148,7 +148,7 @@ impl Gossip {
         };
         let is_harmless =
             lost.len() < 2 && facts.current.replicas.min(facts.current.members.len()) > 1;
-        if is_harmless || !self.needs_most_owners() {
+        if is_harmless || !(self.rules.needs_most_owners)(self) {
             return Vec::new();
         }
         // Gossip accepts only facts whose rings can be built.

@@ -13,7 +13,6 @@ mod memory;
 mod probing;
 mod properties;
 mod protocol;
-mod settings;
 mod stages;
 mod strategies;
 mod support;

@@ -2,6 +2,7 @@
 //! that is saved across restarts.
 
 pub(crate) mod density; // the size of partitions, from samples
+pub(crate) mod gossiped_settings; // the cluster settings that each node gossips
 pub(crate) mod keyspaces; // the settings of keyspaces
 pub(crate) mod lost; // keys of which no replica has a readable copy
 pub(crate) mod merged_page; // one page of a scan, merged from those of several nodes

@@ -9,6 +9,7 @@ use dynamokv_gossip::{Gossip, MembershipRequest, Status};
 use dynamokv_ring::NodeId;
 
 use crate::base::Base;
+use crate::base::gossiped_settings::GossipedSettings;
 use crate::cluster::catalog::{Entry, Next, Proposer};
 use crate::cluster::settings::names::REPLICAS;
 use crate::cluster::settings::{COMMAND_WAIT, Metadata};

@@ -13,6 +13,7 @@ use dynamokv_handoff::repair::node::load_trees;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions, SyncMode};
 
+use crate::base::gossiped_settings::RING_RULES;
 use crate::base::saved_state::{self, SavedMembership, WeightAndZone};
 use crate::cluster::probes::reach;
 use crate::local::config::MIB;
@@ -153,6 +154,7 @@ pub(crate) fn start_gossip(
         .collect();
     let now = tokio::time::Instant::now().into_std();
     let mut gossip = Gossip::new(settings, local, seeds, random_seed, now)?;
+    gossip.set_ring_rules(RING_RULES);
     gossip.remember(saved.nodes.values().cloned());
     if let Some(facts) = saved.facts.clone() {
         gossip.set_facts(facts)?;

@@ -268,7 +268,8 @@ async fn earlier_switches_are_on_at_once_and_format_11_waits_for_all_members() {
     // Nodes of 0.1.1 would read these entries.
     for node in &nodes {
         let gossip = node.running().parts().gossip();
-        let settings = gossip.with(|gossip| gossip.settings());
+        let text = gossip.with(|gossip| gossip.kv(gossip.id(), "settings").map(str::to_owned));
+        let settings: dynamokv::api::ClusterSettings = text.unwrap().parse().unwrap();
         assert!(
             ["expiry", "receipts", "format-10"]
                 .iter()

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use dynamokv::gossip::{KEY_USAGE, UsageReport};
 use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest};
-use futures_util::TryStreamExt;
-use futures_util::future::join_all;
-use tokio::time::Instant;
-use tonic::{Code, Status};
-
+use dynamokv::{KEY_USAGE, UsageReport};
 use dynamokv_client::{Context, Operation};
 use dynamokv_testkit::{
     Client, TestNode, cluster, eventually, grow, holds_within, network, set_keyspace,
 };
+use futures_util::TryStreamExt;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use tonic::{Code, Status};
 
 const KEYSPACE: &str = "limited";
 

@@ -13,10 +13,9 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use dynamokv_api::KeyspaceSettings;
 use dynamokv_api::databases::database_number;
+use dynamokv_api::{ClusterSettings, KeyspaceSettings};
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::ClusterSettings;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore, planted, visible_values};
 
 use crate::Error;

@@ -9,15 +9,15 @@
 
 use std::collections::BTreeMap;
 
-use dynamokv_api::KeyspaceSettings;
+use dynamokv_api::{ClusterSettings, KeyspaceSettings};
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, ClusterSettings, Gossip, KEY_SETTINGS};
+use dynamokv_gossip::{ClusterFacts, Gossip};
 use dynamokv_ring::{NodeId, TokenRange};
-use dynamokv_storage::planted;
-use dynamokv_storage::{Batch, Keyspace, ObjectStore};
+use dynamokv_storage::{Batch, Keyspace, ObjectStore, planted};
 
 use super::{is_migrated, tokens};
 use crate::Error;
+use crate::base::gossiped_settings::{GossipedSettings, KEY_SETTINGS};
 use crate::base::keyspaces::Defined;
 use crate::base::{Base, saved_state};
 use crate::cluster::catalog::{Ballot, CatalogRecord, Entry};

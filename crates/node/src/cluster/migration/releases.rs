@@ -8,6 +8,7 @@ use super::record;
 use super::switches::FORMAT_10;
 use crate::Error;
 use crate::base::Base;
+use crate::base::gossiped_settings::GossipedSettings;
 use crate::cluster::settings::Metadata;
 use crate::cluster::settings::definitions::FORMAT_11;
 

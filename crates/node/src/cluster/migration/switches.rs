@@ -1,7 +1,7 @@
 //! The switches of formats 1 to 10. This release behaves as if all were on, but the nodes and tools
 //! of 0.1.1 read them, and its guides set them.
 
-use dynamokv_gossip::ClusterSettings;
+use dynamokv_api::ClusterSettings;
 
 use crate::base::Base;
 use crate::cluster::catalog::Proposer;

@@ -7,6 +7,7 @@ pub(crate) mod counting;
 mod rate;
 pub(crate) mod reports;
 mod tally;
+pub(crate) mod usage;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

@@ -2,8 +2,9 @@
 
 use std::num::NonZeroU64;
 
-use dynamokv_gossip::UsageReport;
 use tokio::time::Instant;
+
+use crate::cluster::quotas::usage::UsageReport;
 
 /// A debt is paid within so many seconds, so that no transaction stops its keyspace for long.
 const DEBT_SECONDS_MAX: f64 = 10.0;

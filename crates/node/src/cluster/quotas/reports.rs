@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{KEY_USAGE, UsageReport, VALUE_BYTES_MAX};
+use dynamokv_gossip::VALUE_BYTES_MAX;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::Keyspace;
 use futures_util::future::join_all;
@@ -17,6 +17,7 @@ use super::Quotas;
 use crate::base::Base;
 use crate::base::question::{Question, question};
 use crate::base::workers::{Ended, Worker};
+use crate::cluster::quotas::usage::{KEY_USAGE, UsageReport};
 
 /// Begins a hash in place of reports.
 const HASH: char = '#';

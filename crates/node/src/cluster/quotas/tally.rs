@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use dynamokv_gossip::UsageReport;
 use dynamokv_ring::{Token, TokenRange};
 use dynamokv_storage::Usage;
+
+use crate::cluster::quotas::usage::UsageReport;
 
 /// Rounds that the reports may be behind.
 const ROUNDS_BEHIND: usize = 4;

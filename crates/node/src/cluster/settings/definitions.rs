@@ -1,7 +1,6 @@
 //! The cluster settings, and the values that they allow.
 
-use dynamokv_api::cluster_id;
-use dynamokv_gossip::ClusterSettings;
+use dynamokv_api::{ClusterSettings, cluster_id};
 
 use super::names::{OFF, ON};
 

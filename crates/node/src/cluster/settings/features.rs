@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv_gossip::{ClusterSettings, Gossip, KEY_FEATURES};
+use dynamokv_api::ClusterSettings;
+use dynamokv_gossip::{Gossip, KEY_FEATURES};
 use dynamokv_rpc::operator::KEY_ROLLBACK_ENDS;
 use tokio::time::Instant;
 
@@ -17,6 +18,7 @@ use super::names::ON;
 use super::{COMMAND_WAIT, Metadata, definitions};
 use crate::Error;
 use crate::base::Base;
+use crate::base::gossiped_settings::GossipedSettings;
 use crate::base::workers::Worker;
 use crate::cluster::catalog::{Entry, Next, Proposer};
 use crate::cluster::migration;

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dynamokv_api::cluster_id;
-use dynamokv_gossip::ClusterSettings;
+use dynamokv_api::{ClusterSettings, cluster_id};
 use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -22,6 +21,7 @@ use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{CATALOG, Name, ON};
 use super::restores::Restores;
 use super::tokens::ClusterTokens;
+use crate::base::gossiped_settings::GossipedSettings;
 use crate::base::keyspaces::{Defined, Keyspaces};
 use crate::base::view::ViewPublisher;
 use crate::cluster::catalog::{Changes, Entry};

@@ -1,7 +1,6 @@
 //! The names of the entries of the catalog. Operators use the same ones.
 
-use dynamokv_api::KeyspaceSettings;
-use dynamokv_gossip::ClusterSettings;
+use dynamokv_api::{ClusterSettings, KeyspaceSettings};
 use dynamokv_redis::database_number;
 
 use crate::cluster::catalog::CHANGE;

@@ -1,6 +1,6 @@
 //! The first entries of a catalog. No other node has a say in them, so they need no vote.
 
-use dynamokv_gossip::ClusterSettings;
+use dynamokv_api::ClusterSettings;
 use dynamokv_ring::NodeId;
 
 use super::definitions::{ADOPTED_RANK, switches};

@@ -3,8 +3,7 @@
 //! The restore of a backup ends by changing the setting. That of snapshots runs without a node, and
 //! leaves the id in the store for the next start.
 
-use dynamokv_api::cluster_id;
-use dynamokv_gossip::ClusterSettings;
+use dynamokv_api::{ClusterSettings, cluster_id};
 use dynamokv_storage::{Batch, ObjectStore};
 
 use super::{COMMAND_WAIT, Metadata};

@@ -14,6 +14,7 @@ use super::keyspace_command::KeyspaceCommand;
 use super::keyspace_entry::{KeyspaceEntry, settings_in};
 use super::names::{ACCEPTED, DENIED, Name, ON, REPLICAS, REVOKED};
 use crate::base::Base;
+use crate::base::gossiped_settings::GossipedSettings;
 use crate::cluster::catalog::{Entry, Next};
 use crate::cluster::migration::switches::fixed_value;
 use crate::local::admin_error::AdminError;

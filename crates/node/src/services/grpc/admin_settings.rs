@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynamokv_api::KeyspaceSettings;
-use dynamokv_gossip::{ClusterSettings, Gossip};
+use dynamokv_api::{ClusterSettings, KeyspaceSettings};
+use dynamokv_gossip::Gossip;
 use dynamokv_rpc::pb;
 use dynamokv_storage::Keyspace;
 use tokio::time::{Instant, timeout};
 
 use super::admin_format::names;
+use crate::base::gossiped_settings::GossipedSettings;
 use crate::cluster::migration;
 use crate::cluster::migration::switches::SWITCHES;
 use crate::cluster::settings::definitions::{DEFINITIONS, Definition, Kind};

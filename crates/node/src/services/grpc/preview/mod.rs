@@ -14,6 +14,7 @@ use super::admin_fields::{node_id, weight, zone};
 use super::admin_format::{count, names};
 use super::survival;
 use crate::base::density::Density;
+use crate::base::gossiped_settings::GossipedSettings;
 use crate::local::admin_error::AdminError;
 use crate::membership::cancel::{self, Scope};
 use crate::requests::data_path::DataPath;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use dynamokv_ring::NodeId;
 
-use crate::{Error, Result};
+use crate::Failure;
 
 /// Settings of the whole cluster, by name. Records have a total order: by version, then by writer,
 /// then by content.
@@ -15,11 +15,11 @@ use crate::{Error, Result};
 /// sorted.
 ///
 /// ```
-/// # use dynamokv_gossip_core::*;
+/// # use dynamokv_api::*;
 /// let settings: ClusterSettings = "1 0000000000000007\nreplicas=5".parse()?;
 /// assert_eq!(settings.replicas(), Some(5));
 /// assert!(settings > ClusterSettings::default());
-/// # Ok::<(), Error>(())
+/// # Ok::<(), Failure>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterSettings {
@@ -88,7 +88,8 @@ impl ClusterSettings {
         self.get(Self::REPLICAS)?.parse().ok()
     }
 
-    pub(super) fn has_linearizable(&self) -> bool {
+    /// Returns whether a keyspace of the cluster is linearizable.
+    pub fn has_linearizable(&self) -> bool {
         // A record from before the catalog has the settings of each keyspace instead of the flag.
         let mut words = self.values.values().flat_map(|value| value.split(' '));
         self.get(Self::HAS_LINEARIZABLE).is_some() || words.any(|word| word == "linearizable")
@@ -117,10 +118,10 @@ impl fmt::Display for ClusterSettings {
 }
 
 impl FromStr for ClusterSettings {
-    type Err = Error;
+    type Err = Failure;
 
-    fn from_str(text: &str) -> Result<Self> {
-        let malformed = || Error::malformed("record of cluster settings", text);
+    fn from_str(text: &str) -> Result<Self, Failure> {
+        let malformed = || Failure::malformed("the record of cluster settings is malformed");
         if text.len() > Self::BYTES_MAX {
             return Err(malformed());
         }
