@@ -35,7 +35,6 @@ COMPOSE = "examples/compose/src"
 FEATURES = [
     "dynamokv/json",
     "dynamokv-client/json",
-    "dynamokv-coordinator/repair",
     "dynamokv-gossip/encryption",
 ]
 

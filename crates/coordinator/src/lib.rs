@@ -12,6 +12,8 @@ mod object_store;
 mod pace;
 #[doc(hidden)]
 pub mod patience;
+#[cfg(feature = "serde")]
+mod remote_error;
 mod replica;
 mod request;
 pub mod testing;
@@ -23,6 +25,8 @@ pub mod zone_quorums;
 pub use config::Config;
 pub use coordinator::{Coordinator, WallClock};
 pub use pace::Pace;
+#[cfg(feature = "serde")]
+pub use remote_error::RemoteError;
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,

@@ -12,6 +12,7 @@ use crate::{Answer, Fence, QuorumMode, replication};
 
 /// Settings of one request. `None` means the node's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Options {
     /// Quorum: R for a read, W for a write.
     pub quorum: Option<usize>,
@@ -36,6 +37,7 @@ impl From<&Options> for replication::Options {
 
 /// A write, or a delete if `value` is `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PutRequest {
     /// The key.
     pub key: ObjectKey,
@@ -74,6 +76,7 @@ impl PutRequest {
 /// What a write asks beyond its [`PutRequest`]. All nodes must know marks before any of it is used:
 /// see [`ObjectStore::begin_marks`](dynamokv_storage::ObjectStore::begin_marks).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Terms {
     /// The write replaces all earlier values, whether its context covers them or not. A delete then
@@ -108,6 +111,7 @@ pub struct GetRequest {
 
 /// A client's write, forwarded to a replica that coordinates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Forwarded {
     /// What the sender knows of the cluster.
     pub fence: Fence,
@@ -117,6 +121,7 @@ pub struct Forwarded {
 
 /// Reply to an applied write.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PutReply {
     /// The client's context with the new dot. With `return_values`, the context of all values.
     pub context: CausalContext,
@@ -150,6 +155,7 @@ impl GetReply {
 
 /// A copy sent to a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ReplicaWrite {
     /// What the sender knows of the cluster.
     pub fence: Fence,
@@ -163,6 +169,7 @@ pub struct ReplicaWrite {
 
 /// Request for a replica's own copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ReplicaRead {
     /// What the sender knows of the cluster.
     pub fence: Fence,

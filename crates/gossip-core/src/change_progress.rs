@@ -12,7 +12,7 @@ use std::fmt;
 
 use dynamokv_ring::{NodeId, ReadRing, WriteRings};
 
-use crate::{ChangeId, ClusterFacts, Error, Result, Stage, StageMark};
+use crate::{Change, ChangeId, ClusterFacts, Error, Result, Stage, StageMark, Status};
 
 /// How far the other nodes are, as far as this one knows.
 /// [`Gossip::change_view`](crate::Gossip::change_view) returns it.
@@ -152,6 +152,30 @@ impl ChangeProgress {
         self.admit(step, facts, view)?;
         self.mark = Some(step);
         Ok(())
+    }
+
+    /// Returns the status that this node must take next, if its `status` does not hold any more:
+    /// `Up` once it is a member, `Left` once it is out of the ring and `has_handed_over` its data,
+    /// and `Removing` if it was dropped without its wish.
+    pub fn status_due(
+        &self,
+        facts: &ClusterFacts,
+        status: Status,
+        has_handed_over: bool,
+    ) -> Option<Status> {
+        let in_a_ring = facts.in_a_ring(self.me);
+        let goes = |open: &Change| !open.target.contains(self.me);
+        let is_let_go =
+            self.stage(facts) >= Some(Stage::ReadNew) && facts.open.as_ref().is_some_and(goes);
+
+        match status {
+            _ if status.wants_in() && facts.current.contains(self.me) => Some(Status::Up),
+            Status::Leaving if !in_a_ring && has_handed_over => Some(Status::Left),
+            // A change that only goes forward may grant a leave that was withdrawn meanwhile.
+            Status::Up if is_let_go => Some(Status::Leaving),
+            Status::Up if !in_a_ring => Some(Status::Removing),
+            _ => None,
+        }
     }
 
     fn takes_part(&self, facts: &ClusterFacts) -> bool {

@@ -6,6 +6,7 @@ mod discovery;
 mod driver;
 mod problem;
 pub mod ring_changes;
+pub mod testing;
 mod udp;
 mod updates;
 

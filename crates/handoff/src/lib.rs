@@ -4,6 +4,9 @@
 
 mod delivery;
 mod gained_partition;
+#[cfg(test)]
+#[allow(unreachable_pub)]
+mod golden;
 mod hint_cursor;
 mod hint_index;
 mod hint_log;
@@ -15,13 +18,17 @@ mod rate;
 #[cfg(feature = "repair")]
 pub mod repair;
 mod slice;
-#[cfg(all(test, feature = "repair"))]
+#[cfg(feature = "store")]
+pub mod store;
+#[cfg(test)]
 mod tier;
 mod transfer;
 
 pub use delivery::{Delivered, Delivery, DeliveryJob};
 #[cfg(feature = "repair")]
 pub use dynamokv_coordinator as coordinator;
+#[cfg(feature = "store")]
+pub use dynamokv_gossip as gossip;
 pub use dynamokv_outbox as outbox;
 pub use dynamokv_outbox::{Backoff, DeliveryConfig, Outbox, RateLimiter};
 pub use dynamokv_ring::{self as ring, NodeId};

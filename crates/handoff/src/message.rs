@@ -7,6 +7,7 @@ use dynamokv_storage::{ObjectKey, State, StateHash, Value};
 
 /// An object on its way to an owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Entry {
     /// Key of the object.
     pub key: ObjectKey,
@@ -49,6 +50,7 @@ const PART_BYTES: usize = 4 << 20;
 
 /// A page of objects in key order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Page {
     /// The objects.
     pub entries: Vec<Entry>,
@@ -80,6 +82,7 @@ impl From<dynamokv_storage::Page> for Page {
 
 /// Request for the hints that the receiver holds for `target`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HintRequest {
     /// The node that the hints are for.
     pub target: NodeId,
@@ -91,6 +94,7 @@ pub struct HintRequest {
 
 /// Request for the objects of a partition, and of further ones as far as they fit into the page.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct RangeRequest {
     /// The partition.
     pub partition: PartitionId,
@@ -108,6 +112,7 @@ pub struct RangeRequest {
 
 /// Step of tombstone garbage collection that a node is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CollectStep {
     /// Confirm for which tombstones it holds nothing older. Every member is asked; an owner must have
     /// exactly the same state, synced.
@@ -118,6 +123,7 @@ pub enum CollectStep {
 
 /// Request to another node about tombstones.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CollectRequest {
     /// The step to carry out.
     pub step: CollectStep,

@@ -6,6 +6,7 @@ use dynamokv_ring::NodeId;
 
 /// Whose copies and answers count towards the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum QuorumMode {
     /// A copy on a stand-in counts for a replica that is not reachable (Dynamo, section 4.6).
     #[default]
@@ -31,6 +32,7 @@ pub enum Degrade {
 
 /// How one node answered an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Answer {
     /// The node.
     pub node: NodeId,
@@ -40,6 +42,7 @@ pub struct Answer {
 
 /// The answer of a node to an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum AnswerKind {
     /// It is a replica and answered.

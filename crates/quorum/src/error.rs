@@ -109,6 +109,7 @@ pub enum ReplicaError {
 
 /// Class of an error: what the caller can do, and the gRPC status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum ErrorKind {
     /// The request is wrong and will never succeed. Nothing was done.

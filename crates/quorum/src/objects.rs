@@ -33,6 +33,7 @@ impl From<dynamokv_storage::Error> for ReplicaError {
 
 /// Answer of a replica that was asked for its copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum ReplicaAnswer {
     /// The replica's copy.
     Copy(ReplicaState),
@@ -45,6 +46,7 @@ pub enum ReplicaAnswer {
 
 /// A replica's own copy of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ReplicaState {
     /// Its state; empty if the replica does not know the key.
     pub state: State,

@@ -24,6 +24,7 @@ mod range_move;
 mod serde_forms;
 mod shares;
 mod spread;
+pub mod testing;
 mod token;
 mod token_ring;
 

@@ -1278,64 +1278,6 @@ pub struct GossipMessage {
     #[prost(bytes = "bytes", tag = "1")]
     pub message: ::prost::bytes::Bytes,
 }
-/// The cluster metadata on which all nodes agree.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClusterFacts {
-    /// A random number, chosen when the cluster was founded.
-    #[prost(fixed64, tag = "1")]
-    pub cluster_id: u64,
-    /// The cluster name in the configuration of each node.
-    #[prost(string, tag = "2")]
-    pub cluster_name: ::prost::alloc::string::String,
-    /// Q, fixed since the cluster was founded.
-    #[prost(uint32, tag = "3")]
-    pub partitions: u32,
-    /// The current ring.
-    #[prost(message, optional, tag = "4")]
-    pub current: ::core::option::Option<RingTarget>,
-    /// The open change; unset if there is none.
-    #[prost(message, optional, tag = "5")]
-    pub open: ::core::option::Option<RingChange>,
-}
-/// The members of one ring.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RingTarget {
-    /// The number of the change that made the ring.
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// N, the copies of each key.
-    #[prost(uint32, tag = "2")]
-    pub replicas: u32,
-    /// The members, sorted by id.
-    #[prost(message, repeated, tag = "3")]
-    pub members: ::prost::alloc::vec::Vec<RingMember>,
-}
-/// A member of a ring.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RingMember {
-    /// The node.
-    #[prost(fixed64, tag = "1")]
-    pub id: u64,
-    /// The relative capacity; 100 is an ordinary node.
-    #[prost(uint32, tag = "2")]
-    pub weight: u32,
-    /// Its failure domain.
-    #[prost(string, tag = "3")]
-    pub zone: ::prost::alloc::string::String,
-}
-/// A membership change.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RingChange {
-    /// The member that proposed it.
-    #[prost(fixed64, tag = "1")]
-    pub proposer: u64,
-    /// The new ring.
-    #[prost(message, optional, tag = "2")]
-    pub target: ::core::option::Option<RingTarget>,
-    /// Dead members that are removed.
-    #[prost(fixed64, repeated, tag = "3")]
-    pub removing: ::prost::alloc::vec::Vec<u64>,
-}
 /// Requests the next part of a count.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountKeyspacesRequest {

@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod clock;
-mod cluster_rings;
 mod connection;
 mod convert;
 mod deadline;
@@ -20,11 +19,10 @@ mod service;
 mod shortage;
 mod slow_messages;
 mod status;
+pub mod testing;
 
 pub use clock::machine_clock;
-pub use cluster_rings::ClusterRings;
 pub use connection::{Connector, channel_over};
-pub use convert::{decode_facts, encode_facts};
 pub use deadline::less_response_time;
 pub use envelope::{Envelope, WrongNode};
 pub use keys::{KeyScan, KeyState, KeyStates};

@@ -11,6 +11,8 @@ mod objects;
 #[doc(hidden)]
 pub mod planted;
 pub mod replicas;
+#[cfg(feature = "serde")]
+mod serde_forms;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

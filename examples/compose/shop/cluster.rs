@@ -1,60 +1,57 @@
 //! Runs several nodes in one process, and compares their disks with what they have acknowledged.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_compose::{Member, Node, Result, Settings, Transport, Versions};
+use dynamokv_compose::{Cart, Node, Result};
 use dynamokv_gossip::Status;
+use dynamokv_handoff::store::{Config, MemberState, Versions};
 use dynamokv_ring::NodeId;
-use dynamokv_storage::{DEFAULT_KEYSPACE, Engine, ObjectKey};
+use dynamokv_storage::{DEFAULT_KEYSPACE, ObjectKey, ObjectStore};
 use tokio::time::{Instant, sleep};
 
-use crate::cart::{self, Cart};
-
-const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) type Name = &'static str;
-type OpenEngine = Box<dyn Fn(Name) -> Result<Arc<dyn Engine>>>;
 
-pub(crate) struct Cluster<T> {
-    open_engine: OpenEngine,
-    transport: T,
+/// The disks and the network of the nodes.
+pub(crate) trait Machines {
+    /// Starts a node on the disk of this name.
+    async fn start(&self, name: Name, config: Config) -> Result<Node>;
+}
+
+pub(crate) struct Cluster<M> {
+    machines: M,
     /// The running nodes.
     pub(crate) nodes: BTreeMap<Name, Node>,
     /// The items whose writes were acknowledged, by key.
     pub(crate) carts: BTreeMap<String, Cart>,
 }
 
-impl<T: Transport> Cluster<T> {
-    pub(crate) fn new<E: Engine>(
-        open_engine: impl Fn(Name) -> dynamokv_storage::Result<E> + 'static,
-        transport: T,
-    ) -> Self {
+impl<M: Machines> Cluster<M> {
+    pub(crate) fn new(machines: M) -> Self {
         Self {
-            open_engine: Box::new(move |name| Ok(Arc::new(open_engine(name)?))),
-            transport,
+            machines,
             nodes: BTreeMap::new(),
             carts: BTreeMap::new(),
         }
     }
 
-    /// Starts a node, or starts it again on its data.
-    pub(crate) async fn start(&mut self, name: Name) -> Result<()> {
-        let addresses = self.nodes.values().map(Node::address);
-        let settings = Settings {
-            listen: "127.0.0.1:0".to_owned(),
-            seeds: addresses.map(String::from).collect(),
-            bootstrap: self.nodes.is_empty(),
-        };
-        self.start_with(name, settings).await
+    /// Returns the settings of a node at any port, with the running nodes as its seeds.
+    pub(crate) fn config(&self) -> Config {
+        let seeds = self.nodes.values().map(address).collect();
+        let mut config = Config::new("compose", "127.0.0.1:0", seeds);
+        config.bootstrap = self.nodes.is_empty();
+        config
     }
 
-    pub(crate) async fn start_with(&mut self, name: Name, settings: Settings) -> Result<()> {
-        // The last requests of a crashed node may still have its engine open.
-        let engine = eventually(async || (self.open_engine)(name)).await?;
+    /// Starts a node, or starts it again on its data.
+    pub(crate) async fn start(&mut self, name: Name) -> Result<()> {
+        self.start_with(name, self.config()).await
+    }
 
-        let node = Node::start(settings, engine, &self.transport).await?;
+    pub(crate) async fn start_with(&mut self, name: Name, config: Config) -> Result<()> {
+        let node = self.machines.start(name, config).await?;
         self.nodes.insert(name, node);
         Ok(())
     }
@@ -69,18 +66,17 @@ impl<T: Transport> Cluster<T> {
     /// Adds an item to a cart through one node, and repeats that after a failure.
     pub(crate) async fn add(&mut self, through: Name, key: &str, item: &str) -> Result<()> {
         let node = &self.nodes[through];
-        let add = || node.update(key, |siblings| cart::with_item(siblings, item));
+        let add = || node.update(key, |cart: &mut Cart| cart.add(item));
         eventually(async || Ok(add().await?)).await?;
 
-        let cart = self.carts.entry(key.to_owned()).or_default();
-        cart.insert(item.to_owned());
+        self.carts.entry(key.to_owned()).or_default().add(item);
         Ok(())
     }
 
     /// Returns whether the running nodes, and no others, are live members for each of them.
     pub(crate) fn is_joined(&self) -> bool {
-        let is_up = |member: &Member| member.status == Status::Up && member.is_live;
-        let mut lists = self.nodes.values().map(Node::members);
+        let is_up = |member: &MemberState| member.status == Status::Up && member.is_live;
+        let mut lists = self.nodes.values().map(|node| node.members());
         lists.all(|list| list.len() == self.nodes.len() && list.iter().all(is_up))
     }
 
@@ -103,8 +99,8 @@ impl<T: Transport> Cluster<T> {
             let object = ObjectKey::new(DEFAULT_KEYSPACE, key.clone())?;
             let expected = view.stores(view.me, object.token()).then_some(cart);
 
-            let state = node.store().get(&object)?;
-            let found = state.map(|state| cart::merge(&Versions::of(&state).siblings));
+            let state = objects(node).get(&object)?.unwrap_or_default();
+            let found: Option<Cart> = Versions::of(&state).merged()?;
             if found.as_ref() != expected {
                 return Err(format!("{name} has {found:?} for {key}, not {expected:?}").into());
             }
@@ -115,13 +111,27 @@ impl<T: Transport> Cluster<T> {
     /// Counts the hints on all running nodes.
     pub(crate) fn hints(&self) -> Result<u64> {
         let mut count = 0;
-        for log in self.nodes.values().map(Node::hints) {
+        for log in self
+            .nodes
+            .values()
+            .map(|node| node.coordinator().replica().hints())
+        {
             for target in log.targets() {
                 count += log.held(target)?.hints;
             }
         }
         Ok(count)
     }
+}
+
+pub(crate) fn address(node: &Node) -> String {
+    node.gossip()
+        .with(|gossip| gossip.local().profile.address.clone())
+}
+
+/// Returns the copies on a node.
+pub(crate) fn objects(node: &Node) -> &ObjectStore {
+    node.coordinator().replica().store()
 }
 
 /// Repeats an attempt until it succeeds. Returns its last error after [`PATIENCE`].

@@ -1,23 +1,47 @@
 //! Shopping carts on a small Dynamo, whose node is in `../src`: `cargo run --example compose`.
 
-mod cart;
 mod cluster;
 mod scenes;
 
-use dynamokv_compose::{Result, Tcp};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dynamokv_compose::{Node, Result};
+use dynamokv_handoff::store::Config;
+use dynamokv_security::Secret;
 use dynamokv_storage::{Family, LogEngine, LogOptions};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Machines, Name, eventually};
+
+/// Folders of this machine, and TCP with TLS.
+struct Loopback {
+    data: PathBuf,
+    secret: Secret,
+}
+
+impl Machines for Loopback {
+    async fn start(&self, name: Name, config: Config) -> Result<Node> {
+        // The last requests of a crashed node may still have its engine open.
+        let folder = self.data.join(name);
+        let open = async || {
+            Ok(LogEngine::open(
+                &folder,
+                Family::CLUSTER,
+                &LogOptions::default(),
+            )?)
+        };
+        let engine = Arc::new(eventually(open).await?);
+
+        Node::start(config, engine, Some(self.secret.clone())).await
+    }
+}
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let data = folder.path().to_owned();
-    let options = LogOptions::default();
-
-    // Any other `Engine`, and any other `Transport`, takes the place of one of these lines.
-    let engine = move |name| LogEngine::open(data.join(name), Family::CLUSTER, &options);
-    let transport = Tcp;
-
-    scenes::play(Cluster::new(engine, transport)).await
+    let machines = Loopback {
+        data: folder.path().to_owned(),
+        secret: Secret::create()?,
+    };
+    scenes::play(Cluster::new(machines)).await
 }

@@ -1,25 +1,23 @@
-//! Six scenes, each of which checks what it prints.
+//! Seven scenes, each of which checks what it prints.
 
-use dynamokv_compose::{Node, Result, Transport};
-use dynamokv_coordinator::Bytes;
+use dynamokv_compose::{Cart, Node, Result};
 use dynamokv_ring::TokenRange;
-use dynamokv_vclock::CausalContext;
 
-use crate::cart;
-use crate::cluster::{Cluster, ensure, eventually};
+use crate::cluster::{Cluster, Machines, PATIENCE, ensure, eventually, objects};
 
 const CARTS: usize = 60;
 
-pub(crate) async fn play(mut cluster: Cluster<impl Transport>) -> Result<()> {
+pub(crate) async fn play(mut cluster: Cluster<impl Machines>) -> Result<()> {
     replicate(&mut cluster).await?;
     join(&mut cluster).await?;
     fail(&mut cluster).await?;
     recover(&mut cluster).await?;
     replace(&mut cluster).await?;
-    merge_siblings(&cluster).await
+    merge_siblings(&cluster).await?;
+    leave(&mut cluster).await
 }
 
-pub(crate) async fn replicate(cluster: &mut Cluster<impl Transport>) -> Result<()> {
+pub(crate) async fn replicate(cluster: &mut Cluster<impl Machines>) -> Result<()> {
     for name in ["oslo", "lima", "pune"] {
         cluster.start(name).await?;
     }
@@ -34,7 +32,7 @@ pub(crate) async fn replicate(cluster: &mut Cluster<impl Transport>) -> Result<(
     Ok(())
 }
 
-async fn join(cluster: &mut Cluster<impl Transport>) -> Result<()> {
+async fn join(cluster: &mut Cluster<impl Machines>) -> Result<()> {
     cluster.start("cork").await?;
 
     // Half of the carts get no write, so they reach cork only if they are moved there.
@@ -57,7 +55,7 @@ async fn join(cluster: &mut Cluster<impl Transport>) -> Result<()> {
     Ok(())
 }
 
-async fn fail(cluster: &mut Cluster<impl Transport>) -> Result<()> {
+async fn fail(cluster: &mut Cluster<impl Machines>) -> Result<()> {
     let missed = carts_on(&cluster.nodes["oslo"])? as u64;
     cluster.crash("oslo");
 
@@ -70,7 +68,7 @@ async fn fail(cluster: &mut Cluster<impl Transport>) -> Result<()> {
     Ok(())
 }
 
-async fn recover(cluster: &mut Cluster<impl Transport>) -> Result<()> {
+async fn recover(cluster: &mut Cluster<impl Machines>) -> Result<()> {
     cluster.start("oslo").await?;
     cluster.settle().await?;
 
@@ -78,43 +76,50 @@ async fn recover(cluster: &mut Cluster<impl Transport>) -> Result<()> {
     Ok(())
 }
 
-async fn replace(cluster: &mut Cluster<impl Transport>) -> Result<()> {
+async fn replace(cluster: &mut Cluster<impl Machines>) -> Result<()> {
     let lost = cluster.crash("pune");
-    cluster.start("faro").await?;
-    cluster.nodes["lima"].remove(lost).await?;
+    let mut config = cluster.config();
+    config.replaces = Some(lost);
+    cluster.start_with("faro", config).await?;
     cluster.settle().await?;
 
     println!("replace    pune lost its disk and faro took its place; each cart has 3 copies");
     Ok(())
 }
 
-async fn merge_siblings(cluster: &Cluster<impl Transport>) -> Result<()> {
-    // Neither write has seen the other.
-    for (name, item) in [("oslo", "tea"), ("cork", "jam")] {
-        let put = || cluster.nodes[name].put("family", Some(item.into()), CausalContext::new());
-        eventually(async || Ok(put().await?)).await?;
-    }
-    let lima = &cluster.nodes["lima"];
-    eventually(async || check_siblings(lima, &["jam", "tea"]).await).await?;
+async fn merge_siblings(cluster: &Cluster<impl Machines>) -> Result<()> {
+    // Both updates read the cart before either writes it.
+    let add =
+        |name, item| cluster.nodes[name].update("family", move |cart: &mut Cart| cart.add(item));
+    tokio::try_join!(add("oslo", "tea"), add("cork", "jam"))?;
+    add("lima", "rice").await?;
 
-    eventually(async || {
-        let add_rice = |siblings: &[Bytes]| cart::with_item(siblings, "rice");
-        lima.update("family", add_rice).await?;
-        check_siblings(&cluster.nodes["faro"], &["jam\nrice\ntea"]).await
-    })
-    .await?;
+    let faro = &cluster.nodes["faro"];
+    let cart: Cart = faro.get("family").await?.unwrap_or_default();
+    ensure(
+        cart.items.iter().eq(["jam", "rice", "tea"]),
+        "an item is lost",
+    )?;
+    ensure(
+        faro.read("family").await?.siblings.len() == 1,
+        "siblings are left",
+    )?;
 
-    println!("merge      the siblings jam and tea became one cart: jam, rice, tea");
+    println!("merge      jam and tea were added at once, then rice; one cart has all three");
     Ok(())
 }
 
-async fn check_siblings(node: &Node, expected: &[&str]) -> Result<()> {
-    let mut found = node.get("family").await?.siblings;
-    found.sort();
+async fn leave(cluster: &mut Cluster<impl Machines>) -> Result<()> {
+    cluster.nodes["oslo"].leave(PATIENCE).await?;
     ensure(
-        found == expected,
-        &format!("the siblings are {found:?}, not {expected:?}"),
-    )
+        carts_on(&cluster.nodes["oslo"])? == 0,
+        "oslo has kept carts",
+    )?;
+    cluster.crash("oslo");
+    cluster.settle().await?;
+
+    println!("leave      oslo handed its carts over and left; each cart has 3 copies");
+    Ok(())
 }
 
 fn key(number: usize) -> String {
@@ -122,8 +127,6 @@ fn key(number: usize) -> String {
 }
 
 pub(crate) fn carts_on(node: &Node) -> Result<usize> {
-    let page = node
-        .store()
-        .scan(TokenRange::ALL, None, CARTS, usize::MAX)?;
+    let page = objects(node).scan(TokenRange::ALL, None, CARTS, usize::MAX)?;
     Ok(page.entries.len())
 }

@@ -62,3 +62,19 @@ async fn a_raised_size_of_messages_is_refused() {
     let error = udp.spawn(gossip).unwrap_err().to_string();
     assert!(error.contains("max_message_bytes"), "{error}");
 }
+
+#[tokio::test]
+async fn the_transport_conforms() {
+    let config = Config::new("udp").with_interval(Duration::from_millis(100));
+    let first = UdpTransport::bind(ANY).await.unwrap();
+    let seed = first.address().to_string();
+    let second = UdpTransport::bind(ANY).await.unwrap();
+
+    let node = |(id, udp)| {
+        (
+            GossipHandle::new(gossip(id, &config, &udp, &seed)),
+            Arc::new(udp),
+        )
+    };
+    dynamokv_gossip::testing::check_transport([(1, first), (2, second)].map(node)).await;
+}

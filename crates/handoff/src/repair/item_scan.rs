@@ -16,6 +16,7 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// An owner's request to another one for the items of a partition key.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs)]
 pub struct ItemScan {
     /// The partition key.
@@ -33,6 +34,7 @@ pub struct ItemScan {
 
 /// The items that an owner has of a partition key, in the order of the range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs)]
 pub struct ItemStates {
     /// The items. Once the cluster setting `write-order` is on, deleted and expired ones are left
@@ -44,6 +46,7 @@ pub struct ItemStates {
 
 /// An owner's copy of one item.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs)]
 pub struct ItemState {
     /// The sort key.

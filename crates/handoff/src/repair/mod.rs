@@ -85,9 +85,6 @@ mod cleanup;
 mod config;
 mod erased;
 mod error;
-#[cfg(test)]
-#[allow(unreachable_pub)]
-mod golden;
 mod hint_delivery;
 mod hint_fetching;
 mod hint_sink;
@@ -101,6 +98,7 @@ mod recipients;
 mod retries;
 mod service;
 mod status;
+pub mod testing;
 mod transfer;
 mod transport;
 mod trees;

@@ -83,9 +83,9 @@ fn malformed(error: DecodeError) -> ReplicaError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::golden::{check_fields, from_hex};
     use crate::repair::anti_entropy::item_sums::RangeSum;
     use crate::repair::anti_entropy::partition_sums::Span;
-    use crate::repair::golden::{check_fields, from_hex};
 
     #[test]
     fn each_question_and_its_answer_are_stable() {

@@ -30,6 +30,7 @@ pub trait Transport: Send + Sync + 'static {
 
 /// What repair asks of another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Request {
     /// Merge and sync those of the entries that you own. Gets [`Response::Accepted`].
     SendHints(Vec<Entry>),
@@ -51,8 +52,6 @@ pub enum Request {
 macro_rules! responses {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident($content:ty),)* }) => {
         $(#[$about])*
-        ///
-        /// `try_into` takes out the content that the caller expects.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub enum $name {
             $($(#[$doc])* $variant($content),)*
@@ -72,7 +71,8 @@ macro_rules! responses {
 }
 
 responses! {
-    /// The answer to a [`Request`].
+    /// The answer to a [`Request`]. `try_into` takes out the content that the caller expects.
+    #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
     Response {
         /// For each entry, whether the receiver has it, synced.
         Accepted(Vec<bool>),

@@ -8,8 +8,8 @@ mod gained_partitions;
 mod hint_log;
 mod lossless;
 mod rate_limiter;
-#[cfg(feature = "repair")]
 mod repair;
+mod store;
 mod support;
 mod tier;
 mod transfer;

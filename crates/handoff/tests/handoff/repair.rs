@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use dynamokv_coordinator::{
     Bytes, Config, Coordinator, Error, Fence, Forwarded, Membership, PutReply, Replica,
-    ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite, View,
+    ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaState, ReplicaTransport, ReplicaWrite, View,
 };
 use dynamokv_handoff::HintBounds;
+use dynamokv_handoff::repair::node::replace_damaged;
 use dynamokv_handoff::repair::{
     self, BoxFuture, Hints, Host, Repair, Request, Response, Transport, Trees,
 };
 use dynamokv_ring::{Member, NodeId, PartitionRing};
-use dynamokv_storage::{Family, MemoryEngine, ObjectKey, ObjectStore, State, StoreOptions, Value};
+use dynamokv_storage::{
+    Family, FaultEngine, MemoryEngine, ObjectKey, ObjectStore, State, StoreOptions, Value,
+};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -43,8 +46,13 @@ impl ReplicaTransport for Network {
         Err(down())
     }
 
-    async fn read(&self, _: NodeId, _: ReplicaRead, _: Duration) -> Sent<ReplicaAnswer> {
-        Err(down())
+    /// Each node has a value of each key.
+    async fn read(&self, _: NodeId, read: ReplicaRead, _: Duration) -> Sent<ReplicaAnswer> {
+        let state = state(read.key.key().clone());
+        Ok(ReplicaAnswer::Copy(ReplicaState {
+            state,
+            marked: false,
+        }))
     }
 
     async fn forward(&self, _: NodeId, _: Forwarded, _: Duration) -> Sent<Result<PutReply, Error>> {
@@ -139,15 +147,18 @@ impl Node {
     fn write(&self, name: &str) -> ObjectKey {
         let name = Bytes::from(name.to_owned());
         let key = ObjectKey::new("default", name.clone()).unwrap();
-        let dot = Dot::new(ActorId::new(9, Epoch(1)), 1);
-        let state = State::delta(dot, Value::new(HybridTime(1), name), &CausalContext::new());
-        self.store.join(&key, &state, |_| {}).unwrap();
+        self.store.join(&key, &state(name), |_| {}).unwrap();
         key
     }
 
     fn has(&self, key: &ObjectKey) -> bool {
         self.store.get(key).unwrap().is_some()
     }
+}
+
+fn state(body: Bytes) -> State {
+    let dot = Dot::new(ActorId::new(9, Epoch(1)), 1);
+    State::delta(dot, Value::new(HybridTime(1), body), &CausalContext::new())
 }
 
 fn engine() -> Arc<MemoryEngine> {
@@ -217,6 +228,30 @@ async fn a_node_fetches_its_hints_at_its_start_and_only_their_delivery_releases_
     holder.members.0.send_replace(all_live);
     sleep(A_WHILE).await;
     assert!(!keys.iter().any(|key| holder.hints.is_marked(key).unwrap()));
+}
+
+#[tokio::test]
+async fn a_record_that_counts_as_mended_outlasts_a_power_loss() {
+    let disk = FaultEngine::new(Family::CLUSTER);
+    let mut node = Node::open(1, &[1, 2]);
+    let options = StoreOptions::new(1, 1);
+    node.store =
+        ObjectStore::open_observed(Arc::new(disk.clone()), options, node.trees.clone()).unwrap();
+    let network = Arc::default();
+    node.start(repair::Config::default(), &network).unwrap();
+
+    let keys = [ObjectKey::new("default", "lost").unwrap()];
+    let repair = network.reach(NodeId(1)).unwrap();
+    assert!(
+        replace_damaged(&repair, &node.members.view(), &keys)
+            .await
+            .unwrap()
+    );
+    assert!(
+        ObjectStore::peek(&disk.crash(), &keys[0])
+            .unwrap()
+            .is_some()
+    );
 }
 
 #[tokio::test]

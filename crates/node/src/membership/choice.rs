@@ -11,7 +11,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dynamokv_gossip::{ClusterFacts, RingMembers};
-use dynamokv_rpc::{decode_facts, encode_facts};
+use dynamokv_handoff::store::{decode_facts, encode_facts};
 use dynamokv_storage::planted;
 use prost::Message;
 

@@ -1,8 +1,8 @@
 //! Golden bytes of public types that nodes and gateways of different releases exchange or store.
 
+use dynamokv::UsageReport;
 use dynamokv_antientropy::HashTrees;
 use dynamokv_api::ListKeys;
-use dynamokv_gossip::UsageReport;
 use dynamokv_redis::inquiry::{Description, Facts, Inquiry, Size};
 use dynamokv_redis_core::{Answer, Program, Protocol, Stamp};
 use dynamokv_security::{Token, TokenRecord};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dynamokv_ring::testing::check_placement;
 use dynamokv_ring::{Error, Member, NodeId, PartitionRing, Token, TokenRing, Zone};
 use proptest::prelude::*;
 
@@ -23,38 +24,15 @@ proptest! {
     }
 
     #[test]
-    fn a_list_has_min_n_members_distinct_owners(
+    fn each_placement_conforms(
         members in mixed_members(0..30),
         bits in 0u32..=8,
         replicas in 1usize..=16,
     ) {
         for placement in placements(bits, replicas, &members) {
             prop_assert_eq!(placement.replicas_wanted(), replicas);
-            for partition in placement.partition_ids() {
-                let owners = placement.owners_of(partition);
-                prop_assert_eq!(owners.len(), replicas.min(members.len()));
-                prop_assert!(owners.iter().all(|&owner| placement.contains(owner)));
-                let distinct: BTreeSet<&NodeId> = owners.iter().collect();
-                prop_assert_eq!(distinct.len(), owners.len());
-            }
-        }
-    }
-
-    #[test]
-    fn a_ranking_has_every_member_once_and_the_owners_first(
-        members in mixed_members(0..20),
-        bits in 0u32..=5,
-        replicas in 1usize..=5,
-        token: u64,
-    ) {
-        for placement in placements(bits, replicas, &members) {
-            let ranking = placement.ranking(Token(token));
-            let owners = placement.owners(Token(token));
-            prop_assert_eq!(&ranking[..owners.len()], owners);
-            let mut sorted = ranking;
-            sorted.sort_unstable();
-            let all: Vec<NodeId> = members.iter().map(|member| member.id).collect();
-            prop_assert_eq!(sorted, all);
+            prop_assert_eq!(placement.members(), &members[..]);
+            check_placement(placement.as_ref());
         }
     }
 
@@ -86,19 +64,8 @@ proptest! {
     }
 
     #[test]
-    fn partitions_cover_all_tokens_once(members in mixed_members(0..10), bits in 0u32..=8, token: u64) {
+    fn any_token_is_in_the_range_of_its_partition(members in mixed_members(0..10), bits in 0u32..=8, token: u64) {
         for placement in placements(bits, 3, &members) {
-            let mut next = Some(0u64);
-            for partition in placement.partition_ids() {
-                let range = placement.range_of(partition);
-                prop_assert_eq!(Some(range.first.0), next);
-                prop_assert!(range.first <= range.last);
-                for edge in [range.first, range.last] {
-                    prop_assert_eq!(placement.partition_of(edge), partition);
-                }
-                next = range.last.0.checked_add(1);
-            }
-            prop_assert_eq!(next, None);
             let partition = placement.partition_of(Token(token));
             prop_assert!(placement.range_of(partition).contains(Token(token)));
             prop_assert_eq!(placement.owners(Token(token)), placement.owners_of(partition));

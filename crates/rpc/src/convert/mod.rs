@@ -3,7 +3,6 @@
 
 mod encoded;
 mod exchange;
-mod facts;
 mod fence;
 mod forward;
 mod gossip;
@@ -17,7 +16,6 @@ mod replica;
 mod tests;
 
 pub(crate) use encoded::Encoded;
-pub use facts::{decode_facts, encode_facts};
 pub(crate) use fence::fence_from;
 pub(crate) use forward::{forwarded_outcome, forwarded_reply, forwarded_verdict, replied_verdict};
 pub(crate) use options::{mode_from, mode_into};

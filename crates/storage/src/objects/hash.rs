@@ -12,6 +12,7 @@ use crate::objects::value::{State, encode_state};
 /// [name](ObjectKey::name). The node's own position is not included. Hash trees combine these hashes
 /// by XOR.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct StateHash(pub u128);
 
 impl StateHash {

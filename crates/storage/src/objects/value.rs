@@ -8,6 +8,7 @@ use crate::{Error, Result};
 
 /// A stored value with its metadata, or a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Value {
     /// Time of the write, for last-writer-wins resolvers. Causality does not depend on it.
     pub time: HybridTime,

@@ -2,23 +2,26 @@
 
 use std::time::Duration;
 
-use dynamokv_compose::{Result, Settings};
+use dynamokv_compose::{Cart, Result};
 use dynamokv_coordinator::Error;
 use dynamokv_gossip::{Stage, Status};
+use dynamokv_handoff::outbox;
+use dynamokv_handoff::store::Error::Request;
+use dynamokv_handoff::store::{self, Config, Departure};
 use dynamokv_ring::NodeId;
 use dynamokv_testkit::by_tier;
 use dynamokv_vclock::CausalContext;
 use tokio::time::{advance, sleep, timeout};
 
-use crate::cluster::{Cluster, Name};
+use crate::cluster::{Cluster, Name, address};
 use crate::pipes::Pipes;
-use crate::{MINUTE, NAMES, cart, check_read, in_memory, next_change, reach, scenes};
+use crate::{MINUTE, NAMES, check_read, next_change, reach, scenes};
 
 /// Virtual time in which a change gets as far as it can.
 const A_WHILE: Duration = Duration::from_secs(3);
 
-async fn cluster_of(count: usize) -> Result<Cluster<Pipes>> {
-    let mut cluster = in_memory(Pipes::default());
+pub(crate) async fn cluster_of(count: usize) -> Result<Cluster<Pipes>> {
+    let mut cluster = Cluster::new(Pipes::default());
     scenes::replicate(&mut cluster).await?;
     for name in &NAMES[3..count] {
         cluster.start(name).await?;
@@ -28,7 +31,7 @@ async fn cluster_of(count: usize) -> Result<Cluster<Pipes>> {
 }
 
 /// Writes some carts. The others reach a new owner only if they are moved there.
-async fn write(cluster: &mut Cluster<Pipes>, item: &str) -> Result<()> {
+pub(crate) async fn write(cluster: &mut Cluster<Pipes>, item: &str) -> Result<()> {
     for number in 0..8 {
         cluster.add("lima", &format!("cart {number}"), item).await?;
     }
@@ -41,8 +44,15 @@ async fn check_refused(cluster: &mut Cluster<Pipes>, name: Name) -> Result<()> {
     sleep(A_WHILE).await;
 
     let node = &cluster.nodes[name];
-    assert!(timeout(MINUTE, node.ready()).await?.is_err());
-    assert!(matches!(node.get("cart 0").await, Err(Error::NotMember)));
+    assert_eq!(timeout(MINUTE, node.departed()).await?, Departure::Removed);
+    assert!(matches!(
+        node.ready(MINUTE).await,
+        Err(store::Error::Departed)
+    ));
+    assert!(matches!(
+        node.read("cart 0").await,
+        Err(Request(Error::NotMember))
+    ));
     let mut members = node.members().into_iter();
     assert!(members.all(|member| member.id != node.view().me || member.status == Status::Removing));
     cluster.crash(name);
@@ -161,12 +171,13 @@ async fn a_transfer_goes_on_when_its_source_is_removed() -> Result<()> {
 
 /// Starts an empty disk, baku, with the address and the role of the first node. Returns the old id.
 async fn lose_first_disk(cluster: &mut Cluster<Pipes>, seeds: &[Name]) -> Result<NodeId> {
-    let address = |name: &Name| cluster.nodes[name].address().to_owned();
-    let settings = Settings {
-        listen: address(&"oslo"),
-        seeds: seeds.iter().map(address).collect(),
-        bootstrap: true,
-    };
+    let address = |name: &Name| address(&cluster.nodes[name]);
+    let mut settings = Config::new(
+        "compose",
+        address(&"oslo"),
+        seeds.iter().map(address).collect(),
+    );
+    settings.bootstrap = true;
 
     let lost = cluster.crash("oslo");
     sleep(Duration::from_millis(1)).await;
@@ -178,7 +189,7 @@ async fn lose_first_disk(cluster: &mut Cluster<Pipes>, seeds: &[Name]) -> Result
 async fn check_never_absent(cluster: &Cluster<Pipes>) {
     for (name, node) in &cluster.nodes {
         for key in cluster.carts.keys().take(8) {
-            let read = node.get(key).await;
+            let read = node.read(key).await;
             assert!(
                 !read.is_ok_and(|read| read.siblings.is_empty()),
                 "{key} at {name}"
@@ -210,9 +221,12 @@ async fn a_lost_disk_is_replaced_in_spite_of_further_crashes() -> Result<()> {
         let baku = &cluster.nodes["baku"];
         for key in cluster.carts.keys() {
             check_read(&cluster, "baku", key).await?;
-            baku.put(key, Some("tea".into()), CausalContext::new())
+            let tea = outbox::encoding::encode(&Cart {
+                items: ["tea".to_owned()].into(),
+            })?;
+            baku.write(key, Some(tea.into()), CausalContext::new())
                 .await?;
-            let found = cart::merge(&baku.get(key).await?.siblings);
+            let found = baku.get::<Cart>(key).await?.unwrap().items;
             assert!(found.contains("bread") && found.contains("tea"), "{key}");
         }
     }
@@ -226,8 +240,8 @@ async fn an_empty_first_node_without_seeds_serves_no_second_cluster() -> Result<
     sleep(A_WHILE).await;
 
     check_never_absent(&cluster).await;
-    let put = cluster.nodes["baku"].put("new", Some("tea".into()), CausalContext::new());
-    assert!(matches!(put.await, Err(Error::NotMember)));
+    let put = cluster.nodes["baku"].write("new", Some("tea".into()), CausalContext::new());
+    assert!(matches!(put.await, Err(Request(Error::NotMember))));
     Ok(())
 }
 

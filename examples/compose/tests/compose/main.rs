@@ -1,46 +1,37 @@
 //! The example on another engine and another transport, and under further crashes.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../../shop/cart.rs"]
-mod cart;
 #[path = "../../shop/cluster.rs"]
 mod cluster;
+mod leaves;
 mod losses;
 mod pipes;
 mod repair;
 #[path = "../../shop/scenes.rs"]
 mod scenes;
+mod stored;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_compose::{Node, Result, Transport};
+use dynamokv_compose::{Node, Result};
 use dynamokv_coordinator::{Refusal, View};
 use dynamokv_gossip::Stage;
 use dynamokv_handoff::repair::{Request, Response, Transport as _};
 use dynamokv_handoff::{Page, PageFetch};
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use dynamokv_rpc::{AddressBook, Envelope};
-use dynamokv_storage::{Family, MemoryEngine};
 use tokio::time::{advance, timeout};
 
-use crate::cluster::{Cluster, ensure, eventually};
+use crate::cluster::{Cluster, address, ensure, eventually, objects};
 use crate::pipes::Pipes;
 
 const NAMES: [&str; 6] = ["oslo", "lima", "pune", "cork", "faro", "baku"];
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn in_memory(transport: Pipes) -> Cluster<Pipes> {
-    // Clones of this engine share their data, so a node finds it again after a crash.
-    let disks = BTreeMap::from(NAMES.map(|name| (name, MemoryEngine::new(Family::CLUSTER))));
-    let engine = move |name| Ok(disks[name].clone());
-    Cluster::new(engine, transport)
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_scenes_play_on_another_engine_and_transport() -> Result<()> {
-    scenes::play(in_memory(Pipes::default())).await
+    scenes::play(Cluster::new(Pipes::default())).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -54,7 +45,7 @@ async fn a_join_survives_crashes_of_a_member() -> Result<()> {
 }
 
 async fn crash_at_each_stage(victim: &'static str) -> Result<()> {
-    let mut cluster = in_memory(Pipes::default());
+    let mut cluster = Cluster::new(Pipes::default());
     scenes::replicate(&mut cluster).await?;
     let change = next_change(&cluster);
     cluster.start("cork").await?;
@@ -103,13 +94,13 @@ fn stage_in(view: &View, change: u64) -> Option<Stage> {
 
 async fn check_read(cluster: &Cluster<Pipes>, through: &str, key: &str) -> Result<()> {
     let read = cluster.nodes[through].get(key).await?;
-    assert_eq!(cart::merge(&read.siblings), cluster.carts[key], "{key}");
+    assert_eq!(read.as_ref(), cluster.carts.get(key), "{key}");
     Ok(())
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_has_its_keys_before_it_is_read() -> Result<()> {
-    let mut cluster = in_memory(Pipes::default());
+    let mut cluster = Cluster::new(Pipes::default());
     scenes::replicate(&mut cluster).await?;
     let change = next_change(&cluster);
     cluster.start("cork").await?;
@@ -122,7 +113,7 @@ async fn a_new_node_has_its_keys_before_it_is_read() -> Result<()> {
 
 #[tokio::test(start_paused = true)]
 async fn members_data_and_hints_survive_a_crash_of_all_nodes() -> Result<()> {
-    let mut cluster = in_memory(Pipes::default());
+    let mut cluster = Cluster::new(Pipes::default());
     scenes::replicate(&mut cluster).await?;
     cluster.crash("pune");
     cluster.add("oslo", "cart 0", "salt").await?;
@@ -131,7 +122,7 @@ async fn members_data_and_hints_survive_a_crash_of_all_nodes() -> Result<()> {
     cluster.nodes.clear();
     cluster.start("lima").await?;
     cluster.start("oslo").await?;
-    timeout(MINUTE, cluster.nodes["lima"].ready()).await??;
+    cluster.nodes["lima"].ready(MINUTE).await?;
     check_read(&cluster, "lima", "cart 0").await?;
 
     cluster.start("pune").await?;
@@ -140,7 +131,7 @@ async fn members_data_and_hints_survive_a_crash_of_all_nodes() -> Result<()> {
 
 #[tokio::test(start_paused = true)]
 async fn any_two_nodes_take_an_update() -> Result<()> {
-    let mut cluster = in_memory(Pipes::default());
+    let mut cluster = Cluster::new(Pipes::default());
     scenes::replicate(&mut cluster).await?;
     cluster.start("cork").await?;
     cluster.settle().await?;
@@ -149,7 +140,7 @@ async fn any_two_nodes_take_an_update() -> Result<()> {
     cluster.crash("pune");
     let mut degraded = 0;
     for key in cluster.carts.clone().keys() {
-        degraded += usize::from(cluster.nodes["lima"].get(key).await?.is_degraded);
+        degraded += usize::from(cluster.nodes["lima"].read(key).await?.is_degraded);
         cluster.add("lima", key, "salt").await?;
     }
     assert!(degraded > 0, "no cart has lost two owners");
@@ -180,13 +171,13 @@ impl AddressBook for OneAddress {
 #[tokio::test(start_paused = true)]
 async fn only_the_right_node_accepts_hints_and_sends_partitions() -> Result<()> {
     let pipes = Pipes::default();
-    let mut cluster = in_memory(pipes.clone());
+    let mut cluster = Cluster::new(pipes.clone());
     scenes::replicate(&mut cluster).await?;
 
     let oslo = &cluster.nodes["oslo"];
     let view = oslo.view();
-    let peers = pipes.peers(Arc::new(OneAddress(oslo.address().to_owned())));
-    let page = Page::from(oslo.store().scan(TokenRange::ALL, None, 1, 1)?);
+    let peers = pipes.peers(Arc::new(OneAddress(address(oslo))));
+    let page = Page::from(objects(oslo).scan(TokenRange::ALL, None, 1, 1)?);
     let deliver = async |fence, to| {
         let hints = Request::SendHints(page.entries.clone());
         peers.call(to, fence, hints, MINUTE).await

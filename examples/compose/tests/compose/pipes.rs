@@ -1,25 +1,49 @@
-//! The pipes of the test kit as a transport, on which a cluster runs in virtual time.
+//! Nodes on engines in memory and the pipes of the test kit, which run in virtual time.
 
-use std::io;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dynamokv_compose::Transport;
+use dynamokv_compose::{Node, Result};
+use dynamokv_handoff::store::{Config, Store};
 use dynamokv_rpc::{AddressBook, Peers, PeersConfig};
-use dynamokv_testkit::PipeListener;
+use dynamokv_security::Guard;
+use dynamokv_storage::{Family, MemoryEngine};
 use dynamokv_testkit::network::Ports;
 
-#[derive(Clone, Default)]
-pub(crate) struct Pipes(dynamokv_testkit::Pipes);
+use crate::NAMES;
+use crate::cluster::{Machines, Name};
 
-impl Transport for Pipes {
-    type Listener = PipeListener;
+#[derive(Clone)]
+pub(crate) struct Pipes {
+    network: dynamokv_testkit::Pipes,
+    /// Clones of this engine share their data, so a node finds it again after a crash.
+    pub(crate) disks: BTreeMap<Name, MemoryEngine>,
+}
 
-    async fn listen(&self, at: &str) -> io::Result<(PipeListener, String)> {
-        let port = self.0.open(at).await?;
-        Ok((port.listener, port.address))
+impl Default for Pipes {
+    fn default() -> Self {
+        Self {
+            network: dynamokv_testkit::Pipes::default(),
+            disks: NAMES
+                .map(|name| (name, MemoryEngine::new(Family::CLUSTER)))
+                .into(),
+        }
     }
+}
 
-    fn peers(&self, book: Arc<dyn AddressBook>) -> Peers {
-        Peers::over(book, PeersConfig::default(), self.0.clone())
+impl Pipes {
+    pub(crate) fn peers(&self, book: Arc<dyn AddressBook>) -> Peers {
+        Peers::over(book, PeersConfig::default(), self.network.clone())
+    }
+}
+
+impl Machines for Pipes {
+    async fn start(&self, name: Name, mut config: Config) -> Result<Node> {
+        let port = self.network.open(&config.address).await?;
+        config.address = port.address;
+
+        let engine = Arc::new(self.disks[name].clone());
+        let store = Store::start(config, engine, |gossip| self.peers(Arc::new(gossip)))?;
+        Ok(Node::serve(store, port.listener, Guard::default()))
     }
 }

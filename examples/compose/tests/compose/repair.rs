@@ -10,14 +10,14 @@ use dynamokv_storage::{DEFAULT_KEYSPACE, ObjectKey, State, Value};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use tokio::time::{advance, timeout};
 
-use crate::cluster::{Cluster, ensure, eventually};
+use crate::cluster::{Cluster, ensure, eventually, objects};
 use crate::pipes::Pipes;
-use crate::{in_memory, next_change, reach, scenes};
+use crate::{next_change, reach, scenes};
 
 const REPAIR_TIME: Duration = Duration::from_secs(30);
 
 async fn three_nodes() -> Result<Cluster<Pipes>> {
-    let mut cluster = in_memory(Pipes::default());
+    let mut cluster = Cluster::new(Pipes::default());
     scenes::replicate(&mut cluster).await?;
     Ok(cluster)
 }
@@ -26,7 +26,7 @@ async fn three_nodes() -> Result<Cluster<Pipes>> {
 fn write_only_to(node: &Node, key: &ObjectKey, value: Value) -> Result<()> {
     let dot = Dot::new(ActorId::new(node.view().me.0, Epoch(u32::MAX.into())), 1);
     let state = State::delta(dot, value, &CausalContext::new());
-    node.store().join(key, &state, |_| {})?;
+    objects(node).join(key, &state, |_| {})?;
     Ok(())
 }
 
@@ -35,7 +35,7 @@ fn value(body: impl Into<Bytes>) -> Value {
 }
 
 fn records(node: &Node) -> Result<Vec<(ObjectKey, State)>> {
-    let store = node.store();
+    let store = objects(node);
     Ok(store
         .scan(TokenRange::ALL, None, 9_999, usize::MAX)?
         .entries)
@@ -104,14 +104,14 @@ async fn a_transfer_resumes_after_a_restart() -> Result<()> {
     assert!(cluster.check_disk("cork").is_err(), "the transfer is over");
 
     // A transfer that starts over would fetch this cart again.
-    let store = cork.store();
+    let store = objects(cork);
     store.update_locked(&first, |_, update| update.drop_record())?;
     cluster.crash("cork");
     cluster.start("cork").await?;
 
     let cork = &cluster.nodes["cork"];
     reach(cork, change, Stage::Streamed).await?;
-    assert_eq!(cork.store().get(&first)?, None);
+    assert_eq!(objects(cork).get(&first)?, None);
 
     let name = str::from_utf8(first.key())?;
     let (name, cart) = cluster.carts.remove_entry(name).unwrap();

@@ -10,9 +10,9 @@ mod request;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_gossip::{ClusterFacts, Gossip, KEY_JOINT_REMOVAL, KEY_REMOVE, KnownNode, StageMark};
+use dynamokv_handoff::store::{decode_facts, encode_facts};
 use dynamokv_register::Acceptor;
 use dynamokv_ring::{NodeId, PartitionId};
-use dynamokv_rpc::{decode_facts, encode_facts};
 use dynamokv_storage::{Batch, Engine, ObjectStore};
 
 use self::nodes::{has_changed, nodes_from_text, stage_nodes};

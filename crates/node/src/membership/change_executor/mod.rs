@@ -327,36 +327,26 @@ impl ChangeExecutor {
     /// Changes the status to `Up` when this node has become a member, and to `Left` when all its
     /// data is with the new owners. Returns [`Error::Left`] or [`Error::Removed`] to stop the node.
     fn follow_status(&self) -> Result<(), Error> {
-        let me = self.base.me;
         let cleaned_up = *self.base.cluster.last_cleanup().borrow();
         self.with_gossip(|gossip| {
             let Some(facts) = gossip.facts() else {
                 return Ok(());
             };
-            let member = facts.current.contains(me);
-            let in_a_ring = facts.in_a_ring(me);
-            let is_let_go = self.progress.stage(facts) >= Some(Stage::ReadNew)
-                && facts
-                    .open
-                    .as_ref()
-                    .is_some_and(|open| !open.target.contains(me));
             let has_handed_over = cleaned_up == Some(facts.current.number);
+            let status = gossip.local().profile.status;
 
-            match gossip.local().profile.status {
-                Status::Joining | Status::Replacing if member => {
-                    gossip.set_status(Status::Up)?;
-                    gossip.set_kv(KEY_REPLACES, "")?;
-                }
-                Status::Leaving if !in_a_ring && has_handed_over => {
+            match self.progress.status_due(facts, status, has_handed_over) {
+                Some(Status::Removing) => return Err(Error::Removed),
+                Some(Status::Left) => {
                     gossip.set_status(Status::Left)?;
                     return Err(Error::Left);
                 }
-                // A change that only goes forward may grant a leave that was withdrawn meanwhile.
-                Status::Up if is_let_go => {
-                    gossip.set_status(Status::Leaving)?;
+                Some(Status::Up) => {
+                    gossip.set_status(Status::Up)?;
+                    gossip.set_kv(KEY_REPLACES, "")?;
                 }
-                Status::Up if !in_a_ring => return Err(Error::Removed),
-                _ => {}
+                Some(status) => gossip.set_status(status)?,
+                None => {}
             }
             Ok(())
         })

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use dynamokv_antientropy::{ExchangeRequest, Item, Listing, Parent, Prefix, Ranges};
 use dynamokv_coordinator::{Fence, Forwarded, Options, PutRequest, QuorumMode, ReplicaWrite};
-use dynamokv_gossip::ClusterFacts;
 use dynamokv_handoff::RangeRequest;
-use dynamokv_ring::{Member, NodeId, PartitionId, Token, TokenRange};
+use dynamokv_ring::{NodeId, PartitionId, Token, TokenRange};
 use dynamokv_storage::{ObjectKey, State, Value};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use prost::Message;
@@ -143,14 +142,5 @@ fn questions_of_an_exchange() {
             "{fence}22340a0801000000000000001208020000000000000 01a080200000000000000220808070605040302012a08100f0e0d0c0b0a093009"
         )
         .replace(' ', "")
-    );
-}
-
-#[test]
-fn cluster_facts() {
-    let facts = ClusterFacts::bootstrap(2, "c", 8, 3, Member::new(NodeId(3))).unwrap();
-    assert_eq!(
-        hex(&pb::ClusterFacts::from(&facts)),
-        "0902000000000000001201631808220f10031a0b09030000000000000010 64".replace(' ', "")
     );
 }

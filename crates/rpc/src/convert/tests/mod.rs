@@ -6,9 +6,8 @@ use dynamokv_coordinator::{
     Error as PutError, ErrorKind, Fence, Forwarded, PutReply, ReplicaError, ReplicaRead,
     ReplicaState, ReplicaWrite,
 };
-use dynamokv_gossip::ClusterFacts;
 use dynamokv_handoff::{Entry, HintRequest, Page, RangeRequest};
-use dynamokv_ring::{Member, NodeId};
+use dynamokv_ring::NodeId;
 use dynamokv_storage::StateHash;
 use proptest::collection::vec;
 use proptest::option;
@@ -123,7 +122,6 @@ proptest! {
             (fence(), question()).prop_map(|(fence, question)| {
                 pb::ExchangeTreesRequest::from((fence, &question)).encode_to_vec()
             }),
-            facts().prop_map(|facts| encode_facts(&facts).to_vec()),
         ],
         damage in option::of((any::<prop::sample::Index>(), any::<u8>())),
         cut in option::of(any::<prop::sample::Index>()),
@@ -147,10 +145,6 @@ proptest! {
         stable::<pb::PlaceSums, Sums>(&bytes, |taken| taken.into())?;
         stable::<pb::TreeDifference, Difference<Entry>>(&bytes, |taken| taken.into())?;
         stable::<pb::ObjectPage, Page>(&bytes, |taken| taken.into())?;
-        stable::<pb::ClusterFacts, ClusterFacts>(&bytes, |taken| taken.into())?;
-        if let Ok(facts) = decode_facts(&bytes) {
-            prop_assert!(facts.validate().is_ok());
-        }
         if let Ok(response) = pb::ForwardPutResponse::decode(bytes.as_slice()) {
             let _ = forwarded_verdict(NodeId(1), response.outcome);
         }
@@ -170,32 +164,6 @@ where
         prop_assert_eq!(T::try_from(travel(&write(&taken))), Ok(taken));
     }
     Ok(())
-}
-
-#[test]
-fn facts_survive_encoding_and_inconsistent_facts_are_refused() {
-    let facts = ClusterFacts::bootstrap(7, "demo", 64, 3, Member::new(NodeId(1))).unwrap();
-    assert_eq!(decode_facts(&encode_facts(&facts)), Ok(facts.clone()));
-    let contradictory = ClusterFacts {
-        cluster_id: 0,
-        ..facts
-    };
-    let error = decode_facts(&encode_facts(&contradictory)).unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "facts: invalid cluster facts: cluster_id is zero"
-    );
-    assert!(matches!(
-        decode_facts(b"\xff"),
-        Err(Error::Malformed {
-            message: "ClusterFacts",
-            ..
-        })
-    ));
-    assert_eq!(
-        decode_facts(b"").unwrap_err().to_string(),
-        "facts.current: missing"
-    );
 }
 
 #[test]

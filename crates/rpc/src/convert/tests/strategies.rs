@@ -11,9 +11,8 @@ use dynamokv_coordinator::{
     Answer, AnswerKind, ErrorKind, Fence, Forwarded, Options, PutReply, PutRequest, QuorumMode,
     Refusal, ReplicaError,
 };
-use dynamokv_gossip::{Change, ClusterFacts, RingMembers};
 use dynamokv_handoff::{Entry, Page};
-use dynamokv_ring::{Member, NodeId, PartitionId, Token, TokenRange};
+use dynamokv_ring::{NodeId, PartitionId, Token, TokenRange};
 use dynamokv_storage::{ObjectKey, State, StateHash, Value};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use proptest::collection::{btree_set, vec};
@@ -294,48 +293,4 @@ pub(super) fn tree_answer() -> impl Strategy<Value = TreeAnswer<Entry>> {
         }),
         Just(TreeAnswer::Taken),
     ]
-}
-
-pub(super) fn member() -> impl Strategy<Value = Member> {
-    (node(), 1..=u32::MAX, text()).prop_map(|(id, weight, zone)| {
-        Member::new(id)
-            .with_weight(weight.try_into().unwrap())
-            .with_zone(zone)
-    })
-}
-
-pub(super) fn target() -> impl Strategy<Value = RingMembers> {
-    (any::<u64>(), any::<u32>(), vec(member(), 0..4)).prop_map(|(number, replicas, members)| {
-        RingMembers {
-            number,
-            replicas: replicas as usize,
-            members,
-        }
-    })
-}
-
-/// Facts of any content, consistent or not.
-pub(super) fn facts() -> impl Strategy<Value = ClusterFacts> {
-    let change =
-        (node(), target(), vec(node(), 0..3)).prop_map(|(proposer, target, removing)| Change {
-            proposer,
-            target,
-            removing,
-        });
-    (
-        any::<u64>(),
-        text(),
-        any::<u32>(),
-        target(),
-        option::of(change),
-    )
-        .prop_map(
-            |(cluster_id, cluster_name, partitions, current, open)| ClusterFacts {
-                cluster_id,
-                cluster_name,
-                partitions,
-                current,
-                open,
-            },
-        )
 }

@@ -13,6 +13,7 @@ use crate::objects::key::ObjectKey;
 
 /// A range of sort keys under one partition key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ItemRange {
     /// The least sort key; empty for the first one.
     pub from: Bytes,

@@ -1,0 +1,59 @@
+//! The error of a forwarded write, on its way back.
+
+use dynamokv_ring::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, ErrorKind, Refusal};
+
+/// An [`Error`] in a form that another node can read: its kind and its text, and whole only where
+/// the sender of the write acts on it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoteError(Form);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Form {
+    Refused(Refusal),
+    DeadlinePassed {
+        clock_ms: u64,
+    },
+    Reported {
+        node: NodeId,
+        kind: ErrorKind,
+        message: String,
+    },
+}
+
+impl RemoteError {
+    /// Converts an error that `node` has had.
+    pub fn new(node: NodeId, error: Error) -> Self {
+        Self(match error {
+            Error::Refused(refusal) => Form::Refused(refusal),
+            Error::DeadlinePassed { clock_ms } => Form::DeadlinePassed { clock_ms },
+            error => Form::Reported {
+                node,
+                kind: error.kind(),
+                message: error.to_string(),
+            },
+        })
+    }
+}
+
+impl From<RemoteError> for Error {
+    fn from(RemoteError(form): RemoteError) -> Self {
+        match form {
+            Form::Refused(refusal) => Self::Refused(refusal),
+            Form::DeadlinePassed { clock_ms } => Self::DeadlinePassed { clock_ms },
+            Form::Reported {
+                node,
+                kind,
+                message,
+            } => Self::Reported {
+                node,
+                kind,
+                message,
+                reason: Box::default(),
+                limit: None,
+            },
+        }
+    }
+}

@@ -1,0 +1,327 @@
+//! Takes one node through every change of the members.
+//!
+//! No node leads a change. A member proposes the next ring, and all nodes pass through the same
+//! [`Stage`]s. A node enters a stage when all have gossiped the one before, except those that are
+//! being removed.
+//!
+//! Invariant: a node gossips a stage only when its duty is done and the stage is on disk. So nodes
+//! are at most one stage apart, also after a crash, and each writes to the ring that any other reads.
+
+mod members;
+mod requests;
+#[cfg(test)]
+pub(super) mod tests;
+
+use std::collections::BTreeMap;
+use std::future::pending;
+
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+
+pub use self::members::MemberState;
+use super::plan::{Action, Position, is_leaving, plan};
+use super::{ChangeError, ChangeHost, HostError, SavedRing, is_planted};
+use crate::{
+    ClusterFacts, Gossip, GossipHandle, KEY_REMOVE, KEY_REPLACES, NodeId, Stage, StageMark, Status,
+};
+
+/// Settings of a [`ChangeDriver`]. By default the node joins the cluster that its seeds know.
+#[derive(Clone, Debug, Default)]
+pub struct ChangeConfig {
+    /// The cluster that this node creates if its seeds know none. Only one node may have this.
+    pub founding: Option<Founding>,
+    /// The dead member whose place this node takes. The member is removed once it is down.
+    pub replaces: Option<NodeId>,
+}
+
+/// A new cluster.
+#[derive(Clone, Debug)]
+pub struct Founding {
+    /// A random number other than 0.
+    pub cluster_id: u64,
+    /// The number of partitions (Q), a power of two. It never changes.
+    pub partitions: u32,
+    /// The number of copies of a key (N).
+    pub replicas: usize,
+    /// The seeds, all of which must have answered that they know no cluster. A node that has lost
+    /// its disk would otherwise create a second one.
+    pub seeds: Vec<String>,
+}
+
+/// Why a node takes no part in its cluster any more. It must serve nothing from then on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// It has left, and the members have all its data.
+    Left,
+    /// The others have gone on without it. It can join again only as a new node, without data.
+    Removed,
+}
+
+/// Runs joins, leaves, replacements and removals on one node, for any [`ChangeHost`].
+///
+/// A change waits until each member and each joiner of it is live or removed. Requests are served
+/// meanwhile. Of two rival proposals, that of the lower id wins.
+pub struct ChangeDriver<H> {
+    gossip: GossipHandle,
+    host: H,
+    config: ChangeConfig,
+    /// Held during a save, so that no older state overwrites a newer one.
+    saved: Mutex<Option<SavedRing>>,
+    /// The addresses that the last run of this node has saved.
+    earlier_addresses: BTreeMap<NodeId, String>,
+    /// The last failure of the host, until a step succeeds.
+    failure: watch::Sender<Option<String>>,
+    departure: watch::Sender<Option<Departure>>,
+    started: Instant,
+}
+
+impl<H: ChangeHost> ChangeDriver<H> {
+    /// Continues where the node has stopped, with what the host has `saved` last. Call it on a new
+    /// `gossip`, before that sends or answers anything.
+    ///
+    /// # Errors
+    /// What was saved belongs to a cluster of another name, or the host fails.
+    pub fn resume(
+        gossip: GossipHandle,
+        host: H,
+        config: ChangeConfig,
+        saved: Option<SavedRing>,
+    ) -> Result<Self, ChangeError> {
+        let is_new = |gossip: &Gossip| {
+            let is_in = |it: &SavedRing| it.is_leaving || it.facts.current.contains(gossip.id());
+            !saved.as_ref().is_some_and(is_in)
+        };
+        gossip.with(|gossip| {
+            if !is_new(gossip) {
+                gossip.set_status(Status::Up)?;
+            } else if let Some(dead) = config.replaces {
+                gossip.set_kv(KEY_REPLACES, dead.to_string())?;
+                gossip.set_status(Status::Replacing)?;
+            }
+
+            let Some(saved) = &saved else { return Ok(()) };
+            if saved.is_leaving && !is_planted("leave-forgotten") {
+                gossip.set_status(Status::Leaving)?;
+            }
+            gossip.set_kv(KEY_REMOVE, &saved.removals).map(drop)
+        })?;
+
+        let position = saved.as_ref().map(position_of);
+        let driver = Self {
+            gossip,
+            host,
+            config,
+            earlier_addresses: saved
+                .as_ref()
+                .map(|it| it.addresses.clone())
+                .unwrap_or_default(),
+            saved: Mutex::new(saved),
+            failure: watch::Sender::new(None),
+            departure: watch::Sender::new(None),
+            started: Instant::now(),
+        };
+        if let Some(position) = position {
+            driver.publish(&position)?;
+        }
+        Ok(driver)
+    }
+
+    /// Follows every change, until this node has left or was removed. Call it once, and
+    /// [run](crate::run) the gossip beside it, which it stops at its end.
+    pub async fn run(&self) -> Departure {
+        let mut at = self.saved.lock().await.as_ref().map(position_of);
+        let departure = loop {
+            match self.step(&mut at).await {
+                Ok(Some(departure)) => break departure,
+                Ok(None) => drop(self.failure.send_replace(None)),
+                Err(error) => {
+                    let text = Some(error.to_string());
+                    if self.failure.send_replace(text.clone()) != text {
+                        tracing::warn!(%error, "membership change delayed");
+                    }
+                    self.pause().await;
+                }
+            }
+        };
+
+        self.gossip.stop().await;
+        self.departure.send_replace(Some(departure));
+        departure
+    }
+
+    /// Completes when [`run`](Self::run) does.
+    pub async fn departed(&self) -> Departure {
+        let mut departure = self.departure.subscribe();
+        let seen = departure.wait_for(Option::is_some).await.map(|it| *it);
+        match seen {
+            Ok(Some(departure)) => departure,
+            _ => pending().await,
+        }
+    }
+
+    /// The host.
+    pub fn host(&self) -> &H {
+        &self.host
+    }
+
+    /// Carries out the next action.
+    async fn step(&self, at: &mut Option<Position>) -> Result<Option<Departure>, ChangeError> {
+        self.save(None).await?;
+
+        let action = self.gossip.with(|it| plan(it, &self.config, at.as_ref()))?;
+        match action {
+            Action::Wait => self.pause().await,
+            Action::Commit(next) => self.commit(at, next).await?,
+            Action::Enter(facts, step) => {
+                let is_done = self
+                    .unless_outdated(&facts, self.do_duty(&facts, step))
+                    .await;
+                if !matches!(is_done, Ok(true)) {
+                    // The duty may have routed requests by a stage that is not entered.
+                    let mark = at.as_ref().and_then(|at| at.mark);
+                    self.host.route(&facts, mark).map_err(ChangeError::Host)?;
+                    return is_done.map(|_| None);
+                }
+
+                let mark = Some(step);
+                self.commit(at, Position { facts, mark }).await?;
+                // Only a stage is urgent. A joiner between rival changes would gossip without a pause.
+                self.gossip.gossip_now();
+            }
+            Action::HandOver => {
+                if let Some(at) = at
+                    && self.unless_outdated(&at.facts, self.hand_over()).await?
+                {
+                    self.gossip.with(|gossip| gossip.set_status(Status::Left))?;
+                    return Ok(Some(Departure::Left));
+                }
+            }
+            Action::Stop => return Ok(Some(Departure::Removed)),
+        }
+        Ok(None)
+    }
+
+    /// Does what a stage demands before it is entered.
+    async fn do_duty(&self, facts: &ClusterFacts, step: StageMark) -> Result<(), HostError> {
+        match step.stage {
+            Stage::Double | Stage::ReadNew | Stage::SingleNew => {
+                self.host.route(facts, Some(step))?;
+                if !is_planted("drain-skipped") {
+                    self.host.drain().await;
+                }
+            }
+            Stage::Streamed if !is_planted("gains-not-fetched") => {
+                let given_up = self.gossip.with(|gossip| gossip.given_up());
+                self.host.fetch_gains(facts, &given_up).await?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn hand_over(&self) -> Result<(), HostError> {
+        if is_planted("left-without-handover") {
+            return Ok(());
+        }
+
+        // A request that is still under way may leave a write here for another node.
+        self.host.drain().await;
+        self.host.hand_over().await
+    }
+
+    /// Awaits work of the host. Returns `false` as soon as it must be planned again: the facts have
+    /// changed, or a node that it may wait for was given up.
+    async fn unless_outdated(
+        &self,
+        facts: &ClusterFacts,
+        work: impl Future<Output = Result<(), HostError>>,
+    ) -> Result<bool, ChangeError> {
+        let given_up = self.gossip.with(|gossip| gossip.given_up());
+        let is_outdated = |gossip: &mut Gossip| {
+            let is_new = gossip.given_up() != given_up && !is_planted("dead-source-awaited");
+            is_new || gossip.facts() != Some(facts) || gossip.is_removed()
+        };
+        let outdated = async {
+            while !self.gossip.with(is_outdated) {
+                self.pause().await;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            () = outdated => Ok(false),
+            done = work => done.map(|()| true).map_err(ChangeError::Host),
+        }
+    }
+
+    /// Makes a position hold: first on disk, then for requests, and only then for the other nodes.
+    async fn commit(&self, at: &mut Option<Position>, next: Position) -> Result<(), ChangeError> {
+        let is_stage = at.as_ref().is_some_and(|at| at.mark != next.mark);
+        if !(is_stage && is_planted("stage-not-saved")) {
+            self.save(Some(&next)).await?;
+        }
+
+        self.publish(&next)?;
+        *at = Some(next);
+        Ok(())
+    }
+
+    fn publish(&self, Position { facts, mark }: &Position) -> Result<(), ChangeError> {
+        self.host.route(facts, *mark).map_err(ChangeError::Host)?;
+
+        self.gossip.with(|gossip| {
+            if let Some(mark) = *mark {
+                let change = facts.open.as_ref().filter(|open| open.id() == mark.change);
+                gossip.set_stage(mark, change)?;
+            }
+            // The facts come last: they withdraw the stage if a rival change has won meanwhile.
+            gossip.set_facts(facts.clone())
+        })?;
+        Ok(())
+    }
+
+    /// Saves this node's requests with a position, by default the last one, unless all is as saved.
+    async fn save(&self, position: Option<&Position>) -> Result<(), ChangeError> {
+        let mut saved = self.saved.lock().await;
+        let position = position
+            .cloned()
+            .or_else(|| saved.as_ref().map(position_of));
+        let Some(Position { facts, mark }) = position else {
+            return Ok(());
+        };
+
+        let now = self.gossip.with(|gossip| {
+            let address = |id| Some((id, self.address_of(gossip, id)?));
+            SavedRing {
+                addresses: facts.needed().into_iter().filter_map(address).collect(),
+                removals: gossip.kv(gossip.id(), KEY_REMOVE).unwrap_or("").to_owned(),
+                is_leaving: is_leaving(gossip),
+                facts,
+                mark,
+            }
+        });
+        if saved.as_ref() != Some(&now) {
+            self.host.save(&now).await.map_err(ChangeError::Host)?;
+            *saved = Some(now);
+        }
+        Ok(())
+    }
+
+    fn address_of(&self, gossip: &Gossip, id: NodeId) -> Option<String> {
+        let earlier = || self.earlier_addresses.get(&id).cloned();
+        gossip.address_of(id).map(str::to_owned).or_else(earlier)
+    }
+
+    /// Waits for news, or for one interval: the answers of the seeds are no news.
+    async fn pause(&self) {
+        let interval = self.gossip.with(|gossip| gossip.config().interval);
+        let _ = timeout(interval, self.gossip.version().changed()).await;
+    }
+}
+
+fn position_of(saved: &SavedRing) -> Position {
+    Position {
+        facts: saved.facts.clone(),
+        mark: saved.mark,
+    }
+}

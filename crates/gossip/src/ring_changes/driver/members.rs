@@ -1,0 +1,133 @@
+//! What a node tells its operator: the members, and what a change waits for.
+
+use std::collections::BTreeSet;
+
+use super::ChangeDriver;
+use crate::{ChangeHost, Contact, Gossip, NodeId, Status, WaitReason};
+
+/// A node of the cluster, as this one sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberState {
+    /// The id, which belongs to its data.
+    pub id: NodeId,
+    /// Its last address, if this node has ever known one.
+    pub address: Option<String>,
+    /// `Up` for a member; otherwise how it comes or goes.
+    pub status: Status,
+    /// Whether it answers.
+    pub is_live: bool,
+}
+
+impl<H: ChangeHost> ChangeDriver<H> {
+    /// Lists the members, and the nodes that ask to join, by id.
+    pub fn members(&self) -> Vec<MemberState> {
+        self.gossip.with(|gossip| {
+            let mut ids: BTreeSet<NodeId> = gossip.members().map(|node| node.id).collect();
+            if let Some(facts) = gossip.facts() {
+                ids.extend(facts.current.ids().chain(facts.needed()));
+            }
+            ids.into_iter()
+                .map(|id| self.state_of(gossip, id))
+                .collect()
+        })
+    }
+
+    fn state_of(&self, gossip: &Gossip, id: NodeId) -> MemberState {
+        let is_member = gossip.facts().is_some_and(|it| it.current.contains(id));
+        let is_removed = gossip.removals().contains(&id) || gossip.left().any(|left| left == id);
+        let gossiped = match id == gossip.id() {
+            true => Some(self.own_status(gossip)),
+            false => gossip.status_of(id),
+        };
+
+        MemberState {
+            id,
+            address: self.address_of(gossip, id),
+            status: match gossiped {
+                Some(Status::Left) => Status::Left,
+                _ if is_removed => Status::Removing,
+                Some(status @ (Status::Leaving | Status::Removing)) => status,
+                _ if is_member => Status::Up,
+                Some(Status::Replacing) => Status::Replacing,
+                _ => Status::Joining,
+            },
+            is_live: gossip.is_live(id),
+        }
+    }
+
+    /// Says what may delay a join, a leave or a removal, and what an operator can do about it.
+    pub fn obstacle(&self) -> String {
+        if let Some(failure) = &*self.failure.borrow() {
+            return format!("this node fails: {failure}");
+        }
+        if let Some(obstacle) = self.gossip.with(|gossip| self.own_obstacle(gossip)) {
+            return obstacle;
+        }
+
+        let (me, address) = self
+            .gossip
+            .with(|it| (it.id(), it.local().profile.address.clone()));
+        let mut others = self.members();
+        others.retain(|member| member.id != me && member.status != Status::Removing);
+        if others.is_empty() {
+            return "no other node has joined; start one with this node as a seed".to_owned();
+        }
+        if others.iter().all(|member| !member.is_live) {
+            return "no other node answers; start them, or check the network".to_owned();
+        }
+
+        let advice = |MemberState {
+                          id, address: at, ..
+                      }: &MemberState| match at {
+            Some(at) if *at == address => {
+                format!("node {id} had this address before; remove it if its data is lost")
+            }
+            at => format!(
+                "node {id} at {} is down; start it, and remove it only if its data is lost",
+                at.as_deref().unwrap_or("an unknown address")
+            ),
+        };
+        let down = others.iter().filter(|member| !member.is_live);
+        match &down.map(advice).collect::<Vec<_>>()[..] {
+            [] => "data is being moved; wait".to_owned(),
+            all => all.join(". "),
+        }
+    }
+
+    /// Returns an obstacle that lies in the settings of this node.
+    fn own_obstacle(&self, gossip: &Gossip) -> Option<String> {
+        if gossip.facts().is_some() {
+            let own = gossip
+                .pending()
+                .into_iter()
+                .find(|it| it.node == gossip.id());
+            return match own?.waits_for? {
+                WaitReason::StillLive(id) => {
+                    Some(format!("node {id} is live, so it is not replaced"))
+                }
+                WaitReason::Unknown(id) => {
+                    Some(format!("node {id} is no member, so it is not replaced"))
+                }
+                _ => None,
+            };
+        }
+
+        let Some(founding) = &self.config.founding else {
+            let advice =
+                "check the seeds and the cluster's name, or let one node found the cluster";
+            return Some(format!("no seed has told of a cluster; {advice}"));
+        };
+        let failure = founding
+            .seeds
+            .iter()
+            .find_map(|seed| match gossip.contact_at(seed)? {
+                Contact::Failed { reason } => Some(format!("{seed} does not ({reason})")),
+                _ => None,
+            });
+        let failure = failure.unwrap_or_else(|| "they are being asked".to_owned());
+        Some(format!(
+            "all seeds must answer before a cluster is founded, but {failure}"
+        ))
+    }
+}

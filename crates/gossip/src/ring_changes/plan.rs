@@ -1,0 +1,127 @@
+//! Decides what a node does next about the members. It does no I/O.
+
+use super::{ChangeConfig, is_planted};
+use crate::{ChangeProgress, ClusterFacts, Gossip, KEY_REPLACES, Result, Stage, StageMark, Status};
+
+/// The facts and the stage that a node has saved, and by which it routes.
+#[derive(Clone)]
+pub(super) struct Position {
+    pub(super) facts: ClusterFacts,
+    pub(super) mark: Option<StageMark>,
+}
+
+pub(super) enum Action {
+    Wait,
+    /// Save this, route by it, and gossip it.
+    Commit(Position),
+    /// Do the duty of the stage, and then commit it.
+    Enter(ClusterFacts, StageMark),
+    /// The node is out of the ring by its own wish, and must hand over what it has left.
+    HandOver,
+    /// The others have gone on without this node.
+    Stop,
+}
+
+pub(super) fn plan(
+    gossip: &mut Gossip,
+    config: &ChangeConfig,
+    at: Option<&Position>,
+) -> Result<Action> {
+    let mark = at.and_then(|at| at.mark);
+    let progress = ChangeProgress::new(gossip.id(), mark);
+    if is_left_behind(gossip, &progress) && !is_planted("left-behind-unnoticed") {
+        return Ok(Action::Stop);
+    }
+
+    let commit = |facts| Ok(Action::Commit(Position { facts, mark }));
+    let Some(mut facts) = gossip.facts().cloned() else {
+        return found(gossip, config)?.map_or(Ok(Action::Wait), commit);
+    };
+
+    // News is saved before anything relies on it. The mark then tells the others that it is.
+    let is_over = |it: &StageMark| it.change.number <= facts.current.number;
+    if let Some(over) = mark.filter(|it| it.stage == Stage::SingleNew && is_over(it)) {
+        let stage = Stage::Finished;
+        let mark = Some(StageMark { stage, ..over });
+        return Ok(Action::Commit(Position { facts, mark }));
+    }
+    if at.is_none_or(|at| at.facts != facts) || !gossip.request_replacements().is_empty() {
+        return commit(facts);
+    }
+
+    match progress.status_due(&facts, gossip.local().profile.status, false) {
+        Some(Status::Removing) => return Ok(Action::Stop),
+        Some(status) => {
+            gossip.set_status(status)?;
+            gossip.set_kv(KEY_REPLACES, "")?;
+        }
+        None => {}
+    }
+    if is_leaving(gossip) && !facts.in_a_ring(gossip.id()) {
+        // Until a member has saved the new ring, all may wait for the last stage of this node.
+        let has_finished = |id| {
+            let theirs = gossip.member(id)?.stage_mark()?;
+            Some(theirs.stage_of(mark?.change)? == Stage::Finished)
+        };
+        let may_go = facts.current.ids().any(|id| has_finished(id) == Some(true));
+        return Ok(if may_go || is_planted("left-too-early") {
+            Action::HandOver
+        } else {
+            Action::Wait
+        });
+    }
+
+    if let Some(change) = gossip.proposal() {
+        facts.open(change)?;
+        return commit(facts);
+    }
+
+    match progress.next_step(&facts, &gossip.change_view()) {
+        // No node uses the old ring by now, so the new one is news like any other.
+        Some(step) if step.stage == Stage::Finished => {
+            gossip.finish(step.change)?;
+            plan(gossip, config, at)
+        }
+        Some(step) => Ok(Action::Enter(facts, step)),
+        None => Ok(Action::Wait),
+    }
+}
+
+/// Returns the facts of a new cluster, if this node is to create one now.
+fn found(gossip: &Gossip, config: &ChangeConfig) -> Result<Option<ClusterFacts>> {
+    let due = config.founding.as_ref();
+    let Some(new) = due.filter(|new| gossip.may_bootstrap(&new.seeds)) else {
+        return Ok(None);
+    };
+
+    let name = &gossip.config().cluster_name;
+    let me = gossip.local().member();
+    ClusterFacts::bootstrap(new.cluster_id, name, new.partitions, new.replicas, me).map(Some)
+}
+
+pub(super) fn is_leaving(gossip: &Gossip) -> bool {
+    matches!(
+        gossip.local().profile.status,
+        Status::Leaving | Status::Left
+    )
+}
+
+/// Returns whether the others have gone on without this node. It may still be in their ring, as the
+/// owner of partitions that it has never copied.
+fn is_left_behind(gossip: &Gossip, progress: &ChangeProgress) -> bool {
+    let Some(facts) = gossip.facts() else {
+        return gossip.is_removed();
+    };
+
+    let me = gossip.id();
+    let reached = progress.mark().map(|mark| (mark.change.number, mark.stage));
+    let is_let_go = is_leaving(gossip) && !facts.in_a_ring(me);
+    let is_dropped = reached.is_some() && !facts.needed().contains(&me) && !is_let_go;
+
+    let ring = &facts.current;
+    let missed_stage = progress.lost_stage(facts, &gossip.change_view()).is_some();
+    let missed_ring =
+        ring.number > 0 && ring.contains(me) && reached < Some((ring.number, Stage::SingleNew));
+
+    gossip.is_removed() || is_dropped || missed_stage || missed_ring
+}

@@ -1,0 +1,112 @@
+//! The [`View`] by which a store routes: the rings of the driver, and the live nodes of gossip.
+//!
+//! A node that is down stays in the ring, so a failure moves no data.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use dynamokv_coordinator::{Fence, Membership, View};
+use dynamokv_gossip::{ClusterFacts, Error, GossipHandle, StageMark};
+use dynamokv_ring::NodeId;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::ClusterRings;
+use crate::repair::Host;
+
+/// The [`Membership`] of a [`Store`](super::Store).
+pub struct Routing {
+    view: watch::Sender<Arc<View>>,
+    gossip: GossipHandle,
+}
+
+/// Returns R and W in a ring that keeps this number of copies.
+pub(super) fn majority(copies: usize) -> NonZeroUsize {
+    NonZeroUsize::MIN.saturating_add(copies / 2)
+}
+
+impl Routing {
+    pub(super) fn new(gossip: GossipHandle) -> Result<Self, Error> {
+        let me = gossip.with(|gossip| gossip.id());
+        let no_cluster = ClusterRings::of(None)?.view(me, None);
+        let view = watch::Sender::new(Arc::new(no_cluster));
+        Ok(Self { view, gossip })
+    }
+
+    /// Begins a phase in which requests use the rings of `facts`, as the stage of `mark` demands.
+    /// Without facts, the node refuses all requests, also those of other nodes.
+    pub(super) fn route_by(
+        &self,
+        facts: Option<&ClusterFacts>,
+        mark: Option<StageMark>,
+    ) -> Result<(), Error> {
+        let rings = ClusterRings::of(facts)?;
+        self.view.send_modify(|view| {
+            *view = Arc::new(View {
+                phase: view.phase + 1,
+                live: view.live.clone(),
+                ..rings.view(view.me, mark)
+            });
+        });
+        Ok(())
+    }
+
+    /// Completes when the view meets a condition.
+    pub(super) async fn until(&self, holds: impl Fn(&View) -> bool) {
+        // The wait fails only without a sender, and `self` has it.
+        let _ = self.view.subscribe().wait_for(|view| holds(view)).await;
+    }
+
+    /// Copies the verdicts of the failure detector into the view, for as long as it is polled.
+    pub(super) async fn follow_liveness(self: Arc<Self>) {
+        let mut news = self.gossip.version();
+        news.mark_changed();
+
+        while news.changed().await.is_ok() {
+            let live = Arc::new(self.gossip.with(|gossip| gossip.live().collect()));
+            self.view
+                .send_modify(|view| Arc::make_mut(view).live = live);
+        }
+    }
+}
+
+impl Membership for Routing {
+    fn view(&self) -> Arc<View> {
+        self.view.borrow().clone()
+    }
+
+    fn read_quorum(&self, copies: usize) -> Option<NonZeroUsize> {
+        Some(majority(copies))
+    }
+
+    fn write_quorum(&self, copies: usize) -> Option<NonZeroUsize> {
+        Some(majority(copies))
+    }
+
+    /// Failed requests show a crash sooner than missing heartbeats do.
+    fn report(&self, node: NodeId, reached: bool) {
+        let now = Instant::now().into_std();
+        self.gossip.with(|gossip| match reached {
+            true => gossip.report_success(node, now),
+            false => gossip.report_failure(node, now),
+        });
+    }
+
+    async fn catch_up(&self, _with: NodeId, stale: Fence) {
+        self.gossip.gossip_now();
+        self.until(|view| view.fence != stale).await;
+    }
+}
+
+impl Host for Routing {
+    fn changed(&self) -> BoxFuture<'static, ()> {
+        let mut views = self.view.subscribe();
+        Box::pin(async move { drop(views.changed().await) })
+    }
+
+    fn removals(&self) -> BTreeSet<NodeId> {
+        self.gossip.with(|gossip| gossip.removals())
+    }
+}

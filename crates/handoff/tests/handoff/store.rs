@@ -1,0 +1,258 @@
+//! A whole store over a transport that only carries bytes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_handoff::coordinator::{self, Bytes, ErrorKind};
+use dynamokv_handoff::gossip::{self, Gossip, GossipHandle, LocalNode, Status};
+use dynamokv_handoff::store::{
+    ByteTransport, Config, Error, OverBytes, Responder, Store, Versions,
+};
+use dynamokv_handoff::{NodeId, repair};
+use dynamokv_storage::{DEFAULT_KEYSPACE, Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const KEYS: u32 = 30;
+
+type Set = BTreeSet<u32>;
+type Node = Store<OverBytes<Network>>;
+
+#[derive(Clone, Default)]
+struct Network(Arc<Mutex<BTreeMap<String, Responder<Network>>>>);
+
+impl ByteTransport for Network {
+    async fn call(&self, address: &str, request: Bytes) -> io::Result<Bytes> {
+        sleep(Duration::from_millis(1)).await;
+        let node = self.0.lock().get(address).cloned();
+        Ok(node
+            .ok_or(io::ErrorKind::ConnectionRefused)?
+            .answer(&request)
+            .await)
+    }
+}
+
+impl Network {
+    fn start(&self, config: Config, engine: Arc<dyn Engine>) -> Result<Node, Error> {
+        let address = config.address.clone();
+        let node = Store::start(config, engine, |gossip| {
+            OverBytes::new(gossip, self.clone())
+        })?;
+        self.0.lock().insert(address, node.responder());
+        Ok(node)
+    }
+}
+
+fn config(name: &str) -> Config {
+    let mut config = Config::new("test", name, vec!["a".to_owned(), "b".to_owned()]);
+    config.bootstrap = name == "a";
+    config
+}
+
+fn memory() -> Arc<dyn Engine> {
+    Arc::new(MemoryEngine::new(Family::CLUSTER))
+}
+
+#[derive(Default)]
+struct Cluster {
+    network: Network,
+    disks: BTreeMap<&'static str, FaultEngine>,
+    nodes: BTreeMap<&'static str, Node>,
+    acknowledged: BTreeMap<String, Set>,
+    writes: u32,
+}
+
+impl Cluster {
+    async fn of(names: &[&'static str]) -> Self {
+        let mut cluster = Self::default();
+        names.iter().for_each(|name| cluster.start(name, None));
+        cluster.settle().await;
+        cluster
+    }
+
+    fn start(&mut self, name: &'static str, replaces: Option<NodeId>) {
+        let disk = self
+            .disks
+            .entry(name)
+            .or_insert_with(|| FaultEngine::new(Family::CLUSTER));
+        let mut config = config(name);
+        config.replaces = replaces;
+
+        let node = self.network.start(config, Arc::new(disk.clone())).unwrap();
+        self.nodes.insert(name, node);
+    }
+
+    /// Cuts the power of a node.
+    fn kill(&mut self, name: &'static str) -> NodeId {
+        self.network.0.lock().remove(name);
+        self.disks.insert(name, self.disks[name].crash());
+        self.nodes.remove(name).unwrap().view().me
+    }
+
+    /// Adds a number to half of the keys. The others reach a new owner only if they are moved there.
+    async fn write(&mut self, through: &str) {
+        let keys = if self.writes == 0 { KEYS } else { KEYS / 2 };
+        for key in (0..keys).map(|key| key.to_string()) {
+            self.writes += 1;
+            let add = |set: &mut Set| set.extend([self.writes]);
+            while self.nodes[through].update(&key, add).await.is_err() {
+                sleep(Duration::from_millis(100)).await;
+            }
+            self.acknowledged
+                .entry(key)
+                .or_default()
+                .insert(self.writes);
+        }
+    }
+
+    /// Waits until the running nodes are the members, and each has exactly what it owns.
+    async fn settle(&self) {
+        let is_settled = |node: &Node| {
+            let members = node.members();
+            let are_up = members
+                .iter()
+                .all(|it| it.is_live && it.status == Status::Up);
+            let has = |(key, set): (&String, &Set)| {
+                let key = ObjectKey::new(DEFAULT_KEYSPACE, key.clone()).unwrap();
+                let state = node.coordinator().replica().store().get(&key).unwrap();
+                let found: Option<Set> = Versions::of(&state.unwrap_or_default()).merged().unwrap();
+                found.as_ref()
+                    == node
+                        .view()
+                        .stores(node.view().me, key.token())
+                        .then_some(set)
+            };
+            are_up && members.len() == self.nodes.len() && self.acknowledged.iter().all(has)
+        };
+
+        let deadline = Instant::now() + MINUTE;
+        while !self.nodes.values().all(is_settled) {
+            assert!(
+                Instant::now() < deadline,
+                "{:#?}",
+                self.nodes["b"].members()
+            );
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_write_is_lost_by_a_join_a_kill_a_leave_or_a_lost_disk() {
+    let mut cluster = Cluster::of(&["a", "b", "c", "d"]).await;
+    cluster.write("a").await;
+
+    cluster.start("e", None);
+    cluster.write("b").await;
+    cluster.settle().await;
+
+    cluster.kill("c");
+    cluster.write("d").await;
+    cluster.start("c", None);
+    cluster.settle().await;
+
+    cluster.nodes["a"].leave(MINUTE).await.unwrap();
+    cluster.kill("a");
+    cluster.write("e").await;
+    cluster.settle().await;
+
+    // The new node has the address of the lost one, and must not answer for it.
+    let lost = cluster.kill("d");
+    cluster.disks.remove("d");
+    cluster.start("d", Some(lost));
+    cluster.write("c").await;
+    cluster.settle().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_is_deleted_and_one_of_another_type_is_not_overwritten() {
+    let cluster = Cluster::of(&["a", "b"]).await;
+    let node = &cluster.nodes["a"];
+    node.write("key", Some("text".into()), Default::default())
+        .await
+        .unwrap();
+
+    let updated = node.update("key", |set: &mut Set| set.clear()).await;
+    assert!(matches!(updated, Err(Error::Value(_))), "{updated:?}");
+    assert_eq!(node.read("key").await.unwrap().siblings, ["text"]);
+
+    for _ in 0..2 {
+        node.delete("key").await.unwrap();
+        assert_eq!(cluster.nodes["b"].get::<Set>("key").await.unwrap(), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_forwarded_write_keeps_its_kind_and_text() {
+    let cluster = Cluster::of(&["a", "b", "c", "d"]).await;
+    let node = &cluster.nodes["a"];
+    let is_elsewhere = |key: &String| {
+        let token = ObjectKey::new(DEFAULT_KEYSPACE, key.clone())
+            .unwrap()
+            .token();
+        !node.view().stores(node.view().me, token)
+    };
+    let key = (0..).map(|key| key.to_string()).find(is_elsewhere).unwrap();
+
+    let written = node.write(key, Some(vec![0; 5 << 20].into()), Default::default());
+    let Err(Error::Request(error)) = written.await else {
+        panic!("the value is too large");
+    };
+    assert_eq!(error.kind(), ErrorKind::Invalid);
+    assert!(error.to_string().contains("4194304"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn wrong_settings_and_missing_seeds_are_named() {
+    let network = Network::default();
+    let mut odd = config("a");
+    odd.partitions = 100;
+    let refusal = network.start(odd, memory()).err().unwrap().to_string();
+    assert!(refusal.contains("100"), "{refusal}");
+
+    for (name, cause) in [("a", "b does not"), ("c", "no seed has told of a cluster")] {
+        let node = network.start(config(name), memory()).unwrap();
+        let waiting = node.ready(MINUTE).await.unwrap_err().to_string();
+        assert!(waiting.contains(cause), "{waiting}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_transport_conforms() {
+    let network = Network::default();
+    let mut alone = config("a");
+    alone.seeds.clear();
+    alone.replicas = 1;
+    let node = network.start(alone, memory()).unwrap();
+    node.ready(MINUTE).await.unwrap();
+
+    let transport = node.coordinator().transport();
+    let replica = node.coordinator().replica();
+    coordinator::testing::check_transport(transport.clone(), replica, NodeId(0)).await;
+    repair::testing::check_transport(&**transport, node.repair(), NodeId(0)).await;
+
+    let response = node.responder().answer(b"nonsense").await;
+    assert!(String::from_utf8_lossy(&response).contains("unreadable request"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_gossip_of_the_transport_conforms() {
+    let network = Network::default();
+    let node = network.start(config("b"), memory()).unwrap();
+    let first = (
+        node.gossip().clone(),
+        node.coordinator().transport().clone(),
+    );
+    // The suite runs the gossip, and the responder goes on answering.
+    drop(node);
+
+    let local = LocalNode::new(NodeId(1), 1, "c");
+    let now = Instant::now().into_std();
+    let second = Gossip::new(gossip::Config::new("test"), local, vec!["b".into()], 1, now);
+    let second = GossipHandle::new(second.unwrap());
+    let transport = Arc::new(OverBytes::new(second.clone(), network));
+    gossip::testing::check_transport([first, (second, transport)]).await;
+}
