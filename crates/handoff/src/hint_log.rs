@@ -325,46 +325,6 @@ impl HintLog {
         })
     }
 
-    /// Moves the hint for `key` from a removed node to the nodes that now own the key, in one
-    /// batch. Does nothing if there are none, or no marker for `from`. Returns whether there was
-    /// one.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`] and the store's or the engine's failure: nothing was changed.
-    pub fn retarget(
-        &self,
-        key: &ObjectKey,
-        from: NodeId,
-        new_owners: &[NodeId],
-        now_ms: u64,
-    ) -> Result<bool> {
-        if new_owners.is_empty() {
-            return Ok(false);
-        }
-
-        let updated = self.store.update_locked(key, |state, update| {
-            if !self.has_marker(key, from)? {
-                return Ok(false);
-            }
-
-            update
-                .batch()
-                .delete(&Family::HINTS, marker::encode(from, key));
-            if state.is_some() {
-                new_owners
-                    .iter()
-                    .for_each(|owner| self.mark(update.batch(), key, *owner, now_ms));
-            }
-            Ok::<bool, Error>(true)
-        })?;
-
-        let retargeted = updated.output?;
-        if retargeted {
-            self.index.remove_key(from);
-        }
-        Ok(retargeted)
-    }
-
     /// Returns whether `key` has a marker of its own for a target other than `except`.
     fn is_marked_except(&self, key: &ObjectKey, except: Option<NodeId>) -> Result<bool> {
         let targets = self.index.targets_with_key_hints();

@@ -238,8 +238,11 @@ impl<H: ChangeHost> ChangeDriver<H> {
     ) -> Result<bool, ChangeError> {
         let given_up = self.gossip.with(|gossip| gossip.given_up());
         let is_outdated = |gossip: &mut Gossip| {
-            let is_new = gossip.given_up() != given_up && !is_planted("dead-source-awaited");
-            is_new || gossip.facts() != Some(facts) || gossip.is_removed()
+            // The work may wait for the very member that a new node asks to replace.
+            let is_replaced =
+                !is_planted("replacement-waits") && !gossip.request_replacements().is_empty();
+            let is_given_up = !is_planted("dead-source-awaited") && gossip.given_up() != given_up;
+            is_replaced || is_given_up || gossip.facts() != Some(facts) || gossip.is_removed()
         };
         let outdated = async {
             while !self.gossip.with(is_outdated) {

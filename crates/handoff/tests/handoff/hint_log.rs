@@ -254,11 +254,8 @@ fn without_hints_no_marker_is_looked_up() {
     holder.hint(&a, &write(1, "1"), AWAY);
     holder.hint(&b, &write(1, "1"), ALSO_AWAY);
     holder.deliver(AWAY, None);
-    assert!(
-        holder.log.retarget(&b, ALSO_AWAY, &[AWAY], 0).unwrap()
-            && holder.log.is_marked(&b).unwrap()
-    );
-    holder.deliver(AWAY, None);
+    assert!(holder.log.is_marked(&b).unwrap());
+    holder.deliver(ALSO_AWAY, None);
 
     holder.disk.fail(FaultPoint::Read, Failing::Always);
     for key in [&a, &b] {
@@ -274,27 +271,6 @@ fn a_mark_whose_batch_was_lost_marks_nothing() {
     let holder = holder.crash_keeping(0);
     assert_eq!(holder.log.targets(), []);
     assert!(!holder.log.is_marked(&key("a")).unwrap());
-}
-
-#[test]
-fn hints_of_a_removed_node_move_to_the_new_owners() {
-    let holder = Holder::new();
-    let a = key("a");
-    holder.hint(&a, &write(1, "1"), AWAY);
-    assert!(
-        !holder.log.retarget(&a, AWAY, &[], 0).unwrap(),
-        "the hint stays"
-    );
-    assert!(
-        !holder.log.retarget(&a, ALSO_AWAY, &[AWAY], 0).unwrap(),
-        "there was no hint for that node"
-    );
-    let new_owners = [ALSO_AWAY, NodeId(4)];
-    assert!(holder.log.retarget(&a, AWAY, &new_owners, 0).unwrap());
-    assert!(!holder.log.is_marked_for(&a, AWAY).unwrap());
-    for owner in new_owners {
-        assert_eq!(holder.all(owner).page.entries[0].state, write(1, "1"));
-    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod flags;
 mod in_memory;
 mod kv;
 mod long_lists;
+mod own_service;
 mod panics;
 mod peers;
 mod raw;

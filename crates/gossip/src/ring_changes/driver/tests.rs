@@ -565,6 +565,7 @@ fn each_planted_bug_is_caught() {
         ("dead-source-awaited", 0),
         ("left-without-handover", 3),
         ("left-too-early", 574),
+        ("replacement-waits", 1445),
         ("leave-forgotten", 3),
         ("left-behind-unnoticed", 28),
     ] {
