@@ -9,6 +9,7 @@
 mod driver;
 mod error;
 mod host;
+mod joiners;
 mod plan;
 
 pub use driver::{ChangeConfig, ChangeDriver, Departure, Founding, MemberState};

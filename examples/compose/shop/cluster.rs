@@ -41,7 +41,8 @@ impl<M: Machines> Cluster<M> {
     pub(crate) fn config(&self) -> Config {
         let seeds = self.nodes.values().map(address).collect();
         let mut config = Config::new("compose", "127.0.0.1:0", seeds);
-        config.bootstrap = self.nodes.is_empty();
+        // The founder must have a seed to ask, so it is the second node.
+        config.bootstrap = self.nodes.len() == 1;
         config
     }
 

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// A shopping cart.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+// When a field is added, new code reads old carts, and old code does not drop it from new ones.
+#[serde(default, deny_unknown_fields)]
 pub struct Cart {
     /// What the customer has added.
     pub items: BTreeSet<String>,

@@ -14,12 +14,14 @@ pub(super) mod tests;
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
 pub use self::members::MemberState;
-use super::plan::{Action, Position, is_leaving, plan};
+use super::joiners::Joiners;
+use super::plan::{Action, Position, is_leaving, plan, replaces_live_member};
 use super::{ChangeError, ChangeHost, HostError, SavedRing, is_planted};
 use crate::{
     ClusterFacts, Gossip, GossipHandle, KEY_REMOVE, KEY_REPLACES, NodeId, Stage, StageMark, Status,
@@ -28,9 +30,13 @@ use crate::{
 /// Settings of a [`ChangeDriver`]. By default the node joins the cluster that its seeds know.
 #[derive(Clone, Debug, Default)]
 pub struct ChangeConfig {
-    /// The cluster that this node creates if its seeds know none. Only one node may have this.
+    /// The seeds that the gossip was given.
+    pub seeds: Vec<String>,
+    /// The cluster that this node creates, once all its seeds have answered that they know none. Only
+    /// one node may have this. Without another seed, it creates a second cluster after losing its disk.
     pub founding: Option<Founding>,
-    /// The dead member whose place this node takes. The member is removed once it is down.
+    /// The dead member whose place this node takes, and which is removed for it. If that member is
+    /// still live after 50 gossip intervals, this node [gives up](Departure::Refused).
     pub replaces: Option<NodeId>,
 }
 
@@ -43,9 +49,6 @@ pub struct Founding {
     pub partitions: u32,
     /// The number of copies of a key (N).
     pub replicas: usize,
-    /// The seeds, all of which must have answered that they know no cluster. A node that has lost
-    /// its disk would otherwise create a second one.
-    pub seeds: Vec<String>,
 }
 
 /// Why a node takes no part in its cluster any more. It must serve nothing from then on.
@@ -55,11 +58,17 @@ pub enum Departure {
     Left,
     /// The others have gone on without it. It can join again only as a new node, without data.
     Removed,
+    /// It was to replace a member that is live. Waiting on would remove that member at its next
+    /// restart. It can join again only as a new node.
+    Refused,
 }
+
+/// The gossip intervals that the failure detector may need to notice a crash, or a live node.
+const DETECTION_INTERVALS: u32 = 50;
 
 /// Runs joins, leaves, replacements and removals on one node, for any [`ChangeHost`].
 ///
-/// A change waits until each member and each joiner of it is live or removed. Requests are served
+/// A change waits until each node of its two rings is live or removed. Requests are served
 /// meanwhile. Of two rival proposals, that of the lower id wins.
 pub struct ChangeDriver<H> {
     gossip: GossipHandle,
@@ -130,7 +139,9 @@ impl<H: ChangeHost> ChangeDriver<H> {
     /// [run](crate::run) the gossip beside it, which it stops at its end.
     pub async fn run(&self) -> Departure {
         let mut at = self.saved.lock().await.as_ref().map(position_of);
+        let mut joiners = Joiners::default();
         let departure = loop {
+            self.gossip.with(|it| joiners.review(it, Instant::now()));
             match self.step(&mut at).await {
                 Ok(Some(departure)) => break departure,
                 Ok(None) => drop(self.failure.send_replace(None)),
@@ -170,7 +181,14 @@ impl<H: ChangeHost> ChangeDriver<H> {
 
         let action = self.gossip.with(|it| plan(it, &self.config, at.as_ref()))?;
         match action {
-            Action::Wait => self.pause().await,
+            Action::Wait => {
+                let has_waited = self.started.elapsed() >= self.detection_time();
+                if has_waited && self.gossip.with(|it| replaces_live_member(it)) {
+                    self.gossip.with(|gossip| gossip.set_status(Status::Left))?;
+                    return Ok(Some(Departure::Refused));
+                }
+                self.pause().await;
+            }
             Action::Commit(next) => self.commit(at, next).await?,
             Action::Enter(facts, step) => {
                 let is_done = self
@@ -196,7 +214,19 @@ impl<H: ChangeHost> ChangeDriver<H> {
                     return Ok(Some(Departure::Left));
                 }
             }
-            Action::Stop => return Ok(Some(Departure::Removed)),
+            Action::Stop => {
+                // The members refuse a node that has left too, if it starts again.
+                let is_out = |it: &mut Gossip| {
+                    is_leaving(it) && at.as_ref().is_some_and(|at| !at.facts.in_a_ring(it.id()))
+                };
+                let handed_over = timeout(self.detection_time(), self.hand_over());
+                let has_left = self.gossip.with(is_out) && matches!(handed_over.await, Ok(Ok(())));
+                return Ok(Some(if has_left {
+                    Departure::Left
+                } else {
+                    Departure::Removed
+                }));
+            }
         }
         Ok(None)
     }
@@ -313,6 +343,10 @@ impl<H: ChangeHost> ChangeDriver<H> {
     fn address_of(&self, gossip: &Gossip, id: NodeId) -> Option<String> {
         let earlier = || self.earlier_addresses.get(&id).cloned();
         gossip.address_of(id).map(str::to_owned).or_else(earlier)
+    }
+
+    fn detection_time(&self) -> Duration {
+        self.gossip.with(|gossip| gossip.config().interval) * DETECTION_INTERVALS
     }
 
     /// Waits for news, or for one interval: the answers of the seeds are no news.

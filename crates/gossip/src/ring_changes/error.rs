@@ -11,7 +11,7 @@ pub enum ChangeError {
     #[error("node {0} is live; let it leave, or stop it first")]
     Live(NodeId),
     /// This node is no member. Ask one that is.
-    #[error("this node is {0}, and only a member can do that")]
+    #[error("only a member can do that, and this node has the status `{0}`")]
     NotMember(Status),
     /// After the leave, too few members would be left for a quorum. Add a node first.
     #[error("at least {0} members must stay; add a node first")]

@@ -1,7 +1,10 @@
 //! Decides what a node does next about the members. It does no I/O.
 
 use super::{ChangeConfig, is_planted};
-use crate::{ChangeProgress, ClusterFacts, Gossip, KEY_REPLACES, Result, Stage, StageMark, Status};
+use crate::{
+    ChangeProgress, ClusterFacts, Gossip, KEY_REPLACES, PendingRequest, Result, Stage, StageMark,
+    Status, WaitReason,
+};
 
 /// The facts and the stage that a node has saved, and by which it routes.
 #[derive(Clone)]
@@ -89,14 +92,22 @@ pub(super) fn plan(
 
 /// Returns the facts of a new cluster, if this node is to create one now.
 fn found(gossip: &Gossip, config: &ChangeConfig) -> Result<Option<ClusterFacts>> {
-    let due = config.founding.as_ref();
-    let Some(new) = due.filter(|new| gossip.may_bootstrap(&new.seeds)) else {
+    // A node that replaces a member knows that its cluster exists.
+    let may_found = config.replaces.is_none() && gossip.may_bootstrap(&config.seeds);
+    let Some(new) = config.founding.as_ref().filter(|_| may_found) else {
         return Ok(None);
     };
 
     let name = &gossip.config().cluster_name;
     let me = gossip.local().member();
     ClusterFacts::bootstrap(new.cluster_id, name, new.partitions, new.replicas, me).map(Some)
+}
+
+/// Returns whether this node waits to replace a member that is live.
+pub(super) fn replaces_live_member(gossip: &Gossip) -> bool {
+    let is_own = |request: &PendingRequest| request.node == gossip.id();
+    let own = gossip.pending().into_iter().find(is_own);
+    own.is_some_and(|request| matches!(request.waits_for, Some(WaitReason::StillLive(_))))
 }
 
 pub(super) fn is_leaving(gossip: &Gossip) -> bool {

@@ -29,19 +29,9 @@ pub trait Host: Send + Sync + 'static {
         job
     }
 
-    /// Receives what a task does. By default failures that last are logged by `tracing`.
+    /// Receives what a task does. By default it is [logged](Event::log).
     fn report(&self, task: Task, event: Event<'_>) {
-        match event {
-            Event::Failed(error) => tracing::warn!(?task, %error, "repair failed"),
-            Event::Stuck {
-                node,
-                reason,
-                failures,
-            } if failures.is_power_of_two() => {
-                tracing::warn!(?task, %node, reason, failures, "repair delayed");
-            }
-            _ => {}
-        }
+        event.log(task);
     }
 
     /// Returns what becomes of the copies that this node would hand over under a view.
@@ -123,4 +113,21 @@ pub enum Event<'a> {
         /// The node.
         node: NodeId,
     },
+}
+
+impl Event<'_> {
+    /// Logs a failure that lasts by `tracing`, ever more rarely.
+    pub fn log(self, task: Task) {
+        match self {
+            Self::Failed(error) => tracing::warn!(?task, %error, "repair failed"),
+            Self::Stuck {
+                node,
+                reason,
+                failures,
+            } if failures.is_power_of_two() => {
+                tracing::warn!(?task, %node, reason, failures, "repair delayed");
+            }
+            _ => {}
+        }
+    }
 }

@@ -13,9 +13,10 @@ pub struct Config {
     /// Addresses of nodes, which may include `address`. To join, one that answers is enough.
     pub seeds: Vec<String>,
     /// Whether this node creates the cluster, once all seeds have answered that they know none.
-    /// Only one node may.
+    /// Only one node may, and it needs another node among its seeds.
     pub bootstrap: bool,
-    /// The dead member whose place this new node takes. That member is removed once it is down.
+    /// The dead member whose place this new node takes, and which is removed for it. If that
+    /// member is still live after 10 s, this node gives up.
     pub replaces: Option<NodeId>,
     /// The number of partitions of a cluster that this node creates, a power of two; 64 by default.
     pub partitions: u32,

@@ -1,13 +1,14 @@
 //! The errors of a store.
 
-use dynamokv_gossip::ChangeError;
+use dynamokv_gossip::{ChangeError, Departure};
 
 /// Why a [`Store`](super::Store) has not started, or has not done what was asked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A read or a write has failed. After the [kind](dynamokv_coordinator::Error::kind)
-    /// `NotApplied`, you can always retry. After `Unknown`, some nodes may have the write.
+    /// `NotApplied`, you can always retry. After `Unknown`, some nodes may have the write. After
+    /// `Invalid`, correct the request.
     #[error(transparent)]
     Request(#[from] dynamokv_coordinator::Error),
     /// A value does not fit its type, and nothing was written. Read it as bytes.
@@ -19,10 +20,19 @@ pub enum Error {
     /// A join or a leave goes on, but has not ended in time. The text says what it waits for.
     #[error("still waiting: {0}")]
     Waiting(String),
-    /// This node has left or was removed. It can join again only on an empty engine.
-    #[error("the cluster has gone on without this node; start it on an empty disk")]
-    Departed,
-    /// A setting is invalid, or does not fit what the engine has stored. Correct it.
+    /// This node is out of its cluster. It can join again only on an empty engine.
+    #[error("{}; it can join again only on an empty disk", describe(*.0))]
+    Departed(Departure),
+    /// The engine has the data of a cluster with this other name. Correct the name, or the folder.
+    #[error("cluster: the stored data belongs to the cluster {0:?}")]
+    OtherCluster(String),
+    /// A node that may create the cluster has no seed to ask first. Give it one.
+    #[error(
+        "bootstrap: needs another node among the seeds; without one, this node would create a \
+         second cluster after losing its disk"
+    )]
+    NoOtherSeed,
+    /// A setting is invalid. Correct it.
     #[error(transparent)]
     Config(#[from] dynamokv_gossip::Error),
     /// The engine has failed. Its error says what to do.
@@ -31,4 +41,12 @@ pub enum Error {
     /// Repair cannot begin. Its error says what to do.
     #[error(transparent)]
     Repair(#[from] crate::repair::Error),
+}
+
+fn describe(departure: Departure) -> &'static str {
+    match departure {
+        Departure::Left => "this node has left its cluster",
+        Departure::Removed => "the cluster has gone on without this node",
+        Departure::Refused => "the member that this node was to replace is live",
+    }
 }

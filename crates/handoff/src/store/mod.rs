@@ -24,7 +24,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use dynamokv_coordinator::{Coordinator, Membership, Replica, ReplicaTransport, View};
 use dynamokv_gossip::{
     ChangeConfig, ChangeDriver, ClusterFacts, Founding, Gossip, GossipHandle, GossipTransport,
-    LocalNode,
+    LocalNode, SavedRing,
 };
 use dynamokv_ring::{Member, NodeId};
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
@@ -82,6 +82,7 @@ impl<T: Transport> Store<T> {
         let objects = open(engine, trees.clone())?;
         let hints = Arc::new(Hints::open(objects.clone(), HintBounds::default())?);
         let saved = saved::load(&objects)?;
+        check(&config, saved.as_ref())?;
 
         // Build each part on those before it.
         let members = saved.iter().flat_map(|ring| ring.addresses.values());
@@ -108,7 +109,7 @@ impl<T: Transport> Store<T> {
             drain: coordinator.drain(),
             repair: repair.clone(),
         };
-        let changes = change_config(config)?;
+        let changes = change_config(config);
         let changes = Arc::new(ChangeDriver::resume(
             gossip.clone(),
             duties,
@@ -141,9 +142,9 @@ impl<T: Transport> Store<T> {
 
         tokio::select! {
             biased;
-            _ = self.departed() => Err(Error::Departed),
+            departure = self.departed() => Err(Error::Departed(departure)),
             ready = timeout(limit, self.coordinator.membership().until(is_ready)) => {
-                ready.map_err(|_| Error::Waiting(self.changes.obstacle()))
+                ready.map_err(|_| self.waiting())
             }
         }
     }
@@ -158,9 +159,17 @@ impl<T: Transport> Store<T> {
         self.changes.leave().await?;
         match timeout(limit, self.departed()).await {
             Ok(Departure::Left) => Ok(()),
-            Ok(Departure::Removed) => Err(Error::Departed),
-            Err(_) => Err(Error::Waiting(self.changes.obstacle())),
+            Ok(departure) => Err(Error::Departed(departure)),
+            Err(_) => Err(self.waiting()),
         }
+    }
+
+    fn waiting(&self) -> Error {
+        let obstacle = self.changes.obstacle();
+        Error::Waiting(match self.coordinator.membership().trouble() {
+            Some(trouble) => format!("{obstacle}. {trouble}"),
+            None => obstacle,
+        })
     }
 
     /// Declares another node dead, which cannot be undone. It leaves [`members`](Self::members) when
@@ -168,7 +177,8 @@ impl<T: Transport> Store<T> {
     /// until this one has run for 10 s.
     ///
     /// # Errors
-    /// [`Error::Change`] if the node is live or unknown, or no majority of the members would remain.
+    /// [`Error::Change`] if the node is live or unknown, or too few members would remain: more than
+    /// half must, or the half with the lowest id.
     pub async fn remove(&self, id: NodeId) -> Result<(), Error> {
         Ok(self.changes.remove(id).await?)
     }
@@ -245,27 +255,38 @@ fn new_gossip(
     Ok(GossipHandle::new(gossip))
 }
 
-fn change_config(config: Config) -> Result<ChangeConfig, Error> {
-    // Refuse invalid numbers now, and not when the seeds have answered.
+/// Refuses wrong settings now, and not when the seeds have answered.
+fn check(config: &Config, saved: Option<&SavedRing>) -> Result<(), Error> {
     let anybody = Member::new(NodeId(1));
     ClusterFacts::bootstrap(
         1,
-        config.cluster,
+        &config.cluster,
         config.partitions,
         config.replicas,
         anybody,
     )?;
 
+    let may_found = config.bootstrap && config.replaces.is_none();
+    let has_other_seed = config.seeds.iter().any(|seed| *seed != config.address);
+    match saved.map(|ring| &ring.facts.cluster_name) {
+        Some(name) if *name != config.cluster => Err(Error::OtherCluster(name.clone())),
+        // With one copy of each key, a single node is a whole cluster.
+        None if may_found && !has_other_seed && config.replicas > 1 => Err(Error::NoOtherSeed),
+        _ => Ok(()),
+    }
+}
+
+fn change_config(config: Config) -> ChangeConfig {
     let founding = Founding {
         cluster_id: random(),
         partitions: config.partitions,
         replicas: config.replicas,
-        seeds: config.seeds,
     };
-    Ok(ChangeConfig {
+    ChangeConfig {
+        seeds: config.seeds,
         founding: config.bootstrap.then_some(founding),
         replaces: config.replaces,
-    })
+    }
 }
 
 // This module is the edge of a program, so it reads the clock and the randomness that the parts take.

@@ -2,7 +2,7 @@
 //!
 //! A node that is down stays in the ring, so a failure moves no data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -10,16 +10,19 @@ use dynamokv_coordinator::{Fence, Membership, View};
 use dynamokv_gossip::{ClusterFacts, Error, GossipHandle, StageMark};
 use dynamokv_ring::NodeId;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::ClusterRings;
-use crate::repair::Host;
+use crate::repair::{Event, Host, Task};
 
 /// The [`Membership`] of a [`Store`](super::Store).
 pub struct Routing {
     view: watch::Sender<Arc<View>>,
     gossip: GossipHandle,
+    /// The step of repair that fails again and again, for each node with which one does.
+    stuck: Mutex<BTreeMap<NodeId, String>>,
 }
 
 /// Returns R and W in a ring that keeps this number of copies.
@@ -32,7 +35,11 @@ impl Routing {
         let me = gossip.with(|gossip| gossip.id());
         let no_cluster = ClusterRings::of(None)?.view(me, None);
         let view = watch::Sender::new(Arc::new(no_cluster));
-        Ok(Self { view, gossip })
+        Ok(Self {
+            view,
+            gossip,
+            stuck: Mutex::default(),
+        })
     }
 
     /// Begins a phase in which requests use the rings of `facts`, as the stage of `mark` demands.
@@ -51,6 +58,14 @@ impl Routing {
             });
         });
         Ok(())
+    }
+
+    /// Describes a step of repair that keeps failing with a live node, such as for a full disk.
+    pub(super) fn trouble(&self) -> Option<String> {
+        let live = self.view().live.clone();
+        let stuck = self.stuck.lock();
+        let (node, reason) = stuck.iter().find(|(node, _)| live.contains(node))?;
+        Some(format!("A step with node {node} keeps failing: {reason}"))
     }
 
     /// Completes when the view meets a condition.
@@ -108,5 +123,16 @@ impl Host for Routing {
 
     fn removals(&self) -> BTreeSet<NodeId> {
         self.gossip.with(|gossip| gossip.removals())
+    }
+
+    fn report(&self, task: Task, event: Event<'_>) {
+        event.log(task);
+        match event {
+            Event::Stuck { node, reason, .. } => {
+                drop(self.stuck.lock().insert(node, reason.to_owned()))
+            }
+            Event::Unstuck { node } => drop(self.stuck.lock().remove(&node)),
+            _ => {}
+        }
     }
 }

@@ -88,11 +88,20 @@ impl<T: Transport> Store<T> {
         let is_member =
             view.current.contains(view.me) && (stays || view.writes != WriteRings::Next);
 
-        // A node that is alone in its ring may have lost its disk, and created a second cluster in
-        // which all keys are absent.
-        let quorum = majority(view.current.replicas_wanted());
-        if !is_member || view.current.members().len() < quorum.get() {
+        if !is_member {
             return Err(dynamokv_coordinator::Error::NotMember);
+        }
+
+        // A read of a smaller ring would be content with fewer answers.
+        let needed = majority(view.current.replicas_wanted()).get();
+        let reachable = view.current.members().len();
+        if reachable < needed {
+            let answers = Vec::new();
+            return Err(dynamokv_coordinator::Error::Unavailable {
+                needed,
+                reachable,
+                answers,
+            });
         }
         Ok(ObjectKey::new(DEFAULT_KEYSPACE, key.to_vec())?)
     }

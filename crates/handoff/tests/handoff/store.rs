@@ -8,7 +8,7 @@ use std::time::Duration;
 use dynamokv_handoff::coordinator::{self, Bytes, ErrorKind};
 use dynamokv_handoff::gossip::{self, Gossip, GossipHandle, LocalNode, Status};
 use dynamokv_handoff::store::{
-    ByteTransport, Config, Error, OverBytes, Responder, Store, Versions,
+    ByteTransport, Config, Departure, Error, OverBytes, Responder, Store, Versions,
 };
 use dynamokv_handoff::{NodeId, repair};
 use dynamokv_storage::{DEFAULT_KEYSPACE, Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
@@ -213,11 +213,91 @@ async fn wrong_settings_and_missing_seeds_are_named() {
     let refusal = network.start(odd, memory()).err().unwrap().to_string();
     assert!(refusal.contains("100"), "{refusal}");
 
-    for (name, cause) in [("a", "b does not"), ("c", "no seed has told of a cluster")] {
+    for (name, cause) in [
+        ("a", "founds a cluster: b fails"),
+        ("c", "a knows no cluster; b fails"),
+    ] {
         let node = network.start(config(name), memory()).unwrap();
         let waiting = node.ready(MINUTE).await.unwrap_err().to_string();
         assert!(waiting.contains(cause), "{waiting}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_of_another_cluster_is_refused() {
+    let mut cluster = Cluster::of(&["a", "b"]).await;
+    cluster.kill("b");
+
+    let mut other = config("b");
+    other.cluster = "other".to_owned();
+    let started = cluster
+        .network
+        .start(other, Arc::new(cluster.disks["b"].clone()));
+    assert!(matches!(started, Err(Error::OtherCluster(name)) if name == "test"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_neither_founds_a_cluster_nor_waits_for_a_live_member_to_restart() {
+    let mut cluster = Cluster::of(&["a", "b", "c"]).await;
+    cluster.start("d", Some(cluster.nodes["c"].view().me));
+    let ready = cluster.nodes["d"].ready(MINUTE).await;
+    assert!(
+        matches!(ready, Err(Error::Departed(Departure::Refused))),
+        "{ready:?}"
+    );
+
+    cluster.kill("c");
+    sleep(MINUTE).await;
+    cluster.start("c", None);
+    cluster.kill("d");
+    cluster.settle().await;
+
+    let mut founder = config("a");
+    founder.seeds.clear();
+    founder.replaces = Some(NodeId(1));
+    let node = Network::default().start(founder, memory()).unwrap();
+    let waiting = node.ready(MINUTE).await.unwrap_err().to_string();
+    assert!(waiting.contains("has no seed"), "{waiting}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_be_called_is_admitted_only_once_it_can() {
+    let mut cluster = Cluster::of(&["a", "b", "c"]).await;
+    cluster.start("d", None);
+    let responder = cluster.network.0.lock().remove("d").unwrap();
+
+    let waiting = cluster.nodes["d"]
+        .ready(MINUTE)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        waiting.contains("must be able to call it at d"),
+        "{waiting}"
+    );
+
+    cluster.network.0.lock().insert("d".to_owned(), responder);
+    cluster.settle().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_names_the_node_whose_disk_is_full() {
+    let mut cluster = Cluster::of(&["a", "b", "c", "d"]).await;
+    cluster.write("a").await;
+    cluster.disks["c"].set_full(true);
+
+    let waiting = cluster.nodes["a"]
+        .leave(MINUTE)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(waiting.contains(" at c; if that lasts"), "{waiting}");
+    let waiting = cluster.nodes["c"]
+        .leave(MINUTE)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(waiting.contains("full"), "{waiting}");
 }
 
 #[tokio::test(start_paused = true)]

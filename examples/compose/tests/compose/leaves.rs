@@ -5,7 +5,7 @@ use std::time::Duration;
 use dynamokv_compose::Result;
 use dynamokv_gossip::{ChangeError, Stage};
 use dynamokv_handoff::store::{Departure, Error};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::cluster::{address, ensure, eventually};
 use crate::losses::{cluster_of, write};
@@ -62,6 +62,11 @@ async fn a_leave_keeps_a_quorum_of_members() -> Result<()> {
     cluster.crash("oslo");
     cluster.settle().await?;
 
+    // A program that has crashed just then learns it at its next start.
+    cluster.start("oslo").await?;
+    sleep(MINUTE).await;
+    cluster.nodes["oslo"].leave(MINUTE).await?;
+
     let refused = cluster.nodes["lima"].leave(MINUTE).await;
     assert!(matches!(
         refused,
@@ -75,7 +80,7 @@ async fn members_find_each_other_again_without_their_seeds() -> Result<()> {
     let mut cluster = cluster_of(3).await?;
     let addresses = ["oslo", "lima", "pune"].map(|name| (name, address(&cluster.nodes[name])));
     cluster.nodes.clear();
-    tokio::time::sleep(MINUTE).await;
+    sleep(MINUTE).await;
 
     for (name, address) in addresses {
         let mut config = cluster.config();

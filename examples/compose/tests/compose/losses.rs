@@ -47,7 +47,7 @@ async fn check_refused(cluster: &mut Cluster<Pipes>, name: Name) -> Result<()> {
     assert_eq!(timeout(MINUTE, node.departed()).await?, Departure::Removed);
     assert!(matches!(
         node.ready(MINUTE).await,
-        Err(store::Error::Departed)
+        Err(store::Error::Departed(_))
     ));
     assert!(matches!(
         node.read("cart 0").await,
@@ -234,14 +234,15 @@ async fn a_lost_disk_is_replaced_in_spite_of_further_crashes() -> Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_first_node_without_seeds_serves_no_second_cluster() -> Result<()> {
+async fn an_empty_founder_without_seeds_does_not_start() -> Result<()> {
     let mut cluster = cluster_of(3).await?;
-    lose_first_disk(&mut cluster, &[]).await?;
-    sleep(A_WHILE).await;
-
-    check_never_absent(&cluster).await;
-    let put = cluster.nodes["baku"].write("new", Some("tea".into()), CausalContext::new());
-    assert!(matches!(put.await, Err(Request(Error::NotMember))));
+    let refusal = lose_first_disk(&mut cluster, &[]).await.unwrap_err();
+    assert!(
+        refusal
+            .to_string()
+            .starts_with("bootstrap: needs another node"),
+        "{refusal}"
+    );
     Ok(())
 }
 

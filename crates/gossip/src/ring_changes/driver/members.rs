@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::ChangeDriver;
-use crate::{ChangeHost, Contact, Gossip, NodeId, Status, WaitReason};
+use crate::{ChangeHost, ChangeProgress, Contact, Gossip, NodeId, Status, WaitReason};
 
 /// A node of the cluster, as this one sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct MemberState {
     pub address: Option<String>,
     /// `Up` for a member; otherwise how it comes or goes.
     pub status: Status,
-    /// Whether it answers.
+    /// Whether its gossip arrives.
     pub is_live: bool,
 }
 
@@ -71,7 +71,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
         let mut others = self.members();
         others.retain(|member| member.id != me && member.status != Status::Removing);
         if others.is_empty() {
-            return "no other node has joined; start one with this node as a seed".to_owned();
+            return "no other node has joined; start the others".to_owned();
         }
         if others.iter().all(|member| !member.is_live) {
             return "no other node answers; start them, or check the network".to_owned();
@@ -90,8 +90,33 @@ impl<H: ChangeHost> ChangeDriver<H> {
         };
         let down = others.iter().filter(|member| !member.is_live);
         match &down.map(advice).collect::<Vec<_>>()[..] {
-            [] => "data is being moved; wait".to_owned(),
+            [] => self.gossip.with(|gossip| self.slow_nodes(gossip)),
             all => all.join(". "),
+        }
+    }
+
+    /// Names the live nodes that the open change waits for.
+    fn slow_nodes(&self, gossip: &Gossip) -> String {
+        let own = gossip.local();
+        let Some(facts) = gossip.facts().filter(|facts| facts.open.is_some()) else {
+            return match own.profile.status.wants_in() {
+                true => format!(
+                    "no member has admitted this node; they must be able to call it at {}",
+                    own.profile.address
+                ),
+                false => "no change is open".to_owned(),
+            };
+        };
+
+        let progress = ChangeProgress::new(own.id, own.stage_mark());
+        let name = |id| format!("{id} at {}", gossip.address_of(id).unwrap_or("no address"));
+        let slow = progress.blocked_by(facts, &gossip.change_view());
+        match &Vec::from_iter(slow.into_iter().map(name))[..] {
+            [] => "this node is copying partitions, or ending requests".to_owned(),
+            slow => format!(
+                "the change waits for the nodes {}; if that lasts, look at their logs and disks",
+                slow.join(", ")
+            ),
         }
     }
 
@@ -104,7 +129,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
                 .find(|it| it.node == gossip.id());
             return match own?.waits_for? {
                 WaitReason::StillLive(id) => {
-                    Some(format!("node {id} is live, so it is not replaced"))
+                    Some(format!("node {id} is replaced only once it counts as down"))
                 }
                 WaitReason::Unknown(id) => {
                     Some(format!("node {id} is no member, so it is not replaced"))
@@ -113,21 +138,21 @@ impl<H: ChangeHost> ChangeDriver<H> {
             };
         }
 
-        let Some(founding) = &self.config.founding else {
-            let advice =
-                "check the seeds and the cluster's name, or let one node found the cluster";
-            return Some(format!("no seed has told of a cluster; {advice}"));
+        let own = &gossip.local().profile.address;
+        let answer = |seed: &String| match gossip.contact_at(seed) {
+            Some(Contact::Failed { reason }) => format!("{seed} fails ({reason})"),
+            Some(Contact::Answered { cluster_id: None }) => format!("{seed} knows no cluster"),
+            _ => format!("{seed} is being asked"),
         };
-        let failure = founding
-            .seeds
-            .iter()
-            .find_map(|seed| match gossip.contact_at(seed)? {
-                Contact::Failed { reason } => Some(format!("{seed} does not ({reason})")),
-                _ => None,
-            });
-        let failure = failure.unwrap_or_else(|| "they are being asked".to_owned());
-        Some(format!(
-            "all seeds must answer before a cluster is founded, but {failure}"
-        ))
+        let answers = Vec::from_iter(self.config.seeds.iter().filter(|it| *it != own).map(answer));
+
+        let need = match self.config.founding.is_some() && self.config.replaces.is_none() {
+            true => "all seeds must answer before this node founds a cluster",
+            false => "this node needs a seed that is in a cluster",
+        };
+        Some(match &answers[..] {
+            [] => format!("{need}, and has no seed"),
+            all => format!("{need}: {}", all.join("; ")),
+        })
     }
 }

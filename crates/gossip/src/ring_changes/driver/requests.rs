@@ -5,9 +5,6 @@ use tokio::time::{sleep_until, timeout};
 use super::{ChangeDriver, Departure};
 use crate::{ChangeError, ChangeHost, Gossip, NodeId, Status};
 
-/// The gossip intervals that the failure detector may need to notice a crash, or a live node.
-const DETECTION_INTERVALS: u32 = 50;
-
 impl<H: ChangeHost> ChangeDriver<H> {
     /// Asks to take this node out of the ring. Completes when the request is durable; the leave ends
     /// with [`run`](Self::run), also after a restart.
@@ -46,16 +43,13 @@ impl<H: ChangeHost> ChangeDriver<H> {
     /// the start of this node.
     ///
     /// # Errors
-    /// The node is live or unknown, no majority of the members would remain, or this node is no
-    /// member.
+    /// The node is live or unknown, this node is no member, or no
+    /// [majority](crate::RingMembers::keeps_majority_without) of the members would remain.
     pub async fn remove(&self, id: NodeId) -> Result<(), ChangeError> {
-        let interval = self.gossip.with(|gossip| {
-            self.check_member(gossip)?;
-            Ok::<_, ChangeError>(gossip.config().interval)
-        })?;
+        self.gossip.with(|gossip| self.check_member(gossip))?;
 
         // A node that has just started takes all others for down.
-        let detection = interval * DETECTION_INTERVALS;
+        let detection = self.detection_time();
         sleep_until(self.started + detection).await;
         let is_down = async {
             while self

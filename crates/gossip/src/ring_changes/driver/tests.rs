@@ -299,11 +299,10 @@ impl Cluster {
             let disk = &self.world.lock().disks[&me];
             (disk.saved.clone(), disk.replaces)
         };
-        let founding = (self.starts == 1).then(|| Founding {
+        let founding = (self.starts == 1).then_some(Founding {
             cluster_id: 1,
             partitions: PARTITIONS,
             replicas: 3,
-            seeds: Vec::new(),
         });
 
         let local = LocalNode::new(me, self.starts, me.to_string());
@@ -323,7 +322,11 @@ impl Cluster {
             me,
             world: world.clone(),
         };
-        let config = ChangeConfig { founding, replaces };
+        let config = ChangeConfig {
+            seeds: Vec::new(),
+            founding,
+            replaces,
+        };
         let driver =
             Arc::new(ChangeDriver::resume(gossip.clone(), host.clone(), config, saved).unwrap());
         world.lock().gossips.insert(me, gossip.clone());
@@ -362,6 +365,11 @@ impl Cluster {
 
             let departed = world.departed.clone();
             for (id, departure) in &departed {
+                // It has met its dead member, which was up for a moment, before it heard of the removal.
+                if *departure == Departure::Refused {
+                    self.wanted.remove(id);
+                    world.disks.get_mut(id).unwrap().replaces = None;
+                }
                 let is_due = world.dead.contains(id) || !self.wanted.contains(id);
                 assert!(is_due, "{id} has {departure:?}");
                 assert!(
@@ -494,12 +502,17 @@ impl Cluster {
             .filter(|id| self.running.contains_key(id));
         let members = BTreeSet::from_iter(self.wanted.iter().chain(stayed).copied());
         let agrees = |(driver, _): &(Arc<ChangeDriver<Host>>, _)| {
+            // A node that has left while it was cut off could not say so.
             let mut seen = driver.members();
             seen.retain(|it| it.is_live || it.status != Status::Leaving);
             let are_up = seen.iter().all(|it| it.status == Status::Up && it.is_live);
             are_up && seen.iter().map(|it| it.id).eq(members.iter().copied())
         };
-        self.running.keys().eq(&members) && self.running.values().all(agrees)
+        let is_done = |it: &Arc<Routing>| it.next.is_none() && it.facts.needed() == members;
+
+        self.running.keys().eq(&members)
+            && self.running.values().all(agrees)
+            && self.world.lock().routings.values().all(is_done)
     }
 
     async fn settle(&mut self) {
@@ -518,37 +531,100 @@ impl Cluster {
     }
 }
 
+/// What happens to a cluster of five. The last two are too rare among random faults.
+#[derive(Clone, Copy)]
+enum Scenario {
+    RandomFaults,
+    LeaverCutOffAtItsLastStage,
+    SourceReplacedDuringATransfer,
+}
+
+impl Cluster {
+    async fn play(&mut self, scenario: Scenario) {
+        let [proposer, other, leaver] = [0, 1, 2].map(|nth| *self.wanted.iter().nth(nth).unwrap());
+        match scenario {
+            Scenario::RandomFaults => {
+                self.world.lock().disks_fail = true;
+                for _ in 0..25 {
+                    self.act().await;
+                    let pause = self.dice.u64(1..3_000);
+                    self.pass(pause).await;
+                }
+            }
+            Scenario::LeaverCutOffAtItsLastStage => {
+                // A slow request makes it the last node to enter `SingleNew`.
+                let routing = self.leave_until(leaver, (leaver, Stage::ReadNew)).await;
+                let ends = Instant::now() + Duration::from_secs(10);
+                self.world.lock().requests.push(Request {
+                    node: leaver,
+                    routing,
+                    ends,
+                });
+
+                self.pass(8_000).await;
+                self.world.lock().apart.insert(leaver);
+                self.pass(20_000).await;
+            }
+            Scenario::SourceReplacedDuringATransfer => {
+                self.leave_until(leaver, (other, Stage::Streamed)).await;
+                if self.world.lock().routings[&proposer].stage == Some(Stage::Double) {
+                    self.crash(other);
+                    self.wanted.remove(&other);
+                    self.world.lock().dead.insert(other);
+                    self.add(Some(other));
+                }
+            }
+        }
+    }
+
+    /// Lets a node leave, until a node routes by a stage. Returns that routing.
+    async fn leave_until(
+        &mut self,
+        leaver: NodeId,
+        (node, stage): (NodeId, Stage),
+    ) -> Arc<Routing> {
+        self.wanted.remove(&leaver);
+        self.running[&leaver].0.leave().await.unwrap();
+        loop {
+            self.world.lock().end_writes();
+            let routing = self.world.lock().routings[&node].clone();
+            if routing.stage >= Some(stage) {
+                return routing;
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
 /// Runs a seed. Returns whether two changes have competed for one ring.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn live(seed: u64) -> bool {
+async fn live(scenario: Scenario, seed: u64) -> bool {
     let mut cluster = Cluster {
         dice: fastrand::Rng::with_seed(seed),
         ..Cluster::default()
     };
     cluster.world.lock().dice = cluster.dice.fork();
-    (0..4).for_each(|_| cluster.add(None));
+    (0..5).for_each(|_| cluster.add(None));
     cluster.settle().await;
+    cluster.pass(3_000).await;
 
-    cluster.world.lock().disks_fail = true;
-    for _ in 0..25 {
-        cluster.act().await;
-        let pause = cluster.dice.u64(1..3_000);
-        cluster.pass(pause).await;
-    }
-
+    cluster.play(scenario).await;
     cluster.world.lock().disks_fail = false;
     cluster.world.lock().apart.clear();
     cluster.settle().await;
 
     let world = cluster.world.lock();
-    assert!(world.acknowledged.len() > 100);
+    assert!(world.acknowledged.len() > 10);
     BTreeSet::from_iter(world.proposals.iter().map(|id| id.number)).len() < world.proposals.len()
 }
 
 #[test]
 fn no_acknowledged_write_is_missed_and_each_request_is_granted() {
     let seeds = std::env::var("SEEDS").map_or(8, |seeds| seeds.parse().unwrap());
-    let run = |seed: &u64| catch_unwind(|| live(*seed)).unwrap_or_else(|_| panic!("seed {seed}"));
+    let run = |seed: &u64| {
+        let has_rivals = catch_unwind(|| live(Scenario::RandomFaults, *seed));
+        has_rivals.unwrap_or_else(|_| panic!("seed {seed}"))
+    };
     assert!(
         (0..seeds).filter(run).count() > 0,
         "no proposals have competed"
@@ -558,22 +634,31 @@ fn no_acknowledged_write_is_missed_and_each_request_is_granted() {
 #[test]
 fn each_planted_bug_is_caught() {
     // The search begins at a seed that is known to catch the bug.
-    for (bug, first) in [
-        ("stage-not-saved", 0),
-        ("drain-skipped", 0),
-        ("gains-not-fetched", 0),
-        ("dead-source-awaited", 0),
-        ("left-without-handover", 3),
-        ("left-too-early", 574),
-        ("replacement-waits", 1445),
-        ("leave-forgotten", 3),
-        ("left-behind-unnoticed", 28),
+    for (bug, scenario, first) in [
+        ("stage-not-saved", Scenario::RandomFaults, 0),
+        ("drain-skipped", Scenario::RandomFaults, 0),
+        ("gains-not-fetched", Scenario::RandomFaults, 0),
+        ("left-without-handover", Scenario::RandomFaults, 0),
+        ("leave-forgotten", Scenario::RandomFaults, 0),
+        ("left-too-early", Scenario::LeaverCutOffAtItsLastStage, 0),
+        (
+            "replacement-waits",
+            Scenario::SourceReplacedDuringATransfer,
+            3,
+        ),
+        (
+            "dead-source-awaited",
+            Scenario::SourceReplacedDuringATransfer,
+            2,
+        ),
+        ("left-behind-unnoticed", Scenario::RandomFaults, 9),
     ] {
         PLANTED.set(Some(bug));
-        let caught = (first..first + 1_000).find(|seed| catch_unwind(|| live(*seed)).is_err());
+        let is_caught = |seed: &u64| catch_unwind(|| live(scenario, *seed)).is_err();
+        let caught = (first..first + 100).find(is_caught);
         eprintln!("{bug}: seed {caught:?}");
 
         PLANTED.set(None);
-        live(caught.expect(bug));
+        live(scenario, caught.expect(bug));
     }
 }

@@ -1,0 +1,43 @@
+//! Keeps a joiner out of the ring while this node cannot call it.
+//!
+//! A node with a wrong address gossips like any other, since it begins its own exchanges. As a
+//! member it would own partitions that no request reaches.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use crate::{Contact, Gossip, HeldRequests, NodeId, WaitReason};
+
+/// A joiner that no exchange has tried within so many intervals is let in. A transport of datagrams
+/// never tells how an exchange has ended.
+const UNTRIED_INTERVALS: u32 = 10;
+
+/// Since when this node knows each joiner.
+#[derive(Default)]
+pub(super) struct Joiners(BTreeMap<NodeId, Instant>);
+
+impl Joiners {
+    /// Tells gossip which joiners the next proposal must leave out.
+    pub(super) fn review(&mut self, gossip: &mut Gossip, now: Instant) {
+        let mut held = HeldRequests::default();
+        let earlier = std::mem::take(&mut self.0);
+
+        for joiner in gossip.members().filter(|it| it.profile.status.wants_in()) {
+            let since = earlier.get(&joiner.id).copied().unwrap_or(now);
+            self.0.insert(joiner.id, since);
+
+            let is_reached = match gossip.contact_at(&joiner.profile.address) {
+                Some(contact) => matches!(contact, Contact::Answered { .. }),
+                None => now >= since + gossip.config().interval * UNTRIED_INTERVALS,
+            };
+            let is_in = gossip
+                .facts()
+                .is_some_and(|facts| facts.in_a_ring(joiner.id));
+            if !is_reached && !is_in && joiner.id != gossip.id() {
+                held.joiners.insert(joiner.id, WaitReason::Down);
+            }
+        }
+        gossip.hold_requests(held);
+    }
+}
