@@ -1,7 +1,7 @@
 //! Translates between the requests of clients and the objects of a store.
 //!
-//! [`parse`] checks a `Request` of `dynamokv-api`, opens its context, and returns the [`Call`] that
-//! a node runs. A [`Responder`] turns the [`Reply`] into a `Response`: it seals the context, and
+//! `parse` checks a `Request` of `dynamokv-api`, opens its context, and returns the `Call` that
+//! a node runs. A `Responder` turns the `Reply` into a `Response`: it seals the context, and
 //! cuts the values into pages.
 
 mod call;
