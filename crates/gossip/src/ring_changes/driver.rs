@@ -78,6 +78,7 @@ pub struct ChangeDriver<H> {
     saved: Mutex<Option<SavedRing>>,
     /// The addresses that the last run of this node has saved.
     earlier_addresses: BTreeMap<NodeId, String>,
+    joiners: Mutex<Joiners>,
     /// The last failure of the host, until a step succeeds.
     failure: watch::Sender<Option<String>>,
     departure: watch::Sender<Option<Departure>>,
@@ -125,6 +126,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
                 .map(|it| it.addresses.clone())
                 .unwrap_or_default(),
             saved: Mutex::new(saved),
+            joiners: Mutex::default(),
             failure: watch::Sender::new(None),
             departure: watch::Sender::new(None),
             started: Instant::now(),
@@ -139,9 +141,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
     /// [run](crate::run) the gossip beside it, which it stops at its end.
     pub async fn run(&self) -> Departure {
         let mut at = self.saved.lock().await.as_ref().map(position_of);
-        let mut joiners = Joiners::default();
         let departure = loop {
-            self.gossip.with(|it| joiners.review(it, Instant::now()));
             match self.step(&mut at).await {
                 Ok(Some(departure)) => break departure,
                 Ok(None) => drop(self.failure.send_replace(None)),
@@ -178,6 +178,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
     /// Carries out the next action.
     async fn step(&self, at: &mut Option<Position>) -> Result<Option<Departure>, ChangeError> {
         self.save(None).await?;
+        self.review_joiners().await;
 
         let action = self.gossip.with(|it| plan(it, &self.config, at.as_ref()))?;
         match action {
@@ -277,6 +278,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
         let outdated = async {
             while !self.gossip.with(is_outdated) {
                 self.pause().await;
+                self.review_joiners().await;
             }
         };
 
@@ -343,6 +345,11 @@ impl<H: ChangeHost> ChangeDriver<H> {
     fn address_of(&self, gossip: &Gossip, id: NodeId) -> Option<String> {
         let earlier = || self.earlier_addresses.get(&id).cloned();
         gossip.address_of(id).map(str::to_owned).or_else(earlier)
+    }
+
+    async fn review_joiners(&self) {
+        let mut joiners = self.joiners.lock().await;
+        self.gossip.with(|it| joiners.review(it, Instant::now()));
     }
 
     fn detection_time(&self) -> Duration {
