@@ -98,9 +98,7 @@ impl Cluster {
         for key in (0..keys).map(|key| key.to_string()) {
             self.writes += 1;
             let add = |set: &mut Set| set.extend([self.writes]);
-            while self.nodes[through].update(&key, add).await.is_err() {
-                sleep(Duration::from_millis(100)).await;
-            }
+            self.nodes[through].update(&key, add).await.unwrap();
             self.acknowledged
                 .entry(key)
                 .or_default()

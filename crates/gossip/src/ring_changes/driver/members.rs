@@ -95,24 +95,29 @@ impl<H: ChangeHost> ChangeDriver<H> {
         }
     }
 
-    /// Names the live nodes that the open change waits for.
+    /// Names the live nodes that the open change waits for, or the one that must propose it.
     fn slow_nodes(&self, gossip: &Gossip) -> String {
         let own = gossip.local();
-        let Some(facts) = gossip.facts().filter(|facts| facts.open.is_some()) else {
-            return match own.profile.status.wants_in() {
-                true => format!(
-                    "no member has admitted this node; they must be able to call it at {}",
-                    own.profile.address
-                ),
-                false => "no change is open".to_owned(),
-            };
+        let slow = match gossip.facts().filter(|facts| facts.open.is_some()) {
+            Some(facts) => {
+                let progress = ChangeProgress::new(own.id, own.stage_mark());
+                progress.blocked_by(facts, &gossip.change_view())
+            }
+            None if own.profile.status.wants_in() => {
+                let address = &own.profile.address;
+                return format!(
+                    "no member has admitted this node; they must be able to call it at {address}"
+                );
+            }
+            None => Vec::from_iter(gossip.pending().iter().find_map(|it| match it.waits_for {
+                Some(WaitReason::Proposal(proposer)) => Some(proposer),
+                _ => None,
+            })),
         };
 
-        let progress = ChangeProgress::new(own.id, own.stage_mark());
         let name = |id| format!("{id} at {}", gossip.address_of(id).unwrap_or("no address"));
-        let slow = progress.blocked_by(facts, &gossip.change_view());
         match &Vec::from_iter(slow.into_iter().map(name))[..] {
-            [] => "this node is copying partitions, or ending requests".to_owned(),
+            [] => "this node is moving data, or ending requests".to_owned(),
             slow => format!(
                 "the change waits for the nodes {}; if that lasts, look at their logs and disks",
                 slow.join(", ")
