@@ -10,8 +10,8 @@ use axum::{Extension, Router};
 use dynamokv_api::Store;
 use dynamokv_api::cluster_id::{MEMBERS_HEADER, is_same_address};
 use dynamokv_security::Access;
+use dynamokv_serve::metrics::{self, Page};
 
-use crate::metrics::{self, Page};
 use crate::problem::Problem;
 
 /// A node or gateway that the admin port reports on.

@@ -10,7 +10,7 @@ use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::HeaderValue;
-use axum::http::header::{CACHE_CONTROL, CONNECTION};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, HOST, ORIGIN};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -237,9 +237,10 @@ impl Http {
         } else {
             Need::Identity
         };
+        let text = |name| Some(request.headers().get(name)?.to_str().unwrap_or("?"));
         if need != Need::Nothing
             && session.guard().clients != TlsMode::Required
-            && let Some(Err(reason)) = hosts.map(|hosts| hosts.check(request.headers()))
+            && let Some(Err(reason)) = hosts.map(|hosts| hosts.check(text(HOST), text(ORIGIN)))
         {
             audit_refusal(session, &request, reason);
             let failure = Failure::new(ErrorKind::Denied, Reason::Denied, reason);

@@ -5,11 +5,13 @@ mod budget;
 mod certificate_watch;
 mod codec;
 mod freshness;
+mod hosts;
 #[doc(hidden)]
 pub mod in_place;
 mod lanes;
 mod limit;
 mod listener;
+pub mod metrics;
 #[doc(hidden)]
 pub mod ports;
 mod running;
@@ -25,6 +27,7 @@ pub mod time_slices;
 pub use budget::{Account, Budget, Charge, Purpose, ReplyBounds};
 pub use codec::Codec;
 pub use freshness::Freshness;
+pub use hosts::AllowedHosts;
 pub use lanes::{Lane, Lanes};
 pub use limit::{Error, Limit, Usage};
 pub use listener::{Connection, Listener};

@@ -3,16 +3,15 @@
 //! [`Node`] listens and connects over TCP. [`parts`] holds everything else; [`startup`] opens the store, loads
 //! the state that was saved before and starts gossip, and [`assembly`] hands each part what it
 //! uses. [`serve`] runs a node until a signal stops it, and [`standalone`] a raw store without a
-//! cluster. [`tasks`] lists the background workers, and [`console`] serves browsers. [`embedded`]
-//! has what a program does with its own node, and [`stand_by`] answers probes while there is none.
+//! cluster. [`tasks`] lists the background workers, and [`listeners`] opens the further ports.
+//! [`embedded`] has what a program does with its own node.
 
 mod assembly;
-mod console;
 mod embedded;
+mod listeners;
 pub(crate) mod parts;
 pub(crate) mod serve;
 pub(crate) mod service;
-mod stand_by;
 pub(crate) mod standalone;
 pub(crate) mod startup;
 pub(crate) mod stop_signal;
@@ -23,10 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dynamokv_api::Store;
 use dynamokv_coordinator::WallClock;
-use dynamokv_http::Server as HttpServer;
-use dynamokv_redis::{FrontEnd, Server as RedisServer};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Listener, Peers, RunningServer, machine_clock};
 use dynamokv_security::{Guard, TlsMode};
@@ -45,12 +41,10 @@ use crate::local::open_files::OpenFiles;
 use crate::local::seed::random_seed;
 use crate::membership::first_seed;
 use crate::process::embedded::LocalPort;
+use crate::process::listeners::{Listeners, StandBy};
 use crate::process::parts::{Addresses, Parts};
-use crate::process::stand_by::StandBy;
 use crate::process::startup::Surroundings;
 use crate::recovery::copied_folder;
-use crate::services::http_addresses;
-use crate::services::scrape::Scrape;
 use crate::{EngineKind, Error, Network, NodeConfig};
 
 /// Configures and starts a [`Node`].
@@ -201,18 +195,11 @@ impl NodeBuilder {
         let mut node = Node::serve(parts, &config, address, listener, guard);
         node.builder = builder;
 
-        node.serve_redis(&config, &Tcp).await?;
         stand_by.end().await;
-        node.serve_http(&config, &Tcp).await?;
-        let http = node
-            .http_address()
-            .map(|port| as_reached(port, &node.address));
-        http_addresses::announce(&node.parts.services().core, http.as_deref())?;
-
-        if let Some(address) = &config.console_listen {
-            node.console =
-                Some(console::serve(address, &config, &node.parts, &node.address, security).await?);
-        }
+        node.open_ports(&config, &Tcp).await?;
+        node.announce_http()?;
+        #[cfg(feature = "console")]
+        node.serve_console(&config, security).await?;
         Ok(node)
     }
 
@@ -223,10 +210,13 @@ impl NodeBuilder {
     /// The same as those of [`start`](Self::start).
     pub async fn start_over(self, network: impl Network) -> Result<Node, Error> {
         in_own_task(async {
-            let config = self.config.clone();
+            let mut config = self.config.clone();
             config.refuse_open_redis_port()?;
+            config.http_listen = None;
+            config.admin_listen = None;
+
             let mut node = self.serve_over(network).await?;
-            node.serve_redis(&config, &Tcp).await?;
+            node.open_ports(&config, &Tcp).await?;
             Ok(node)
         })
         .await
@@ -237,8 +227,7 @@ impl NodeBuilder {
     pub async fn start_on(self, network: impl Network + Ports) -> Result<Node, Error> {
         let config = self.config.clone();
         let mut node = self.serve_over(network.clone()).await?;
-        node.serve_redis(&config, &network).await?;
-        node.serve_http(&config, &network).await?;
+        node.open_ports(&config, &network).await?;
         Ok(node)
     }
 
@@ -361,10 +350,7 @@ pub struct Node {
     server: RunningServer,
     local: Arc<LocalPort>,
     builder: Option<NextBuilder>,
-    http: Option<HttpServer>,
-    admin: Option<HttpServer>,
-    console: Option<HttpServer>,
-    redis: Option<RedisServer>,
+    listeners: Listeners,
 }
 
 impl Node {
@@ -384,10 +370,7 @@ impl Node {
             server,
             local: LocalPort::new(),
             builder: None,
-            http: None,
-            admin: None,
-            console: None,
-            redis: None,
+            listeners: Listeners::default(),
         };
         node.serve_local();
         node
@@ -411,74 +394,6 @@ impl Node {
     /// The address at which other nodes reach this one, `host:port`.
     pub fn address(&self) -> &str {
         &self.address
-    }
-
-    /// The address of the HTTP port for operators' tools, if there is one.
-    pub fn admin_address(&self) -> Option<&str> {
-        self.admin.as_ref().map(HttpServer::address)
-    }
-
-    /// The address of the HTTP port for keys, if there is one.
-    pub fn http_address(&self) -> Option<&str> {
-        self.http.as_ref().map(HttpServer::address)
-    }
-
-    /// The address of the console, if there is one.
-    pub fn console_address(&self) -> Option<&str> {
-        self.console.as_ref().map(HttpServer::address)
-    }
-
-    /// The address of the port for Redis clients, if there is one.
-    pub fn redis_address(&self) -> Option<&str> {
-        self.redis.as_ref().map(RedisServer::address)
-    }
-
-    async fn serve_redis(&mut self, config: &NodeConfig, ports: &impl Ports) -> Result<(), Error> {
-        let Some(address) = &config.redis_listen else {
-            return Ok(());
-        };
-        let front_end = FrontEnd::new(self.parts.service(), config.redis()?, random_seed());
-        let guard = self.parts.guard();
-        let pauses = Some(Arc::clone(self.parts.pauses()));
-
-        let port = open(ports, address).await?;
-        let server = RedisServer::start_on(port, front_end, config.connections_max, guard, pauses);
-        tracing::info!(address = server.address(), "listening for Redis clients");
-        self.redis = Some(server);
-        Ok(())
-    }
-
-    /// Opens the HTTP ports for keys and for operators' tools.
-    async fn serve_http(&mut self, config: &NodeConfig, ports: &impl Ports) -> Result<(), Error> {
-        let scrape = Scrape {
-            service: self.parts.services(),
-            load: self.server.load(),
-            redis_connections: self.redis.as_ref().map(RedisServer::connections),
-            health: self.server.health(),
-        };
-        let serve = |port, routes, max, pauses| -> Result<HttpServer, Error> {
-            let guard = self.parts.guard();
-            let hosts = config.hosts()?;
-            let store: Arc<dyn Store> = self.parts.service();
-            let server = HttpServer::start_on(port, routes, max, pauses, guard, hosts, Some(store));
-            tracing::info!(address = server.address(), "listening for HTTP");
-            Ok(server)
-        };
-
-        if let Some(address) = &config.http_listen {
-            let keys = dynamokv_http::key_routes(self.parts.service(), config.http());
-            let routes = dynamokv_http::probes(scrape.clone()).merge(keys);
-            let pauses = Some(Arc::clone(self.parts.pauses()));
-            let port = open(ports, address).await?;
-            self.http = Some(serve(port, routes, config.connections_max, pauses)?);
-        }
-
-        if let Some(address) = &config.admin_listen {
-            let routes = dynamokv_http::operators(scrape);
-            let port = open(ports, address).await?;
-            self.admin = Some(serve(port, routes, ADMIN_CONNECTIONS_MAX, None)?);
-        }
-        Ok(())
     }
 
     /// The node without its listeners.
@@ -512,23 +427,13 @@ impl Node {
 
     async fn stop(mut self) -> Result<(), Error> {
         self.parts.announce_stop().await;
-        for http in [self.console.take(), self.http.take()]
-            .into_iter()
-            .flatten()
-        {
-            http.stop(GRACE).await;
-        }
-        if let Some(redis) = self.redis.take() {
-            redis.stop(GRACE).await;
-        }
+        self.listeners.stop_for_clients().await;
         tokio::join!(self.local.server.close(), self.server.stop());
         let id = self.id();
         let closed = self.parts.close().await;
 
         // The port must be free for the next start.
-        if let Some(admin) = self.admin.take() {
-            admin.stop(Duration::ZERO).await;
-        }
+        self.listeners.stop_for_operators().await;
         closed?;
         tracing::info!(node = %id, "stopped");
         Ok(())
@@ -559,21 +464,6 @@ fn wall_clock_ms() -> u64 {
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Greatest number of connections to the port for operators' tools.
-const ADMIN_CONNECTIONS_MAX: usize = 64;
-/// Longest wait at a stop for HTTP requests and Redis commands in progress.
-const GRACE: Duration = Duration::from_secs(5);
-
-/// Returns the address of a port as other machines reach it, for a node with this `advertised` one.
-fn as_reached(port: &str, advertised: &str) -> String {
-    match (port.parse::<SocketAddr>(), advertised.rsplit_once(':')) {
-        (Ok(local), Some((host, _))) if local.ip().is_unspecified() => {
-            format!("{host}:{}", local.port())
-        }
-        _ => port.to_owned(),
-    }
 }
 
 #[cfg(test)]

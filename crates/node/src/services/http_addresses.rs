@@ -1,7 +1,5 @@
 //! Where the members serve HTTP. By that, a client finds out whether its addresses belong together.
 
-use dynamokv_coordinator::Membership;
-
 use crate::Error;
 use crate::base::Base;
 
@@ -17,7 +15,10 @@ pub(crate) fn announce(base: &Base, address: Option<&str>) -> Result<(), Error> 
 }
 
 /// Returns the addresses of all members, or none if some member has not told its own.
+#[cfg(feature = "http")]
 pub(crate) fn of_members(base: &Base) -> Vec<String> {
+    use dynamokv_coordinator::Membership;
+
     let view = base.cluster.view();
     let all: Option<Vec<String>> = base.cluster.gossip().with(|gossip| {
         let members = view.current.members().iter();

@@ -6,6 +6,16 @@ use dynamokv_settings::Settings;
 
 use crate::{ConfigError, NodeConfig};
 
+/// The features for ports that this program was built with.
+const FEATURES: &[&str] = &[
+    #[cfg(feature = "console")]
+    "console",
+    #[cfg(feature = "http")]
+    "http",
+    #[cfg(feature = "redis")]
+    "redis",
+];
+
 impl Settings for NodeConfig {
     const VARIABLES: &'static str = "DYNAMOKV";
     const ALIASES: &'static [(&'static str, &'static str)] = &[("seeds", "seed")];
@@ -15,6 +25,7 @@ impl Settings for NodeConfig {
         self.replaced_id()?;
         self.raw_families()?;
         self.clone().with_plain_addresses()?;
+        self.refuse_ports_without(FEATURES)?;
         self.hosts()?;
         self.redis()?;
         let secured = self.security().check();
@@ -122,6 +133,27 @@ impl NodeConfig {
         }
         Ok(self)
     }
+
+    /// Fails if a port is set whose listener is not among these features.
+    fn refuse_ports_without(&self, features: &[&str]) -> Result<(), ConfigError> {
+        let ports = [
+            ("admin-listen", &self.admin_listen, "http"),
+            ("http-listen", &self.http_listen, "http"),
+            ("console-listen", &self.console_listen, "console"),
+            ("redis-listen", &self.redis_listen, "redis"),
+        ];
+
+        for (key, address, feature) in ports {
+            if address.is_some() && !features.contains(&feature) {
+                let reason = format!(
+                    "is set, but this program was built without that port: remove the setting, or \
+                     add the feature `{feature}` to the dependency `dynamokv`"
+                );
+                return Err(ConfigError::new(key, reason));
+            }
+        }
+        Ok(())
+    }
 }
 
 pub(super) fn parse_id(key: &str, text: Option<&str>) -> Result<Option<NodeId>, ConfigError> {
@@ -150,6 +182,27 @@ mod tests {
         for setting in Schema::of::<NodeConfig>().settings() {
             assert!(!setting.meaning.is_empty(), "{}", setting.key);
         }
+    }
+
+    #[test]
+    fn a_port_without_its_feature_names_both() {
+        let ports = [
+            ("admin-listen", "http"),
+            ("http-listen", "http"),
+            ("console-listen", "console"),
+            ("redis-listen", "redis"),
+        ];
+        for (key, feature) in ports {
+            let config = NodeConfig::from_toml(&format!("{key} = '127.0.0.1:0'")).unwrap();
+            config.refuse_ports_without(&[feature]).unwrap();
+
+            let mut others = FEATURES.to_vec();
+            others.retain(|other| *other != feature);
+            let error = config.refuse_ports_without(&others).unwrap_err();
+            assert_eq!(error.key, key);
+            assert!(error.to_string().contains(&format!("feature `{feature}`")));
+        }
+        NodeConfig::default().refuse_ports_without(&[]).unwrap();
     }
 
     #[test]

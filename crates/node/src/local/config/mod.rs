@@ -501,21 +501,13 @@ impl NodeConfig {
         Ok(config)
     }
 
-    /// Limits of the HTTP port for keys.
-    pub(crate) fn http(&self) -> dynamokv_http::Limits {
-        dynamokv_http::Limits {
-            value_bytes_max: self.value_bytes_max,
-            requests_max: self.in_flight_max,
-        }
-    }
-
     /// The names under which the HTTP ports are reached.
-    pub(crate) fn hosts(&self) -> Result<dynamokv_http::AllowedHosts, ConfigError> {
+    pub(crate) fn hosts(&self) -> Result<dynamokv_serve::AllowedHosts, ConfigError> {
         let mut names = self.allowed_hosts.clone();
         let advertised = self.advertise.as_ref().unwrap_or(&self.listen);
         names.extend(host_port(advertised).ok().filter(|it| !is_unspecified(it)));
 
-        let hosts = dynamokv_http::AllowedHosts::new(&names);
+        let hosts = dynamokv_serve::AllowedHosts::new(&names);
         hosts.map_err(|reason| ConfigError::new("allowed-hosts", reason))
     }
 

@@ -1,6 +1,6 @@
 //! Every metric of a node, with name, type and description. No other metric is exported.
 
-use dynamokv_http::Metric;
+use dynamokv_serve::metrics::Metric;
 use prometheus_client::metrics::MetricType;
 
 macro_rules! metrics {

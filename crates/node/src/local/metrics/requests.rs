@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use dynamokv_api::{AnswerKind, Failure, Method, Operation, Outcome, Reason, Request, Response};
-use dynamokv_http::{Buckets, MethodRequests, Page};
+use dynamokv_serve::metrics::{Buckets, MethodRequests, Page};
 use prometheus_client::metrics::counter::Counter;
 
 use super::catalogue as metric;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use std::{array, fmt};
 
 use dynamokv_api::{Method, Outcome, Reason};
-use dynamokv_http::{Buckets, Page};
 use dynamokv_rpc::pb;
+use dynamokv_serve::metrics::{Buckets, Page};
 use dynamokv_storage::Keyspace;
 use prometheus_client::metrics::counter::Counter;
 use xxhash_rust::xxh3::xxh3_64;

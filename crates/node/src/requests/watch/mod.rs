@@ -21,7 +21,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use dynamokv_api::{Caller, Outcome, Request};
-use dynamokv_http::Page;
+use dynamokv_serve::metrics::Page;
 use futures_util::FutureExt;
 use prometheus_client::metrics::counter::Counter;
 

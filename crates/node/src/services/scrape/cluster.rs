@@ -7,8 +7,8 @@ use std::time::Duration;
 use dynamokv_antientropy::Prefix;
 use dynamokv_coordinator::Membership;
 use dynamokv_handoff::repair::{Hints, Repair};
-use dynamokv_http::Page;
 use dynamokv_ring::NodeId;
+use dynamokv_serve::metrics::Page;
 use tokio::time::Instant;
 
 use crate::base::Base;

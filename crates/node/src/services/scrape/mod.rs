@@ -1,21 +1,22 @@
-//! Answers the HTTP port for operators' tools: Prometheus metrics, readiness and warnings.
+//! What monitoring reads of a node: its Prometheus metrics, and its readiness.
 
 mod cluster;
+#[cfg(feature = "http")]
+mod probes;
 mod storage;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_http::{AdminTarget, Page};
 use dynamokv_rpc::{Health, Load, Usage};
+use dynamokv_serve::metrics::{self, Page};
 use dynamokv_serve::{Budget, Limit};
 
 use crate::local::metrics::catalogue as metric;
 use crate::local::problems::{Kind, Problem};
 use crate::services::grpc::Services;
 use crate::services::health;
-use crate::services::http_addresses;
 
 /// Everything that a scrape reads.
 #[derive(Clone)]
@@ -26,35 +27,15 @@ pub(crate) struct Scrape {
     pub(crate) health: Health,
 }
 
-impl AdminTarget for Scrape {
-    async fn ready(&self) -> Result<(), String> {
-        let reasons = health::not_ready(&self.service.health);
-        if !reasons.is_empty() {
-            let reasons: Vec<String> = reasons.iter().map(Problem::sentence).collect();
-            Err(reasons.join("\n"))
-        } else if self.health.is_ready() {
-            Ok(())
-        } else {
-            Err("starting or stopping".to_owned())
-        }
-    }
-
-    async fn next_may_go(&self) -> Result<(), String> {
-        self.ready().await?;
-        health::rollout::next_may_go(&self.service.health)
-    }
-
-    fn member_addresses(&self) -> Vec<String> {
-        http_addresses::of_members(&self.service.core)
-    }
-
-    fn warnings(&self) -> Vec<String> {
-        let problems = self.service.core.problems.all();
-        problems.iter().map(Problem::sentence).collect()
+impl Scrape {
+    /// Returns the page of `/metrics`.
+    pub(crate) fn text(self) -> String {
+        // A string takes all text.
+        metrics::text(move |page| self.write(page)).unwrap_or_default()
     }
 
     /// O(members + partitions + hints). Reads the hint log.
-    fn metrics(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn write(&self, page: &mut Page<'_>) -> fmt::Result {
         self.node(page)?;
         self.service.gate.requests.write(page)?;
         self.service.gate.watches.write(page)?;
@@ -73,9 +54,7 @@ impl AdminTarget for Scrape {
         cluster::write(page, &self.service)?;
         storage::write(page, &self.service.core)
     }
-}
 
-impl Scrape {
     fn node(&self, page: &mut Page<'_>) -> fmt::Result {
         let config = &self.service.core.config;
         let me = self.service.core.me.to_string();

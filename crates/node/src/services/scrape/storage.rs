@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dynamokv_http::Page;
+use dynamokv_serve::metrics::Page;
 
 use crate::base::Base;
 use crate::local::metrics::catalogue as metric;

@@ -1,5 +1,8 @@
 //! Writes metrics in the OpenMetrics text format.
 
+mod buckets;
+mod requests;
+
 use std::fmt;
 
 use prometheus_client::collector::Collector;
@@ -13,7 +16,9 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::buckets::{Buckets, Shown};
+pub use self::buckets::Buckets;
+use self::buckets::Shown;
+pub use self::requests::{MethodRequests, Requests};
 
 /// The name, type and description of a metric.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +38,10 @@ pub struct Page<'a>(DescriptorEncoder<'a>);
 pub type Label<'a> = (&'static str, &'a str);
 
 /// Returns the OpenMetrics text of what `write` adds to the page.
-pub(crate) fn text(
+///
+/// # Errors
+/// That of `write`.
+pub fn text(
     write: impl Fn(&mut Page<'_>) -> fmt::Result + Send + Sync + 'static,
 ) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();

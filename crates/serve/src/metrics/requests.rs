@@ -7,8 +7,7 @@ use dynamokv_api::{Method, Outcome};
 use dynamokv_proto::pb::ErrorKind;
 use prometheus_client::metrics::counter::Counter;
 
-use crate::buckets::Buckets;
-use crate::metrics::{Metric, Page};
+use super::{Buckets, Metric, Page};
 
 /// Counters and latencies of requests by operation. Recording a request costs a few atomic
 /// additions.

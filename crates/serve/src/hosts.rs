@@ -2,9 +2,6 @@
 
 use std::net::IpAddr;
 
-use axum::http::HeaderMap;
-use axum::http::header::{HOST, ORIGIN};
-
 /// The names under which a server is reached. `localhost`, IP addresses and names without a dot are
 /// always accepted, since no page from the web has them.
 ///
@@ -32,12 +29,14 @@ impl AllowedHosts {
         hosts.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Returns why a request with these headers is refused, if it is.
-    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), &'static str> {
-        let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-        if let Some(origin) = text(ORIGIN) {
+    /// Checks a request by its headers `Host` and `Origin`.
+    ///
+    /// # Errors
+    /// The reason why it is refused.
+    pub fn check(&self, host: Option<&str>, origin: Option<&str>) -> Result<(), &'static str> {
+        if let Some(origin) = origin {
             let from = origin.split_once("://").map(|(_, from)| from);
-            let is_own = |from: &str| text(HOST).is_some_and(|to| to.eq_ignore_ascii_case(from));
+            let is_own = |from: &str| host.is_some_and(|to| to.eq_ignore_ascii_case(from));
             if !from.is_some_and(|from| is_own(from) || self.lists(host_of(from))) {
                 return Err(
                     "origin: a page of another host may not use this port; add its name to \
@@ -45,7 +44,7 @@ impl AllowedHosts {
                 );
             }
         }
-        if text(HOST).is_some_and(|host| host_of(host).contains('.') && !self.knows(host)) {
+        if host.is_some_and(|host| host_of(host).contains('.') && !self.knows(host)) {
             return Err("host: this name is not in `allowed-hosts`; add it if it is yours");
         }
         Ok(())

@@ -1,0 +1,55 @@
+//! Serves the console, and tells the other nodes where.
+
+use dynamokv_console::{Cluster, Console};
+use dynamokv_http::AllowedHosts;
+use dynamokv_security::ClientSecurity;
+use dynamokv_serve::ports::Tcp;
+
+use crate::process::open;
+use crate::{ConfigError, Error, Node, NodeConfig};
+
+/// The key in gossip of the address of a node's console.
+const KEY_CONSOLE: &str = "console";
+
+impl Node {
+    /// The console asks this node at its advertised address, and the others, as this node.
+    pub(in crate::process) async fn serve_console(
+        &mut self,
+        config: &NodeConfig,
+        security: ClientSecurity,
+    ) -> Result<(), Error> {
+        let Some(address) = &config.console_listen else {
+            return Ok(());
+        };
+        let port = open(&Tcp, address).await?;
+        let reached = self.as_reached(&port.address);
+        let gossip = self.parts.gossip().clone();
+        gossip.with(|gossip| gossip.set_kv(KEY_CONSOLE, reached))?;
+
+        let advertised = self.address();
+        let host = advertised
+            .rsplit_once(':')
+            .map_or(advertised, |(host, _)| host);
+        let mut hosts = config.allowed_hosts.clone();
+        hosts.push(host.to_owned());
+        let hosts = AllowedHosts::new(&hosts)
+            .map_err(|reason| ConfigError::new("allowed-hosts", reason))?;
+
+        let cluster = Cluster::new([advertised.to_owned()], security);
+        let console = Console::new(cluster, self.key_routes(config))
+            .with_hosts(hosts)
+            .with_others(move || {
+                gossip.with(|gossip| {
+                    let addresses = gossip
+                        .members()
+                        .filter_map(|state| state.value(KEY_CONSOLE));
+                    addresses.map(str::to_owned).collect()
+                })
+            });
+        let server = console
+            .serve(port.listener, self.guard())
+            .map_err(|reason| Error::listen(address, reason))?;
+        self.listeners.console = Some(server.into());
+        Ok(())
+    }
+}

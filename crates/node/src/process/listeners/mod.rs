@@ -1,0 +1,140 @@
+//! The ports beside that of gRPC. Each has a Cargo feature, so that a host compiles only those that
+//! it opens. The settings refuse a port whose feature is missing.
+
+#[cfg(feature = "console")]
+mod console;
+#[cfg(feature = "http")]
+mod http;
+#[cfg(feature = "redis")]
+mod redis;
+mod stand_by;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use dynamokv_serve::Limit;
+use dynamokv_serve::ports::Ports;
+use futures_util::future::BoxFuture;
+
+pub(super) use self::stand_by::StandBy;
+use crate::services::http_addresses;
+use crate::services::scrape::Scrape;
+use crate::{Error, Node, NodeConfig};
+
+/// Longest wait at a stop for HTTP requests and Redis commands in progress.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The open ports of a node. Dropping them closes their connections.
+#[derive(Default)]
+pub(super) struct Listeners {
+    http: Option<Listening>,
+    admin: Option<Listening>,
+    console: Option<Listening>,
+    redis: Option<Listening>,
+    redis_connections: Option<Limit>,
+}
+
+impl Listeners {
+    /// Closes the ports of clients, after their requests in progress.
+    pub(super) async fn stop_for_clients(&mut self) {
+        let ports = [self.console.take(), self.http.take(), self.redis.take()];
+        for port in ports.into_iter().flatten() {
+            (port.stop)(GRACE).await;
+        }
+    }
+
+    /// Closes the port for operators' tools.
+    pub(super) async fn stop_for_operators(&mut self) {
+        if let Some(port) = self.admin.take() {
+            (port.stop)(Duration::ZERO).await;
+        }
+    }
+}
+
+/// A server of any protocol.
+struct Listening {
+    address: String,
+    /// Owns the server, and stops it with a grace time.
+    stop: Box<dyn FnOnce(Duration) -> BoxFuture<'static, ()> + Send + Sync>,
+}
+
+impl Node {
+    /// The address of the HTTP port for operators' tools, if there is one.
+    pub fn admin_address(&self) -> Option<&str> {
+        Some(&self.listeners.admin.as_ref()?.address)
+    }
+
+    /// The address of the HTTP port for keys, if there is one.
+    pub fn http_address(&self) -> Option<&str> {
+        Some(&self.listeners.http.as_ref()?.address)
+    }
+
+    /// The address of the console, if there is one.
+    pub fn console_address(&self) -> Option<&str> {
+        Some(&self.listeners.console.as_ref()?.address)
+    }
+
+    /// The address of the port for Redis clients, if there is one.
+    pub fn redis_address(&self) -> Option<&str> {
+        Some(&self.listeners.redis.as_ref()?.address)
+    }
+
+    /// Returns the metrics for Prometheus, as `/metrics` serves them on `admin-listen`. It needs
+    /// neither that port nor a feature.
+    ///
+    /// The format is OpenMetrics text, whose last line is `# EOF`: put your own metrics before it.
+    /// Costs O(members + partitions + hints), and may read the hints from the disk.
+    pub fn metrics(&self) -> String {
+        self.scrape().text()
+    }
+
+    fn scrape(&self) -> Scrape {
+        Scrape {
+            service: self.parts.services(),
+            load: self.server.load(),
+            redis_connections: self.listeners.redis_connections.clone(),
+            health: self.server.health(),
+        }
+    }
+
+    /// The rules of this node's ports.
+    #[cfg(any(feature = "http", feature = "redis"))]
+    fn guard(&self) -> std::sync::Arc<dynamokv_security::Guard> {
+        let guard = self.parts.services().health.guard.get().cloned();
+        guard.unwrap_or_default()
+    }
+
+    /// Opens the configured ports for Redis and HTTP.
+    #[cfg_attr(
+        not(any(feature = "http", feature = "redis")),
+        expect(unused_variables)
+    )]
+    pub(super) async fn open_ports(
+        &mut self,
+        config: &NodeConfig,
+        ports: &impl Ports,
+    ) -> Result<(), Error> {
+        // First, since the metrics count its connections.
+        #[cfg(feature = "redis")]
+        self.serve_redis(config, ports).await?;
+        #[cfg(feature = "http")]
+        self.serve_http(config, ports).await?;
+        Ok(())
+    }
+
+    /// Tells the other members where this node serves HTTP, or that it does not.
+    pub(super) fn announce_http(&self) -> Result<(), Error> {
+        let reached = self.http_address().map(|port| self.as_reached(port));
+        http_addresses::announce(&self.parts.services().core, reached.as_deref())
+    }
+
+    /// Returns the address of a port as other machines reach it.
+    fn as_reached(&self, port: &str) -> String {
+        match (port.parse::<SocketAddr>(), self.address.rsplit_once(':')) {
+            (Ok(local), Some((host, _))) if local.ip().is_unspecified() => {
+                format!("{host}:{}", local.port())
+            }
+            _ => port.to_owned(),
+        }
+    }
+}
