@@ -9,6 +9,7 @@ use dynamokv_gossip::GossipHandle;
 use dynamokv_handoff::repair::node::save_trees;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::Envelope;
+use dynamokv_security::Guard;
 use dynamokv_storage::ObjectStore;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -153,6 +154,17 @@ impl Parts {
     #[doc(hidden)]
     pub fn avoids(&self, peer: NodeId) -> bool {
         self.core.cluster.is_avoided(peer)
+    }
+
+    /// The rules of this node's ports.
+    pub(crate) fn guard(&self) -> Arc<Guard> {
+        self.service
+            .services
+            .health
+            .guard
+            .get()
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Detects pauses of this process. No operation continues that began before a pause.

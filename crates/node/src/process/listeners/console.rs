@@ -47,7 +47,7 @@ impl Node {
                 })
             });
         let server = console
-            .serve(port.listener, self.guard())
+            .serve(port.listener, self.parts.guard())
             .map_err(|reason| Error::listen(address, reason))?;
         self.listeners.console = Some(server.into());
         Ok(())

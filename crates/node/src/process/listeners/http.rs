@@ -21,9 +21,10 @@ impl Node {
         &mut self,
         config: &NodeConfig,
         ports: &impl Ports,
+        guard: &Arc<Guard>,
     ) -> Result<(), Error> {
         let serve = |port, routes, max, pauses| -> Result<Listening, Error> {
-            let guard = self.guard();
+            let guard = Arc::clone(guard);
             let hosts = config.hosts()?;
             let store: Arc<dyn Store> = self.parts.service();
             let server = Server::start_on(port, routes, max, pauses, guard, hosts, Some(store));

@@ -97,13 +97,6 @@ impl Node {
         }
     }
 
-    /// The rules of this node's ports.
-    #[cfg(any(feature = "http", feature = "redis"))]
-    fn guard(&self) -> std::sync::Arc<dynamokv_security::Guard> {
-        let guard = self.parts.services().health.guard.get().cloned();
-        guard.unwrap_or_default()
-    }
-
     /// Opens the configured ports for Redis and HTTP.
     #[cfg_attr(
         not(any(feature = "http", feature = "redis")),
@@ -114,11 +107,13 @@ impl Node {
         config: &NodeConfig,
         ports: &impl Ports,
     ) -> Result<(), Error> {
+        let guard = self.parts.guard();
+
         // First, since the metrics count its connections.
         #[cfg(feature = "redis")]
-        self.serve_redis(config, ports).await?;
+        self.serve_redis(config, ports, &guard).await?;
         #[cfg(feature = "http")]
-        self.serve_http(config, ports).await?;
+        self.serve_http(config, ports, &guard).await?;
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dynamokv_redis::{FrontEnd, Server};
+use dynamokv_security::Guard;
 use dynamokv_serve::ports::Ports;
 use futures_util::FutureExt;
 
@@ -16,12 +17,13 @@ impl Node {
         &mut self,
         config: &NodeConfig,
         ports: &impl Ports,
+        guard: &Arc<Guard>,
     ) -> Result<(), Error> {
         let Some(address) = &config.redis_listen else {
             return Ok(());
         };
         let front_end = FrontEnd::new(self.parts.service(), config.redis()?, random_seed());
-        let guard = self.guard();
+        let guard = Arc::clone(guard);
         let pauses = Some(Arc::clone(self.parts.pauses()));
 
         let port = open(ports, address).await?;
