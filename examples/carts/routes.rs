@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, put};
-use dynamokv::client::{Client, Error, Json, Local};
+use dynamokv::client::{Client, Error, Json};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -22,10 +22,10 @@ impl Cart {
     }
 }
 
-type Carts = Json<Cart, Local>;
+type Carts = Json<Cart>;
 type Response = Result<axum::Json<Cart>, (StatusCode, String)>;
 
-pub(crate) fn routes(client: &Client<Local>) -> Router {
+pub(crate) fn routes(client: &Client) -> Router {
     Router::new()
         .route("/carts/{owner}", get(show))
         .route("/carts/{owner}/{product}", put(add))

@@ -10,20 +10,21 @@ use dynamokv_proto::pb::admin_client::AdminClient;
 use dynamokv_ring::{NodeId, Placement};
 use tonic::transport::Channel;
 
+use crate::default_transport::Link;
 use crate::prepare::{invalid, versions};
 use crate::repeat::Age;
 use crate::resolver::resolve_siblings;
 use crate::shared::Shared;
 use crate::{
-    ClientConfig, Context, Error, Grpc, KeepSiblings, NewValue, Options, QuorumMode, Reason,
-    Resolver, Result, Seen, Topology, Transport, Versions, Written, refresh,
+    ClientConfig, Context, DefaultTransport, Error, Grpc, KeepSiblings, NewValue, Options,
+    QuorumMode, Reason, Resolver, Result, Seen, Topology, Transport, Versions, Written, refresh,
 };
 
 /// A client of one cluster. Cheap to clone: clones share connections, the topology and the budgets
-/// for retries and hedges.
+/// for retries and hedges. The client of a node in this process has the same type.
 ///
 /// Dropping a returned future cancels the call; the outcome of a write is then unknown.
-pub struct Client<T = Grpc> {
+pub struct Client<T = DefaultTransport> {
     pub(crate) shared: Arc<Shared<T>>,
     keyspace: Arc<str>,
     /// Of a handle for items, whose keys are sort keys.
@@ -57,7 +58,7 @@ impl Client {
         seeds: impl IntoIterator<Item = S>,
     ) -> Result<Self> {
         let grpc = Grpc::new(config.connect_timeout, config.message_bytes_max);
-        Self::over(grpc, config, seeds).await
+        Self::over(DefaultTransport::remote(grpc), config, seeds).await
     }
 
     /// Connects with certificates, and identifies the client.
@@ -83,14 +84,20 @@ impl Client {
         seeds: impl IntoIterator<Item = S>,
     ) -> Result<Self> {
         let grpc = Grpc::new(config.connect_timeout, config.message_bytes_max);
-        Self::over(grpc.secured(security), config, seeds).await
+        let transport = DefaultTransport::remote(grpc.secured(security));
+        Self::over(transport, config, seeds).await
     }
 
     /// Returns a client for the admin service of a node, over this client's connection; `None` if
-    /// the node is not a member. A certificate identifies it, a token does not.
+    /// the node is not a member, or if this client has no connections. A certificate identifies it,
+    /// a token does not.
     pub fn admin(&self, node: NodeId) -> Option<AdminClient<Channel>> {
+        let Link::Remote(grpc) = &self.shared.transport.0 else {
+            return None;
+        };
+
         let topology = self.topology();
-        let channel = self.shared.transport.channel(&topology.node(node)?.address);
+        let channel = grpc.channel(&topology.node(node)?.address);
         let admin = AdminClient::new(channel.ok()?);
         Some(admin.max_decoding_message_size(self.shared.config.message_bytes_max))
     }

@@ -68,7 +68,11 @@ impl Default for ClientConfig {
 }
 
 impl ClientConfig {
-    pub(crate) fn validate(&self) -> Result<(), Error> {
+    /// Checks all settings.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for the first invalid one.
+    pub fn validate(&self) -> Result<(), Error> {
         let refuse = |field, reason| Err(Error::Config { field, reason });
         for (field, time) in [
             ("timeout", self.timeout),

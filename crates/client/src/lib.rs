@@ -11,6 +11,7 @@ mod conditional;
 mod config;
 mod crdt;
 mod deadline;
+mod default_transport;
 mod degraded;
 mod error;
 mod grpc;
@@ -58,6 +59,7 @@ pub use client::Client;
 pub use cluster::attach_cluster_id;
 pub use config::ClientConfig;
 pub use crdt::{Counter, ElementPage, Map, Set};
+pub use default_transport::DefaultTransport;
 pub use error::{Details, Error, Outcome, Result};
 pub use grpc::Grpc;
 pub use increment::Incremented;
@@ -65,7 +67,6 @@ pub use items::{Item, ItemPage, ItemRange};
 #[cfg(feature = "json")]
 pub use json::Json;
 pub use keys::{KeyPage, TypedKey};
-pub use local::Local;
 #[doc(hidden)]
 pub use local::LocalNode;
 pub use lock::Lock;

@@ -10,16 +10,16 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::mpsc::Receiver;
 
+use crate::default_transport::Link;
 use crate::shared::Shared;
-use crate::{AttemptError, Client, ClientConfig, Result, Topology, Transport};
+use crate::{AttemptError, Client, ClientConfig, DefaultTransport, Result, Topology};
 
 /// The name of the node in errors.
 const NAME: &str = "local";
 
 /// The transport of `Node::client` in the package `dynamokv`. It passes each request to the node in
 /// this process, which reaches the replicas. As behind a gateway, the client knows no ring.
-#[derive(Clone)]
-pub struct Local(Arc<dyn LocalNode>);
+pub(crate) struct Local(Arc<dyn LocalNode>);
 
 /// The service `Store` of a node in this process.
 #[doc(hidden)]
@@ -38,69 +38,45 @@ pub trait LocalNode: Send + Sync + 'static {
     ) -> BoxStream<'static, Result<pb::Replies, Failure>>;
 }
 
-impl Client<Local> {
-    /// Creates the client of a node in this process.
+impl Client {
+    /// Creates the client of a node in this process, with a configuration that is valid.
     #[doc(hidden)]
-    pub fn of_local_node(node: Arc<dyn LocalNode>) -> Self {
-        Self::of(Local(node).into_shared(ClientConfig::default()))
-    }
-
-    /// Returns a handle to the same node with another configuration. It has its own budget for
-    /// retries, so keep it rather than making one for each call.
-    ///
-    /// # Errors
-    /// [`Error::Config`](crate::Error::Config) for an invalid setting.
-    pub fn with_config(&self, config: ClientConfig) -> Result<Self> {
-        config.validate()?;
-
-        let mut client = self.clone();
-        client.shared = self.shared.transport.clone().into_shared(config);
-        Ok(client)
-    }
-}
-
-impl Local {
-    /// The topology never changes, so no task refreshes it.
-    fn into_shared(self, config: ClientConfig) -> Arc<Shared<Self>> {
+    pub fn of_local_node(node: Arc<dyn LocalNode>, config: ClientConfig) -> Self {
+        // The topology never changes, so no task refreshes it.
         let seeds = vec![NAME.to_owned()];
         let proxy = proxy_topology();
         let topology =
             Topology::received(proxy.version, proxy.topology.unwrap_or_default(), &seeds);
-        Arc::new(Shared::new(self, config, seeds, topology))
+
+        let transport = DefaultTransport(Link::Local(Local(node)));
+        Self::of(Arc::new(Shared::new(transport, config, seeds, topology)))
     }
 }
 
-impl Transport for Local {
-    async fn exchange(
+impl Local {
+    pub(crate) async fn exchange(
         &self,
-        _: &str,
         calls: pb::Calls,
         timeout: Duration,
     ) -> Result<pb::Replies, AttemptError> {
         self.0.batch(calls, timeout).await.map_err(said)
     }
 
-    fn open_stream(
+    pub(crate) fn open_stream(
         &self,
-        _: &str,
         calls: Receiver<pb::Calls>,
     ) -> BoxStream<'static, Result<pb::Replies, AttemptError>> {
         self.0.pipeline(calls).map_err(said).boxed()
     }
 
-    async fn topology(
+    pub(crate) async fn topology(
         &self,
-        address: &str,
-        _: pb::TopologyRequest,
         timeout: Duration,
     ) -> Result<pb::TopologyResponse, AttemptError> {
         // A ping must fail if the node has stopped.
-        self.exchange(address, pb::Calls::default(), timeout)
-            .await?;
+        self.exchange(pb::Calls::default(), timeout).await?;
         Ok(proxy_topology())
     }
-
-    fn keep_only(&self, _: &[&str]) {}
 }
 
 impl fmt::Debug for Local {

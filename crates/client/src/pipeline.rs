@@ -16,14 +16,14 @@ use crate::cluster::CLUSTER;
 use crate::lanes::{Lanes, Response};
 use crate::retry::Step;
 use crate::transport::Transport;
-use crate::{Client, Details, Error, Grpc, Result};
+use crate::{Client, DefaultTransport, Details, Error, Result};
 
 /// Sends operations without waiting for earlier results. Made by [`Client::pipeline`]; cheap to
 /// clone.
 ///
 /// Operations that wait for the same node share a message, and so do their results. If a stream
 /// breaks, its operations are retried separately where that is safe.
-pub struct Pipeline<T = Grpc> {
+pub struct Pipeline<T = DefaultTransport> {
     client: Client<T>,
     permits: Arc<Semaphore>,
     lanes: Arc<Lanes>,

@@ -7,12 +7,12 @@ use dynamokv_api::crdt::Action;
 
 use super::Handle;
 use super::methods::key_methods;
-use crate::{Grpc, Result, Transport, Watch};
+use crate::{DefaultTransport, Result, Transport, Watch};
 
 /// The sum of all additions that no delete has seen. Made by
 /// [`Client::counter`](crate::Client::counter).
 #[derive(Debug)]
-pub struct Counter<T = Grpc>(pub(super) Handle<T>);
+pub struct Counter<T = DefaultTransport>(pub(super) Handle<T>);
 
 impl<T: Transport> Counter<T> {
     /// Adds an amount, which may be negative. Returns the number that a read has seen, plus the

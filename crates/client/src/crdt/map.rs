@@ -8,12 +8,12 @@ use futures_util::Stream;
 
 use super::methods::{collection_methods, key_methods};
 use super::{ElementPage, Handle};
-use crate::{Grpc, Result, Transport, Watch};
+use crate::{DefaultTransport, Result, Transport, Watch};
 
 /// Fields that have bytes or are counters. Made by [`Client::map`](crate::Client::map). Calls for
 /// many fields work like those of a [`Set`](crate::Set).
 #[derive(Debug)]
-pub struct Map<T = Grpc>(pub(super) Handle<T>);
+pub struct Map<T = DefaultTransport>(pub(super) Handle<T>);
 
 impl<T: Transport> Map<T> {
     /// Sets a field with the TTL of [`with_ttl`](crate::Client::with_ttl), and returns

@@ -8,7 +8,7 @@ use futures_util::{Stream, TryStreamExt};
 
 use super::methods::{collection_methods, key_methods};
 use super::{ElementPage, Handle};
-use crate::{Grpc, Result, Transport, Watch};
+use crate::{DefaultTransport, Result, Transport, Watch};
 
 /// A set in which an add wins over a concurrent remove. Made by
 /// [`Client::set`](crate::Client::set).
@@ -16,7 +16,7 @@ use crate::{Grpc, Result, Transport, Watch};
 /// A call for many members is not atomic, and takes several requests, each with its own timeout.
 /// The count that a write returns lacks what an attempt did whose response was lost.
 #[derive(Debug)]
-pub struct Set<T = Grpc>(pub(super) Handle<T>);
+pub struct Set<T = DefaultTransport>(pub(super) Handle<T>);
 
 impl<T: Transport> Set<T> {
     /// Adds members with the TTL of [`with_ttl`](crate::Client::with_ttl), and returns

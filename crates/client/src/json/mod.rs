@@ -16,7 +16,8 @@ use serde::de::DeserializeOwned;
 use self::unknown_fields::Unknown;
 use crate::prepare::invalid;
 use crate::{
-    Change, Client, Context, Error, Grpc, NewValue, Result, Transport, Value, Versions, Watch,
+    Change, Client, Context, DefaultTransport, Error, NewValue, Result, Transport, Value, Versions,
+    Watch,
 };
 
 const CONTENT_TYPE: &str = "application/json";
@@ -43,7 +44,7 @@ const CONTENT_TYPE: &str = "application/json";
 /// # Ok(())
 /// # }
 /// ```
-pub struct Json<V, T = Grpc> {
+pub struct Json<V, T = DefaultTransport> {
     client: Client<T>,
     merge: Arc<dyn Fn(V, V) -> V + Send + Sync>,
 }

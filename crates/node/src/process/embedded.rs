@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::{ErrorKind, Failure, KeyspaceSettings, Reason};
-use dynamokv_client::{Client, Local, LocalNode};
+use dynamokv_client::{Client, ClientConfig, LocalNode};
 use dynamokv_rpc::{LocalChannel, LocalServer, pb};
 use dynamokv_storage::Error as StorageError;
 use futures_util::FutureExt;
@@ -29,15 +29,19 @@ const ORDER_EVERY: Duration = Duration::from_millis(500);
 /// The server for the program's own calls, with its client. Both outlast a [`Node::recover`].
 pub(super) struct LocalPort {
     pub(super) server: LocalServer,
-    client: Client<Local>,
+    client: Client,
 }
 
 impl LocalPort {
     pub(super) fn new() -> Arc<Self> {
         let server = LocalServer::default();
-        let client = Client::of_local_node(Arc::new(Channel(server.channel())));
+        let client = client_of(&server, ClientConfig::default());
         Arc::new(Self { server, client })
     }
+}
+
+fn client_of(server: &LocalServer, config: ClientConfig) -> Client {
+    Client::of_local_node(Arc::new(Channel(server.channel())), config)
 }
 
 struct Channel(LocalChannel);
@@ -66,8 +70,18 @@ impl Node {
     /// The client does not keep the node or its data directory. Once the node has stopped, calls
     /// and watches fail with [`Precondition`](dynamokv_client::Error::Precondition) and the reason
     /// [`NotMember`](dynamokv_client::Reason::NotMember).
-    pub fn client(&self) -> Client<Local> {
+    pub fn client(&self) -> Client {
         self.local.client.clone()
+    }
+
+    /// Returns a [client](Self::client) with another configuration. It has its own budget for
+    /// retries, so keep it rather than making one for each call.
+    ///
+    /// # Errors
+    /// [`Config`](dynamokv_client::Error::Config) for an invalid setting.
+    pub fn client_with(&self, config: ClientConfig) -> dynamokv_client::Result<Client> {
+        config.validate()?;
+        Ok(client_of(&self.local.server, config))
     }
 
     /// Waits until the probe `/rolloutz` succeeds, for at most `within`: this node is a full member

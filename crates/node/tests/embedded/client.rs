@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use dynamokv::client::{
-    Client, ClientConfig, Context, Error, Local, Lock, Operation, Outcome, Reason,
-};
+use dynamokv::client::{Client, ClientConfig, Context, Error, Lock, Operation, Outcome, Reason};
 use dynamokv::rpc::security::Access;
 use dynamokv_testkit::{PATIENCE, TestNode, cluster, config, network, set_keyspace};
 use futures_util::future::{join_all, try_join_all};
@@ -15,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(6);
 
-fn local(node: &TestNode) -> Client<Local> {
+fn local(node: &TestNode) -> Client {
     node.running().client()
 }
 
@@ -34,13 +32,29 @@ pub(super) fn assert_stopped(error: &Error) {
 }
 
 /// Returns a client of a linearizable keyspace that can take locks.
-async fn locks(nodes: &[TestNode]) -> Client<Local> {
+async fn locks(nodes: &[TestNode]) -> Client {
     let created = nodes.iter().map(|node| {
         let node = node.running();
         node.create_linearizable_keyspace("locks", PATIENCE)
     });
     try_join_all(created).await.unwrap();
     local(&nodes[0]).in_keyspace("locks")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_and_a_remote_client_have_one_type() {
+    let nodes = cluster(3).await;
+    let remote = network::connect([nodes[1].address()]).await.unwrap();
+    let clients: [Client; 2] = [local(&nodes[0]), remote];
+
+    for (client, sum) in clients.iter().zip([1, 2]) {
+        let add = |sum: Option<u32>| Some(sum.unwrap_or(0) + 1);
+        let added = client.json(u32::max).modify("sum", add).await;
+        assert_eq!(added, Ok(Some(sum)));
+    }
+
+    let id = nodes[0].running().id();
+    assert_eq!(clients.map(|it| it.admin(id).is_some()), [false, true]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -144,7 +158,7 @@ async fn a_write_from_before_a_pause_does_not_begin_after_it() {
         attempts_max: 1,
         ..ClientConfig::default()
     };
-    let client = local(&nodes[0]).with_config(once).unwrap();
+    let client = nodes[0].running().client_with(once).unwrap();
     let context = Context::new();
 
     // The first calls go alone, and the others share a stream.
