@@ -73,10 +73,10 @@ pub enum Error {
     },
     /// A value of the key is not the JSON of the caller's type, or has fields that a write of that
     /// type would lose. Nothing was written: read it with a type that fits, or replace it by
-    /// [`Client::put`](crate::Client::put).
+    /// `Json::overwrite`.
     #[error(
         "a value of the key is no `{expected}`: {reason}; read it with a type that fits, or \
-         replace it by the untyped `Client::put`"
+         replace it by `Json::overwrite`"
     )]
     #[non_exhaustive]
     Undecodable {

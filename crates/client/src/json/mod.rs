@@ -1,12 +1,13 @@
 //! Values of the caller's own type, stored as JSON.
 //!
-//! Invariant: a write replaces only values that it has read and decoded.
+//! Invariant: `put` and `modify` replace only values that they have read and decoded.
 
 mod unknown_fields;
 
 use std::any::type_name;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::Failure;
@@ -16,18 +17,19 @@ use serde::de::DeserializeOwned;
 use self::unknown_fields::Unknown;
 use crate::prepare::invalid;
 use crate::{
-    Change, Client, Context, DefaultTransport, Error, NewValue, Result, Transport, Value, Versions,
-    Watch,
+    Change, Client, Context, DefaultTransport, Error, LastWriter, NewValue, Result, Transport,
+    Value, Versions, Watch,
 };
 
 const CONTENT_TYPE: &str = "application/json";
 
 /// A handle for keys whose values are a `V`, stored with the content type `application/json`. Made
-/// by [`Client::json`]; cheap to clone.
+/// by [`Client::json`] or [`Client::latest`]; cheap to clone.
 ///
-/// A value that is no `V` fails each call with [`Error::Undecodable`], and stays. [`Client::get`]
-/// shows it, and [`Client::put`] or [`Client::delete`] removes it. Only a keyspace in which the
-/// last writer wins also replaces a value that arrives between the read and the write of a call.
+/// A value that is no `V` fails `get`, `put` and `modify` with [`Error::Undecodable`], and stays.
+/// [`Client::get`] shows it, and [`overwrite`](Self::overwrite) or [`delete`](Self::delete) removes
+/// it. Only a keyspace in which the last writer wins also replaces a value that arrives between the
+/// read and the write of a call.
 ///
 /// ```no_run
 /// use std::collections::BTreeSet;
@@ -63,6 +65,64 @@ impl<T: Transport> Client<T> {
             merge: Arc::new(merge),
         }
     }
+
+    /// Returns a handle as [`json`](Self::json) does, for a keyspace that is linearizable or in
+    /// which the last writer wins, and so has nothing to merge. In a keyspace with siblings, the
+    /// latest is read, and the others are lost.
+    ///
+    /// ```no_run
+    /// # async fn shop(client: dynamokv_client::Client) -> dynamokv_client::Result<()> {
+    /// let half_hour = std::time::Duration::from_secs(1_800);
+    /// let sessions = client.in_keyspace("sessions").latest::<String>().with_ttl(half_hour)?;
+    /// sessions.put("4f2a", &"ann".to_owned()).await?;
+    /// sessions.touch("4f2a").await?;
+    /// sessions.delete("4f2a").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn latest<V>(&self) -> Json<V, T> {
+        // The resolver tells updates that a sibling which their read misses would be lost.
+        self.resolving(LastWriter).json(|_, later| later)
+    }
+}
+
+impl<V, T: Transport> Json<V, T> {
+    /// Returns a handle whose writes expire after `ttl`, as [`Client::with_ttl`] does.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if it is zero.
+    pub fn with_ttl(&self, ttl: Duration) -> Result<Self> {
+        Ok(self.through(self.client.with_ttl(ttl)?))
+    }
+
+    /// Returns a handle whose writes do not expire, whatever the keyspace's default TTL.
+    #[must_use]
+    pub fn never_expiring(&self) -> Self {
+        self.through(self.client.never_expiring())
+    }
+
+    /// Returns a handle whose writes keep the expiry of the key, as [`Client::keeping_ttl`] does.
+    #[must_use]
+    pub fn keeping_ttl(&self) -> Self {
+        self.through(self.client.keeping_ttl())
+    }
+
+    /// Gives the value of a key the TTL of this handle, or else that of the keyspace, without
+    /// decoding it. Returns whether the key has a value.
+    ///
+    /// # Errors
+    /// As for [`Client::touch`], which a keyspace with siblings refuses.
+    pub async fn touch(&self, key: impl Into<Bytes>) -> Result<bool> {
+        Ok(self.client.touch(key).await?.is_some())
+    }
+
+    /// Deletes the values of a key, also those that are no `V`. Returns `false` if there were none.
+    ///
+    /// # Errors
+    /// As for [`Client::delete`].
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<bool> {
+        Ok(self.client.delete(key).await?.is_some())
+    }
 }
 
 impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
@@ -95,6 +155,16 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
         Ok(())
     }
 
+    /// Writes a value as [`put`](Self::put) does, but also replaces values that are no `V`, such as
+    /// those of a newer version of the program.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the value cannot be read back from JSON, or those of [`Client::put`].
+    pub async fn overwrite(&self, key: impl Into<Bytes>, value: &V) -> Result<()> {
+        self.client.put(key, as_json(encode(value)?)).await?;
+        Ok(())
+    }
+
     /// Reads a key, merges its siblings, and writes what `change` makes of the result. `None`
     /// stands for a key that does not exist, or is to be deleted. Returns what was written. The key
     /// keeps its TTL, unless the handle [has one](Client::with_ttl).
@@ -104,7 +174,16 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
     /// was faster.
     ///
     /// Stored fields that `V` lacks stay, so an older copy of a service erases nothing that a newer
-    /// one has written. [`put`](Self::put) replaces them too.
+    /// one has written. [`put`](Self::put) replaces them too, unless `V` carries them itself:
+    ///
+    /// ```
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Profile {
+    ///     name: String,
+    ///     #[serde(flatten)]
+    ///     unknown: serde_json::Map<String, serde_json::Value>,
+    /// }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Undecodable`], also if such fields would be lost: they differ between siblings, or
@@ -132,8 +211,8 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
         Ok(written)
     }
 
-    /// Follows a key. Each state is what [`get`](Self::get) returns, and [`Error::Undecodable`]
-    /// ends the watch.
+    /// Follows a key. Each state is what [`get`](Self::get) returns. After
+    /// [`Error::Undecodable`] the watch goes on with the next change.
     pub fn watch(&self, key: impl Into<Bytes>) -> Watch<Option<V>>
     where
         V: Send + 'static,
@@ -174,12 +253,16 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
     }
 }
 
+impl<V, T> Json<V, T> {
+    fn through(&self, client: Client<T>) -> Self {
+        let merge = Arc::clone(&self.merge);
+        Self { client, merge }
+    }
+}
+
 impl<V, T> Clone for Json<V, T> {
     fn clone(&self) -> Self {
-        Self {
-            client: self.client.clone(),
-            merge: Arc::clone(&self.merge),
-        }
+        self.through(self.client.clone())
     }
 }
 

@@ -22,6 +22,7 @@ use crate::{Client, Details, Error, ErrorKind, Reason, Result, Transport};
 ///
 /// It moves to another node if its own dies, stops, freezes or is cut off, and waits through any
 /// outage. It ends only after an error that no retry corrects, such as [`Error::Denied`].
+/// [`Error::Undecodable`] takes the place of one state, and does not end it.
 #[must_use = "a watch does nothing until its next state is awaited"]
 pub struct Watch<S> {
     states: BoxStream<'static, Result<S>>,
@@ -38,7 +39,8 @@ enum Condition {
 }
 
 impl<S> Watch<S> {
-    /// Waits for the next state; `None` after an error. Cancelling it loses no state.
+    /// Waits for the next state; `None` after an error that ends the watch. Cancelling it loses no
+    /// state.
     pub async fn next(&mut self) -> Option<Result<S>> {
         self.states.next().await
     }
@@ -92,7 +94,7 @@ impl<S: Send + 'static> Watch<S> {
             Ok(Some((state, follower)))
         });
         Self {
-            states: states.boxed(),
+            states: states.map(Result::flatten).boxed(),
             condition,
         }
     }
@@ -114,6 +116,9 @@ impl<S> fmt::Debug for Watch<S> {
 
 type Convert<T, S> = dyn Fn(Client<T>, Response) -> BoxFuture<'static, Result<S>> + Send + Sync;
 
+/// A state, or why it cannot be decoded.
+type Decoded<S> = Result<S>;
+
 struct Follower<T, S> {
     client: Client<T>,
     read: Result<Request>,
@@ -124,7 +129,7 @@ struct Follower<T, S> {
 }
 
 impl<T: Transport, S> Follower<T, S> {
-    async fn next_state(&mut self) -> Result<S> {
+    async fn next_state(&mut self) -> Result<Decoded<S>> {
         loop {
             let wait = match *self.condition.lock() {
                 Condition::Behind => WAIT_WHILE_BEHIND,
@@ -143,7 +148,7 @@ impl<T: Transport, S> Follower<T, S> {
     }
 
     /// Asks until a node answers. These requests do not wait, so the end of the outage is known.
-    async fn reconnect(&mut self, mut error: Error) -> Result<Option<S>> {
+    async fn reconnect(&mut self, mut error: Error) -> Result<Option<Decoded<S>>> {
         let seed = self.client.shared.state.lock().random.u64(..);
         let mut pauses = Pauses::new(&self.client.shared.config, seed);
 
@@ -167,7 +172,7 @@ impl<T: Transport, S> Follower<T, S> {
         Err(error)
     }
 
-    async fn ask(&mut self, wait: Duration) -> Result<Option<S>> {
+    async fn ask(&mut self, wait: Duration) -> Result<Option<Decoded<S>>> {
         let read = self.read.clone()?;
         let watched = self
             .client
@@ -175,7 +180,11 @@ impl<T: Transport, S> Follower<T, S> {
             .await?;
 
         let state = match watched.changed {
-            Some(response) => Some((self.convert)(self.client.clone(), response).await?),
+            Some(response) => match (self.convert)(self.client.clone(), response).await {
+                // The token moves past such a state too: the next one may be decodable again.
+                decoded @ (Ok(_) | Err(Error::Undecodable { .. })) => Some(decoded),
+                Err(error) => return Err(error),
+            },
             None => None,
         };
         // The token would otherwise keep the buffer of its whole message.

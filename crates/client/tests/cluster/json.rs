@@ -6,6 +6,7 @@ use std::time::Duration;
 use dynamokv_client::{Client, Context, Error, Outcome};
 use dynamokv_testkit::{TestNode, network};
 use futures_util::future::try_join_all;
+use tokio::time::{sleep, timeout};
 
 use crate::lossy::linearizable;
 
@@ -61,6 +62,9 @@ async fn siblings_are_merged_from_the_earliest_to_the_latest() {
 
     let texts = client.json(|earlier: String, later| earlier + &later);
     assert_eq!(texts.get("key").await.unwrap().unwrap(), "bca");
+
+    let latest = client.latest::<String>().get("key").await;
+    assert_eq!(latest.unwrap().unwrap(), "a");
 
     texts.modify("key", |text| text).await.unwrap();
     let stored = client.get("key").await.unwrap();
@@ -144,7 +148,7 @@ async fn an_older_type_keeps_the_fields_that_it_lacks_or_writes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sibling_that_cannot_be_decoded_fails_each_call_and_stays() {
+async fn a_sibling_that_cannot_be_decoded_stays_until_it_is_overwritten() {
     let (_nodes, exact) = exact().await;
     let client = exact.in_keyspace("default");
     for text in ["[1]", "{\"later\":\"format\"}"] {
@@ -164,6 +168,90 @@ async fn a_sibling_that_cannot_be_decoded_fails_each_call_and_stays() {
         assert_eq!(error.outcome(), Outcome::NotApplied);
     }
     assert_eq!(client.get("key").await.unwrap().values, before);
+
+    sets.overwrite("key", &Set::from([3])).await.unwrap();
+    assert_eq!(sets.get("key").await, Ok(Some(Set::from([3]))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_reports_an_undecodable_value_once_and_goes_on() {
+    let (_nodes, exact) = exact().await;
+
+    for client in [exact.in_keyspace("default"), exact] {
+        let flags = client.latest::<bool>();
+        let mut watch = flags.watch("flag");
+        assert_eq!(watch.next().await, Some(Ok(None)));
+
+        client.put("flag", r#""for-some""#).await.unwrap();
+        let error = watch.next().await.unwrap().unwrap_err();
+        assert!(matches!(error, Error::Undecodable { .. }), "{error:?}");
+        let again = timeout(Duration::from_secs(5), watch.next()).await;
+        assert!(again.is_err(), "{again:?}");
+
+        flags.overwrite("flag", &false).await.unwrap();
+        assert_eq!(watch.next().await, Some(Ok(Some(false))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delete_removes_a_value_of_any_type() {
+    let (_nodes, exact) = exact().await;
+
+    for client in [exact.in_keyspace("default"), exact] {
+        let numbers = client.latest::<u32>();
+        for text in ["1", "no JSON"] {
+            client.put("key", text).await.unwrap();
+            assert_eq!(numbers.delete("key").await, Ok(true));
+            assert_eq!(numbers.get("key").await, Ok(None));
+        }
+        assert_eq!(numbers.delete("key").await, Ok(false));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_lives_while_it_is_touched() {
+    const TTL: Duration = Duration::from_secs(3);
+
+    let (_nodes, exact) = exact().await;
+    let sessions = exact.latest::<u32>().with_ttl(TTL).unwrap();
+    sessions.put("touched", &1).await.unwrap();
+    sessions.put("changed", &1).await.unwrap();
+    sessions.never_expiring().put("lasting", &1).await.unwrap();
+
+    sleep(TTL * 2 / 3).await;
+    assert_eq!(sessions.touch("touched").await, Ok(true));
+    sessions.keeping_ttl().put("changed", &2).await.unwrap();
+    sleep(TTL * 2 / 3).await;
+    assert_eq!(sessions.get("touched").await, Ok(Some(1)));
+    assert_eq!(sessions.get("changed").await, Ok(None));
+
+    sleep(TTL).await;
+    assert_eq!(sessions.touch("touched").await, Ok(false));
+    assert_eq!(sessions.get("lasting").await, Ok(Some(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_type_with_a_flattened_map_keeps_unknown_fields_through_a_put() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct User {
+        logins: u32,
+        #[serde(flatten)]
+        unknown: serde_json::Map<String, serde_json::Value>,
+    }
+
+    let (_nodes, client) = exact().await;
+    client
+        .put("ann", r#"{"logins":1,"email":"a"}"#)
+        .await
+        .unwrap();
+
+    let users = client.latest::<User>();
+    let mut ann = users.get("ann").await.unwrap().unwrap();
+    ann.logins += 1;
+    users.put("ann", &ann).await.unwrap();
+
+    let stored = client.get("ann").await.unwrap().values.remove(0);
+    assert_eq!(stored.bytes, r#"{"logins":2,"email":"a"}"#);
 }
 
 #[tokio::test(start_paused = true)]
