@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dynamokv::EngineKind;
-use dynamokv::cuttable_network::{CutOff, Plug};
+use dynamokv::cuttable_network::{CutOff, Plug, Tcp};
 use dynamokv::rpc::pb;
 use dynamokv_testkit::{TestNode, loopback, make_patient, memory, reserved_address};
 use tempfile::TempDir;
@@ -68,10 +68,7 @@ impl Cluster {
         config.data_dir = self.folder.path().join(name);
 
         let client = Client::new(name, &config.listen)?;
-        let plug = Plug {
-            own: config.listen.clone(),
-            cut_off: Arc::clone(&self.cut_off),
-        };
+        let plug = Plug::new(Tcp, config.listen.clone(), Arc::clone(&self.cut_off));
         let disk = (self.engine == EngineKind::Memory).then(memory);
         let mut node =
             TestNode::new(config, disk).started_by(move |node| node.start_over(plug.clone()));

@@ -1,4 +1,4 @@
-//! TCP on loopback, which can be cut in two. The demo and the playground show partitions with it.
+//! A network that can be cut in two: TCP in the demo and the playground, and pipes in tests.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,14 +18,22 @@ pub type CutOff = Arc<Mutex<BTreeSet<String>>>;
 
 /// The network of one node. Clients do not use it, and so reach both sides.
 #[derive(Clone)]
-pub struct Plug {
-    /// The address of this node.
-    pub own: String,
-    /// The cut, which all nodes of the cluster share.
-    pub cut_off: CutOff,
+pub struct Plug<N = Tcp> {
+    network: N,
+    own: String,
+    cut_off: CutOff,
 }
 
-impl Plug {
+impl<N> Plug<N> {
+    /// Plugs the node with the address `own` into a network. All nodes of a cluster share `cut_off`.
+    pub fn new(network: N, own: String, cut_off: CutOff) -> Self {
+        Self {
+            network,
+            own,
+            cut_off,
+        }
+    }
+
     fn reaches(&self, other: &str) -> io::Result<()> {
         let cut_off = self.cut_off.lock();
         match cut_off.contains(&self.own) == cut_off.contains(other) {
@@ -35,7 +43,31 @@ impl Plug {
     }
 }
 
-impl Network for Plug {
+impl<N: Network> Network for Plug<N> {
+    type Listener = N::Listener;
+
+    async fn listen(&self, address: &str) -> io::Result<N::Listener> {
+        self.network.listen(address).await
+    }
+}
+
+impl<N: Connector> Connector for Plug<N> {
+    type Connection = Link<N>;
+
+    async fn connect(&self, address: &str) -> io::Result<Link<N>> {
+        self.reaches(address)?;
+        let stream = self.network.connect(address).await?;
+        let plug = self.clone();
+        let to = address.to_owned();
+        Ok(Link { stream, plug, to })
+    }
+}
+
+/// The network of the machine, without TLS.
+#[derive(Clone)]
+pub struct Tcp;
+
+impl Network for Tcp {
     type Listener = TcpListener;
 
     async fn listen(&self, address: &str) -> io::Result<TcpListener> {
@@ -43,34 +75,34 @@ impl Network for Plug {
     }
 }
 
-impl Connector for Plug {
-    type Connection = Link;
+impl Connector for Tcp {
+    type Connection = TcpStream;
 
-    async fn connect(&self, address: &str) -> io::Result<Link> {
-        self.reaches(address)?;
+    async fn connect(&self, address: &str) -> io::Result<TcpStream> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let plug = self.clone();
-        let to = address.to_owned();
-        Ok(Link { stream, plug, to })
+        Ok(stream)
     }
 }
 
 /// A connection that fails once it crosses the cut.
-pub struct Link {
-    stream: TcpStream,
-    plug: Plug,
+pub struct Link<N: Connector> {
+    stream: N::Connection,
+    plug: Plug<N>,
     to: String,
 }
 
-impl Link {
-    fn open(self: Pin<&mut Self>) -> io::Result<Pin<&mut TcpStream>> {
+// Only the stream is ever pinned, and each connection is `Unpin`.
+impl<N: Connector> Unpin for Link<N> {}
+
+impl<N: Connector> Link<N> {
+    fn open(self: Pin<&mut Self>) -> io::Result<Pin<&mut N::Connection>> {
         self.plug.reaches(&self.to)?;
         Ok(Pin::new(&mut self.get_mut().stream))
     }
 }
 
-impl AsyncRead for Link {
+impl<N: Connector> AsyncRead for Link<N> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -80,7 +112,7 @@ impl AsyncRead for Link {
     }
 }
 
-impl AsyncWrite for Link {
+impl<N: Connector> AsyncWrite for Link<N> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,

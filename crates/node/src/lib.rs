@@ -26,7 +26,10 @@ mod services; // answers other nodes, operators and monitoring
 mod process; // assembles, starts and stops a node
 
 #[doc(hidden)]
-pub mod cuttable_network; // the network of the demo and the playground
+pub mod cuttable_network; // the network of the demo, the playground and the cluster below
+
+#[cfg(feature = "testing")]
+pub mod testing; // a cluster for the unit tests of a program
 
 pub use dynamokv_antientropy as antientropy;
 pub use dynamokv_api as api;

@@ -11,11 +11,11 @@ use dynamokv::rpc::pb::{
     QuorumMode, RangeRequest, RangeResponse, ReadLocalRequest, ReadLocalResponse, RemoveRequest,
     RingRequest, RingResponse, SettingChange, SettingsRequest, StatusRequest, StatusResponse,
 };
+use dynamokv::testing::PAUSE;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use crate::wait::PAUSE;
 use crate::{PATIENCE, eventually, network};
 
 /// Checks that each key reads as `v`, with an answer of all three replicas.

@@ -1,10 +1,10 @@
 //! Gateways in this process.
 
+use dynamokv::testing::World;
 use dynamokv_gateway::{Gateway, GatewayConfig};
 use dynamokv_serve::PauseDetector;
 use dynamokv_serve::ports::Tcp;
 
-use crate::world::World;
 use crate::{network, patient_clock};
 
 /// Returns the settings of a gateway that serves HTTP and gRPC on free ports.

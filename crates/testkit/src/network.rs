@@ -3,7 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 
-use dynamokv::rpc::{Connector, Listener, channel_over};
+use dynamokv::rpc::{Connector, Listener};
+use dynamokv::testing::World;
 use dynamokv_client::{Client, ClientConfig, ClientSecurity, Grpc};
 use dynamokv_serve::Connection;
 use dynamokv_serve::ports::Tcp;
@@ -11,7 +12,6 @@ pub use dynamokv_serve::ports::{Port, Ports};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::world::World;
 use crate::{PATIENCE, PipeListener, Pipes, port};
 
 /// A connection of either network.
@@ -37,7 +37,7 @@ pub async fn dial(address: &str) -> io::Result<Stream> {
 /// Returns what makes a client or gateway of the product use this network, without TLS.
 pub fn security() -> ClientSecurity {
     match World::current() {
-        Some(_) => ClientSecurity::over(|endpoint| channel_over(endpoint, pipes())),
+        Some(_) => World::client_security(),
         None => ClientSecurity::default(),
     }
 }

@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey, SyncMode};
+use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey};
+use dynamokv::testing::{NodeOnPipes, World};
 use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig};
 use tokio::sync::watch;
 
-use crate::on_pipes::NodeOnPipes;
+use crate::clock::wall_clock;
 use crate::port::{self, Port};
 use crate::running::RunningNode;
-use crate::world::{World, wall_clock};
+use crate::syncs::Syncs;
 use crate::{Client, PATIENCE, make_patient, patient_clock};
 
 const SYNC_EVERY: Duration = Duration::from_millis(2);
@@ -41,7 +42,7 @@ pub struct TestNode {
 
 /// The clock of the test decides how its nodes run.
 enum Running {
-    PausedTime(NodeOnPipes),
+    PausedTime(NodeOnPipes, Syncs),
     RealTime(RunningNode),
 }
 
@@ -141,23 +142,22 @@ impl TestNode {
         }
 
         self.running = Some(match World::current() {
-            Some(world) => Running::PausedTime(self.start_paused(builder, &world).await?),
+            Some(world) => self.start_paused(builder, &world).await?,
             None => Running::RealTime(self.start_on_threads(builder).await?),
         });
         self.config.listen = self.address().to_owned();
         Ok(())
     }
 
-    async fn start_paused(&self, node: NodeBuilder, world: &World) -> Result<NodeOnPipes, Error> {
-        let pipes = world.pipes.new_host();
-        let node = node
-            .sync_mode(SyncMode::Manual)
-            .random_seed(world.next_seed());
-        let node = match &self.own_start {
-            Some(start) => start(node).await?,
-            None => Box::pin(node.start_on(pipes.clone())).await?,
+    async fn start_paused(&self, node: NodeBuilder, world: &World) -> Result<Running, Error> {
+        let start = |node: NodeBuilder, pipes| match &self.own_start {
+            Some(start) => start(node),
+            None => Box::pin(node.start_on(pipes)),
         };
-        Ok(NodeOnPipes::new(node, pipes, self.sync_every.subscribe()))
+        let node = NodeOnPipes::start(world, node, start).await?;
+
+        let syncs = Syncs::start(&node, self.sync_every.subscribe());
+        Ok(Running::PausedTime(node, syncs))
     }
 
     async fn start_on_threads(&self, node: NodeBuilder) -> Result<RunningNode, Error> {
@@ -183,7 +183,7 @@ impl TestNode {
     /// The running node.
     pub fn running(&self) -> &Node {
         match self.running.as_ref().expect("running") {
-            Running::PausedTime(node) => node,
+            Running::PausedTime(node, _) => node,
             Running::RealTime(node) => node,
         }
     }
@@ -218,7 +218,10 @@ impl TestNode {
     /// Stops the node without warning, as `kill -9` does.
     pub async fn kill(&mut self) {
         match self.running.take().expect("running") {
-            Running::PausedTime(node) => node.kill().await,
+            Running::PausedTime(node, syncs) => {
+                drop(syncs);
+                node.kill().await;
+            }
             Running::RealTime(node) => node.kill().await,
         }
     }
@@ -226,7 +229,7 @@ impl TestNode {
     /// Stops the node cleanly.
     pub async fn stop(&mut self) {
         match self.running.take().expect("running") {
-            Running::PausedTime(node) => node.stop().await.unwrap(),
+            Running::PausedTime(node, _syncs) => node.stop().await.unwrap(),
             Running::RealTime(node) => node.stop().await.unwrap(),
         }
     }

@@ -1,8 +1,7 @@
 //! Ports that stay with a test while nothing listens on them.
 
+use dynamokv::testing::World;
 use tokio::net::TcpSocket;
-
-use crate::world::World;
 
 /// The address that asks for any free port.
 pub(crate) const ANY: &str = "127.0.0.1:0";

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::cuttable_network::{CutOff, Plug};
+use dynamokv::cuttable_network::{CutOff, Plug, Tcp};
 use dynamokv::storage::{Error as StorageError, ObjectKey};
 use dynamokv::{EngineKind, NodeConfig, Service};
 use futures_util::FutureExt;
@@ -270,7 +270,7 @@ impl Nodes {
 
         let own = shown.address.clone();
         let cut_off = Arc::clone(&self.cut_off);
-        let plug = Plug { own, cut_off };
+        let plug = Plug::new(Tcp, own, cut_off);
 
         let began = Instant::now();
         loop {

@@ -3,21 +3,25 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
+use dynamokv_rpc::channel_over;
+use dynamokv_security::ClientSecurity;
 use tokio::runtime::{self, Handle};
 use tokio::time::Instant;
 
-use crate::Pipes;
+use super::Pipes;
 
 /// The paused clock advances only while all tasks wait, which a loop of requests without a latency
 /// would prevent.
-pub(crate) const LATENCY: Duration = Duration::from_millis(1);
+pub(super) const LATENCY: Duration = Duration::from_millis(1);
 /// The time of day at the start of each test, since the Unix epoch.
 const START: Duration = Duration::from_secs(1_800_000_000);
 
-pub(crate) struct World {
-    pub(crate) pipes: Pipes,
+/// The surroundings that all nodes and clients of one test share.
+pub struct World {
+    /// The network, as clients have it.
+    pub pipes: Pipes,
     began: Instant,
     seeds_given: AtomicU64,
 }
@@ -30,7 +34,7 @@ struct Known {
 
 impl World {
     /// Returns the world of this test, or `None` if the test runs in real time.
-    pub(crate) fn current() -> Option<Arc<Self>> {
+    pub fn current() -> Option<Arc<Self>> {
         // A runtime with paused time has one thread, but a thread may run several tests in turn.
         thread_local!(static KNOWN: RefCell<Option<Known>> = const { RefCell::new(None) });
 
@@ -54,13 +58,24 @@ impl World {
     }
 
     /// Returns the seed for the next start of a node.
-    pub(crate) fn next_seed(&self) -> u64 {
+    pub(super) fn next_seed(&self) -> u64 {
         let number = self.seeds_given.fetch_add(1, Ordering::Relaxed);
         fastrand::Rng::with_seed(number).u64(..)
     }
 
-    fn since_epoch(&self) -> Duration {
-        START + self.began.elapsed()
+    /// Returns the milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        let since_epoch = START + self.began.elapsed();
+        u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns what makes a client or gateway of this test use its pipes, without TLS.
+    pub fn client_security() -> ClientSecurity {
+        ClientSecurity::over(|endpoint| {
+            // Outside the test, a client meets a network on which nothing listens.
+            let pipes = Self::current().map(|world| world.pipes.clone());
+            channel_over(endpoint, pipes.unwrap_or_default())
+        })
     }
 }
 
@@ -69,21 +84,4 @@ fn is_time_paused() -> bool {
     let before = Instant::now();
     std::thread::sleep(Duration::from_micros(10));
     Instant::now() == before
-}
-
-/// Returns the milliseconds since the Unix epoch, on the clock of this test.
-pub fn now_ms() -> u64 {
-    wall_clock()()
-}
-
-/// Returns [`now_ms`] as a function that any thread of the test's runtime may call.
-pub(crate) fn wall_clock() -> impl Fn() -> u64 + Send + Sync {
-    let world = World::current();
-    move || {
-        let since_epoch = match &world {
-            Some(world) => world.since_epoch(),
-            None => UNIX_EPOCH.elapsed().unwrap(),
-        };
-        u64::try_from(since_epoch.as_millis()).unwrap()
-    }
 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::Network;
-use dynamokv::rpc::{Connector, Listener};
+use dynamokv_rpc::{Connector, Listener};
 use dynamokv_serve::ports::{Port, Ports};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
+
+use crate::Network;
 
 /// The bytes that a pipe holds before its writer waits, about as many as a socket.
 const PIPE_BYTES: usize = 1 << 20;
@@ -42,7 +44,7 @@ struct Entry {
 pub struct PipeListener(UnboundedReceiver<DuplexStream>);
 
 impl Pipes {
-    pub(crate) fn with_latency(latency: Duration) -> Self {
+    pub(super) fn with_latency(latency: Duration) -> Self {
         Self {
             latency,
             ..Self::default()
@@ -50,7 +52,7 @@ impl Pipes {
     }
 
     /// Returns the access of another host to this network.
-    pub(crate) fn new_host(&self) -> Self {
+    pub(super) fn new_host(&self) -> Self {
         Self {
             is_unplugged: watch::Sender::default(),
             ..self.clone()
@@ -58,13 +60,13 @@ impl Pipes {
     }
 
     /// Ends the connections of this host and refuses new ones, on a network with a latency.
-    pub(crate) fn unplug(&self) {
+    pub(super) fn unplug(&self) {
         self.is_unplugged.send_replace(true);
     }
 
     /// Returns a new address. A test that dials it by TCP in error meets a closed port of loopback.
-    pub(crate) fn new_address(&self) -> String {
-        let mut directory = self.directory.lock().unwrap();
+    pub fn new_address(&self) -> String {
+        let mut directory = self.directory.lock();
         directory.addresses_given += 1;
         let host = Ipv4Addr::from_bits(FIRST_HOST.to_bits() + directory.addresses_given);
         format!("{host}:1")
@@ -81,19 +83,13 @@ impl Pipes {
             connections,
             is_unplugged: self.is_unplugged.clone(),
         };
-        let mut directory = self.directory.lock().unwrap();
+        let mut directory = self.directory.lock();
         directory.listeners.insert(address.to_owned(), entry);
         Ok(PipeListener(accepted))
     }
 
     fn listener_at(&self, address: &str) -> Option<Entry> {
-        let entry = self
-            .directory
-            .lock()
-            .unwrap()
-            .listeners
-            .get(address)
-            .cloned();
+        let entry = self.directory.lock().listeners.get(address).cloned();
         entry.filter(|entry| !entry.connections.is_closed() && !*entry.is_unplugged.borrow())
     }
 
@@ -125,10 +121,11 @@ impl Pipes {
 }
 
 async fn unplugged(host: watch::Sender<bool>) {
-    host.subscribe()
+    // The wait cannot fail while this function holds a sender.
+    let _ = host
+        .subscribe()
         .wait_for(|is_unplugged| *is_unplugged)
-        .await
-        .unwrap();
+        .await;
 }
 
 /// Copies until a side closes.

@@ -2,47 +2,47 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
-use dynamokv::storage::ObjectStore;
-use dynamokv::{Error, Node};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use dynamokv_storage::SyncMode;
 use tokio::time::sleep;
 
-use crate::world::LATENCY;
-use crate::{Pipes, eventually};
+use super::world::LATENCY;
+use super::{Pipes, World, eventually};
+use crate::{Error, Node, NodeBuilder};
 
-/// Dropping it kills the node.
-pub(crate) struct NodeOnPipes {
+/// A running node. Dropping it kills the node.
+pub struct NodeOnPipes {
     node: Node,
     machine: Machine,
 }
 
 /// What a node loses when it is killed. Some tasks of a dropped node go on for a moment, and must
 /// not reach other nodes.
-struct Machine {
-    pipes: Pipes,
-    _syncs: JoinSet<()>,
-}
+struct Machine(Pipes);
 
 impl NodeOnPipes {
-    pub(crate) fn new(node: Node, pipes: Pipes, sync_every: watch::Receiver<Duration>) -> Self {
-        let store = node.parts().store();
-        let mut syncs = JoinSet::new();
-        if store.engine().needs_sync() {
-            syncs.spawn(run_syncs(Arc::clone(store), sync_every));
-        }
+    /// Gives a node a machine of this world, on whose pipes `start` then starts it. The paused clock
+    /// would not wait for a thread, so the caller runs the syncs of an engine that needs them.
+    ///
+    /// # Errors
+    /// That of `start`.
+    pub async fn start<F: Future<Output = Result<Node, Error>>>(
+        world: &World,
+        builder: NodeBuilder,
+        start: impl FnOnce(NodeBuilder, Pipes) -> F,
+    ) -> Result<Self, Error> {
+        let pipes = world.pipes.new_host();
+        let builder = builder
+            .sync_mode(SyncMode::Manual)
+            .random_seed(world.next_seed());
 
-        let machine = Machine {
-            pipes,
-            _syncs: syncs,
-        };
-        Self { node, machine }
+        let node = start(builder, pipes.clone()).await?;
+        let machine = Machine(pipes);
+        Ok(Self { node, machine })
     }
 
     /// Kills the node. Completes when none of its tasks can write to the disk any more.
-    pub(crate) async fn kill(self) {
+    pub async fn kill(self) {
         let store = Arc::downgrade(self.node.parts().store());
         drop(self);
         sleep(LATENCY).await;
@@ -52,21 +52,13 @@ impl NodeOnPipes {
     }
 
     /// Stops the node cleanly, or returns the failure of its store.
-    pub(crate) async fn stop(self) -> Result<(), Error> {
+    pub async fn stop(self) -> Result<(), Error> {
         let stopped = self.node.shutdown().await;
 
         // Its last replies are still under way.
         sleep(3 * LATENCY).await;
         drop(self.machine);
         stopped
-    }
-}
-
-async fn run_syncs(store: Arc<ObjectStore>, every: watch::Receiver<Duration>) {
-    loop {
-        store.run_pending_syncs();
-        let pause = *every.borrow();
-        sleep(pause).await;
     }
 }
 
@@ -80,6 +72,6 @@ impl Deref for NodeOnPipes {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        self.pipes.unplug();
+        self.0.unplug();
     }
 }
