@@ -25,7 +25,7 @@ pub struct Plug<N = Tcp> {
 }
 
 impl<N> Plug<N> {
-    /// Plugs the node with the address `own` into a network. All nodes of a cluster share `cut_off`.
+    /// Plugs the node with the address `own` into a network. All its nodes share `cut_off`.
     pub fn new(network: N, own: String, cut_off: CutOff) -> Self {
         Self {
             network,

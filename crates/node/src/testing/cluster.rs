@@ -16,6 +16,8 @@ use crate::{EngineKind, Node, NodeConfig};
 const NOTICE_PAUSE: Duration = Duration::from_secs(1);
 /// Longest wait after that for the nodes to settle.
 const RESUME_MAX: Duration = Duration::from_secs(9);
+/// Greatest uncertainty of the time of day on a node that has resumed.
+const UNCERTAINTY_MAX: Duration = Duration::from_millis(100);
 
 /// The nodes of a test with `start_paused = true`, numbered from 0. Dropping it kills them.
 ///
@@ -193,20 +195,28 @@ impl Cluster {
     }
 
     /// Lets `time` pass, while the nodes and the other tasks of the test run, as
-    /// `tokio::time::sleep` does. That costs CPU time in proportion, so [`skip`](Self::skip) a TTL of
-    /// more than a few minutes.
+    /// `tokio::time::sleep` does. That costs CPU time in proportion, so [`skip`](Self::skip) a TTL
+    /// of more than a few minutes.
     pub async fn advance(&self, time: Duration) {
         tokio::time::sleep(time).await;
     }
 
-    /// Lets `time` pass in one jump, as if all machines were suspended: values expire, and locks are
-    /// lost for want of renewals. Then 1 to 10 s more pass, in which the nodes resume.
+    /// Lets `time` pass in one jump, as if all machines were suspended: values expire, and locks
+    /// are lost for want of renewals. Then 1 to 10 s more pass, in which the nodes resume.
     pub async fn skip(&self, time: Duration) {
         tokio::time::advance(time).await;
         self.advance(NOTICE_PAUSE).await;
 
-        // A cut or a killed node may keep them from settling, which is then what the test wants.
-        holds_within(RESUME_MAX, async || self.has_settled()).await;
+        // Clocks may have drifted apart in a long time, and a node adds that doubt to each new TTL
+        // until it has compared them again.
+        let knows_the_time = |node: &Node| {
+            let time = node.parts().services().core.clock.read().time;
+            time.uncertainty() <= UNCERTAINTY_MAX
+        };
+        let has_resumed = async || self.has_settled() && self.running().all(knows_the_time);
+
+        // A cut or a killed node may prevent that, which is then what the test wants.
+        holds_within(RESUME_MAX, has_resumed).await;
     }
 
     /// Returns the time of day of the nodes, in milliseconds since the Unix epoch.
@@ -214,8 +224,8 @@ impl Cluster {
         self.world.now_ms()
     }
 
-    /// Waits until the running nodes are ready and reach each other. If all nodes run, it also waits
-    /// until each has got the writes that others have held for it.
+    /// Waits until the running nodes are ready and reach each other. If all nodes run, it also
+    /// waits until each has got the writes that others have held for it.
     ///
     /// # Panics
     /// If that does not happen, as during a [cut](Self::cut).

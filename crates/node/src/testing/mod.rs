@@ -1,8 +1,8 @@
 //! A cluster for the unit tests of a program, on tokio's paused clock. Needs the feature `testing`.
 //!
 //! The nodes of a [`Cluster`] are whole nodes. They run on the thread of the test, keep their data
-//! in memory, and call each other over pipes, so a test opens no port and writes no file. The paused
-//! clock advances only while all tasks wait, so a slow machine causes no timeout.
+//! in memory, and call each other over pipes, so a test opens no port and writes no file. The
+//! paused clock advances only while all tasks wait, so a slow machine causes no timeout.
 //!
 //! ```
 //! use dynamokv::testing::Cluster;

@@ -21,8 +21,8 @@ pub struct NodeOnPipes {
 struct Machine(Pipes);
 
 impl NodeOnPipes {
-    /// Gives a node a machine of this world, on whose pipes `start` then starts it. The paused clock
-    /// would not wait for a thread, so the caller runs the syncs of an engine that needs them.
+    /// Gives a node a machine of this world, on whose pipes `start` then starts it. The paused
+    /// clock would not wait for a thread, so the caller runs the syncs, if its engine has any.
     ///
     /// # Errors
     /// That of `start`.

@@ -185,7 +185,7 @@ async fn values_of_each_kind_expire_in_a_skipped_month_also_while_a_node_is_down
             cluster.skip(MONTH - MINUTE).await;
             assert_eq!(read(client).await, Some(1));
             cluster.skip(MINUTE).await;
-            assert_eq!(read(client).await, None);
+            assert_eq!(read(client).await, None, "{client:?}, {is_one_down}");
         }
     }
 }
