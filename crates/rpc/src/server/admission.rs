@@ -6,14 +6,13 @@ use dynamokv_api::Failure;
 use dynamokv_serve::Budget;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::body::Body;
-use tonic::codegen::Service;
 use tonic::codegen::http::Request;
-use tonic::service::Routes;
 
 use super::Load;
 use super::budgeted::BudgetedCall;
 use super::call::Answer;
 use super::paths::{STORE_BATCH, serves, serves_clients, serves_peers};
+use super::routes::Routes;
 use super::screened::screened;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::status_of;
@@ -56,11 +55,7 @@ pub(super) async fn admitted(
     call(routes, budgeted, request).await
 }
 
-async fn call(
-    mut routes: Routes,
-    budgeted: Option<BudgetedCall>,
-    request: Request<Body>,
-) -> Answer {
+async fn call(routes: Routes, budgeted: Option<BudgetedCall>, request: Request<Body>) -> Answer {
     match budgeted {
         Some(budgeted) => Ok(Box::pin(budgeted.run(routes, request)).await),
         None => routes.call(screened(request, Budget::of_process())).await,

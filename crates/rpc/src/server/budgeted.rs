@@ -14,16 +14,15 @@ use parking_lot::Mutex;
 use prost::Message;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::Service;
 use tonic::codegen::http::header::CONTENT_TYPE;
 use tonic::codegen::http::{Extensions, HeaderMap, Request, Response};
 use tonic::metadata::GRPC_CONTENT_TYPE;
-use tonic::service::Routes;
 
 use super::KvFrontEnd;
 use super::inbound::{Inbound, Received, refusal};
 use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use super::pipeline::{Charged, Input};
+use super::routes::Routes;
 use super::shape;
 use crate::framing::HEADER_BYTES;
 use crate::pb;
@@ -130,7 +129,7 @@ impl Budgeted {
     /// Serves a call whose request is one message.
     async fn single(
         &self,
-        mut routes: Routes,
+        routes: Routes,
         request: Request<Inbound>,
     ) -> Result<Response<Body>, Status> {
         let (mut head, inbound) = request.into_parts();
@@ -160,7 +159,7 @@ impl Budgeted {
 
 /// Serves a call whose request is a stream. tonic keeps a buffer of the size of the largest message,
 /// and so its charge stays.
-async fn streaming(mut routes: Routes, request: Request<Inbound>) -> Response<Body> {
+async fn streaming(routes: Routes, request: Request<Inbound>) -> Response<Body> {
     let mut largest: Option<Charge> = None;
     let frame = move |Received { framed, mut charge }| {
         charge.set_awaits_client(true);

@@ -17,7 +17,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request};
-use tonic::service::Routes;
 use tonic::{Status, TimeoutExpired};
 
 use super::admission::admitted;
@@ -26,6 +25,7 @@ use super::budgeted::Budgeted;
 use super::call::Answer;
 use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
 use super::pulses::Pulses;
+use super::routes::Routes;
 use super::traced::traced;
 use super::{KvFrontEnd, Load, http1, late, panics};
 use crate::{RequestIds, deadline, status_of};
@@ -60,7 +60,7 @@ impl Grpc {
             .keep_alive_timeout(KeepAlive::NEVER);
         Self {
             http2,
-            routes: routes.prepare(),
+            routes,
             front_end,
             load: Arc::new(load),
             ids: RequestIds::default(),

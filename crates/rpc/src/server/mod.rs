@@ -23,6 +23,7 @@ mod raw;
 mod read_only;
 mod reflection;
 mod replication;
+mod routes;
 mod running;
 mod screened;
 mod shape;
@@ -43,9 +44,9 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
-use tonic::service::RoutesBuilder;
 
 use self::codec::Grpc;
+use self::routes::Routes;
 use crate::pb::dynamo_rpc_server::DynamoRpcServer;
 use crate::pb::kv_server::KvServer;
 use crate::pb::raw_kv_server::RawKvServer;
@@ -117,7 +118,7 @@ const CLIENT_MESSAGE_BYTES_MIN: usize = 8 << 20;
 /// Health is NOT_SERVING until [`Health::set_ready`].
 pub struct ServerBuilder {
     pub(crate) config: ServerConfig,
-    routes: RoutesBuilder,
+    routes: Routes,
     services: Vec<&'static str>,
     load: Load,
     health: Health,
@@ -155,7 +156,7 @@ impl ServerBuilder {
             connections: server.connections(),
         };
         Self {
-            routes: RoutesBuilder::default(),
+            routes: Routes::default(),
             services: Vec::new(),
             load,
             health: Health::default(),
@@ -326,10 +327,9 @@ impl ServerBuilder {
         health.report().await;
         self.routes.add_service(health_service);
 
-        let routes = self.routes.routes();
         let streams_max = self.config.streams_max;
         let grpc = Grpc::new(
-            routes,
+            self.routes,
             self.front_end,
             self.load,
             streams_max,

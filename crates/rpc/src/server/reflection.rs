@@ -2,13 +2,13 @@
 
 use std::sync::LazyLock;
 
-use tonic::service::RoutesBuilder;
 use tonic_reflection::server::{Builder, Error as DescriptorError};
 
+use super::routes::Routes;
 use crate::{Error, pb};
 
 /// Adds the services, whose types have no name.
-type AddServices = Box<dyn Fn(&mut RoutesBuilder) + Send + Sync>;
+type AddServices = Box<dyn Fn(&mut Routes) + Send + Sync>;
 
 /// The servers of a process share the descriptors, since decoding them is a large part of a start.
 static SERVICES: LazyLock<Result<AddServices, DescriptorError>> = LazyLock::new(|| {
@@ -27,7 +27,7 @@ static SERVICES: LazyLock<Result<AddServices, DescriptorError>> = LazyLock::new(
     }))
 });
 
-pub(super) fn add_to(routes: &mut RoutesBuilder) -> Result<(), Error> {
+pub(super) fn add_to(routes: &mut Routes) -> Result<(), Error> {
     let add = SERVICES.as_ref().map_err(|error| Error::Serve {
         reason: error.to_string(),
     })?;
