@@ -66,6 +66,20 @@ async fn a_node_is_live_before_it_is_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_without_a_port_returns_the_same_metrics() {
+    let mut servers = vec![founder().await];
+    grow(&mut servers, 2).await;
+    assert_eq!(servers[1].running().admin_address(), None);
+    servers[1].client().put("milk", "2 l", &[]).await.unwrap();
+
+    let metrics = servers[1].running().metrics();
+    assert_eq!(described(&metrics), described(&page(&servers[0]).await));
+    let puts = "dynamokv_requests_total{operation=\"put\",outcome=\"ok\"}";
+    assert_eq!(sample(&metrics, puts), 1.0);
+    assert!(metrics.ends_with("# EOF\n"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn client_requests_are_counted() {
     let mut servers = vec![founder().await];
     grow(&mut servers, 3).await;
