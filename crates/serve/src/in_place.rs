@@ -27,7 +27,7 @@ thread_local! {
 pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     // Outside of a task, the thread is the program's own and outlives the runtime.
     let is_in_task = tokio::task::try_id().is_some();
-    if is_in_task && !guard_this_thread() {
+    if is_in_task && !guard_this_thread(|| ()) {
         // The thread stays a worker, and so keeps the timers itself.
         return work();
     }
@@ -36,18 +36,19 @@ pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     tokio::task::block_in_place(work)
 }
 
-/// Returns whether this thread has a guard. A runtime that is shutting down drops a new one at once.
-fn guard_this_thread() -> bool {
+/// Keeps the timers of the current runtime until this thread ends. A shutdown calls `end_thread`
+/// before it waits for that. Returns `false` if the runtime is shutting down already.
+pub fn guard_this_thread(end_thread: impl Fn() + Send + 'static) -> bool {
     if NEEDS_TIMERS.with_borrow(Option::is_none) {
         let (sender, receiver) = oneshot::channel();
         NEEDS_TIMERS.set(Some(receiver));
-        tokio::spawn(Guard(sender).keep());
+        tokio::spawn(Guard(sender, Box::new(end_thread)).keep());
     }
 
     NEEDS_TIMERS.with_borrow(Option::is_some)
 }
 
-struct Guard(oneshot::Sender<()>);
+struct Guard(oneshot::Sender<()>, Box<dyn Fn() + Send>);
 
 impl Guard {
     async fn keep(mut self) {
@@ -63,6 +64,7 @@ impl Drop for Guard {
 
         // Otherwise a worker could wait for itself, or two workers for each other.
         NEEDS_TIMERS.take();
+        self.1();
 
         let began = Instant::now();
         while !self.0.is_closed() && began.elapsed() < WAIT_MAX {

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::time::Duration;
 
 use dynamokv_coordinator::View;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 /// The program that runs a [`Repair`](super::Repair). No method may block.
 pub trait Host: Send + Sync + 'static {
@@ -27,6 +29,12 @@ pub trait Host: Send + Sync + 'static {
     /// place.
     fn run_blocking<'a>(&'a self, job: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
         job
+    }
+
+    /// Returns when a task begins its next round after `pause`. A host may choose an earlier time,
+    /// at which its process wakes anyway.
+    fn next_round(&self, pause: Duration) -> Instant {
+        Instant::now() + pause
     }
 
     /// Receives what a task does. By default it is [logged](Event::log).

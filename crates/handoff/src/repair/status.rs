@@ -30,10 +30,10 @@ impl Status {
         Waiting(self)
     }
 
-    /// Ends a round, and waits for `pause`.
+    /// Ends a round, and waits for at most `pause`.
     pub(super) async fn rest(&self, pause: Duration) {
         let _idle = self.resting();
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep_until(self.host.next_round(pause)).await;
     }
 
     /// Waits within a round, to limit its rate.

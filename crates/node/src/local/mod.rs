@@ -9,6 +9,8 @@ pub(crate) mod problems; // what does not work, and items that are retried
 pub(crate) mod seed; // the seed of all randomness
 pub(crate) mod words; // numbers with their nouns, for messages
 
+pub(crate) mod ticks; // common times for periodic work
+
 pub(crate) mod clock; // the time of day, corrected by the other members
 mod disk; // the free space for the data directory
 pub(crate) mod error; // why a node does not start, or stops

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv_coordinator::View;
 use dynamokv_handoff::repair::node::Strays;
@@ -12,11 +13,13 @@ use dynamokv_storage::ObjectKey;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::base::workers::Worker;
 use crate::base::{Base, joiner_copies};
 use crate::local::blocking::Duty;
 use crate::local::problems::Kind;
+use crate::local::ticks;
 
 /// The names of the workers that run the tasks.
 pub(crate) const ANTI_ENTROPY: &str = "anti-entropy";
@@ -46,6 +49,10 @@ impl Host for RepairHost {
 
     fn run_blocking<'a>(&'a self, job: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
         self.base.blocking.run_as(Duty::Background, job).boxed()
+    }
+
+    fn next_round(&self, pause: Duration) -> Instant {
+        ticks::due(pause)
     }
 
     fn report(&self, task: Task, event: Event<'_>) {

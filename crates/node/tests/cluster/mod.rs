@@ -11,6 +11,7 @@ mod expiry;
 mod formats;
 mod gateway;
 mod hinted_handoff;
+mod idle;
 mod items;
 mod joining_and_leaving;
 mod keyspaces;

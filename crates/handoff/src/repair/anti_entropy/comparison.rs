@@ -7,7 +7,6 @@ use dynamokv_ring::{NodeId, PartitionId};
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
-use super::partition_sums::Narrowed;
 use super::partitions::repair_partitions;
 use super::peer::ExchangePeer;
 use super::{Pair, SharedState};
@@ -30,37 +29,15 @@ const ALL: &str = "all partitions";
 pub(super) async fn compare(
     repair: &Repair,
     id: NodeId,
+    view: &View,
     exchanges: &SharedState,
 ) -> Result<(), Error> {
-    let view = repair.cluster.view();
-    let peer = ExchangePeer {
-        repair,
-        id,
-        view: &view,
-    };
-
-    let same = |partitions: &[PartitionId]| {
-        let now = Instant::now();
-        for partition in partitions {
-            let pair = Pair {
-                partition: *partition,
-                peer: id,
-            };
-            repair.comparisons.same(pair, now);
-        }
-        // Repairs that have failed here may have been made by other nodes.
-        let mut retries = exchanges.retries.lock();
-        for partition in partitions {
-            retries.worked(id, PartitionName(*partition));
-        }
-        drop(retries);
-        exchanges.with_refill(|refill| refill.compared(id, partitions, &view));
-    };
+    let peer = ExchangePeer { repair, id, view };
 
     // Usually nothing differs, which one hash over all led partitions shows.
-    let range_of = |partition: &PartitionId| view.current.range_of(*partition);
-    let is_written =
-        |partition: &PartitionId| view.takes_writes(view.me, range_of(partition).first);
+    let is_written = |partition: &PartitionId| {
+        view.takes_writes(view.me, view.current.range_of(*partition).first)
+    };
     let is_refilled = |partition: &PartitionId| view.forgotten.contains(partition);
     let is_left_out = |partition: &PartitionId| {
         let pair = Pair {
@@ -69,19 +46,42 @@ pub(super) async fn compare(
         };
         !is_written(partition) || is_refilled(partition) || exchanges.busy.lock().contains(pair)
     };
-    let Narrowed {
-        mut equal,
-        mut open,
-    } = peer.narrow_partitions(is_left_out).await?;
+    let narrow = async {
+        let mut narrowed = peer.narrow_partitions(is_left_out).await?;
+        note_same(&peer, &narrowed.equal, exchanges);
 
-    // A partition that is being refilled is compared with every owner, however busy it is.
-    let own = repair.own_partitions.under(&view);
-    let shared = own.shared_with(id).iter().copied();
-    open.extend(shared.filter(is_refilled).filter(is_written));
+        // A partition that is being refilled is compared with every owner, however busy it is.
+        let own = repair.own_partitions.under(view);
+        let shared = own.shared_with(id).iter().copied();
+        narrowed
+            .open
+            .extend(shared.filter(is_refilled).filter(is_written));
+        Ok::<_, Error>(narrowed.open)
+    };
+    let open = if repair.compares_in_place() {
+        narrow.await?
+    } else {
+        repair.blocking(narrow).await?
+    };
 
-    // Compare the hash of each partition that may differ.
-    let with_prefix = |partition| Some((partition, Prefix::covering(range_of(&partition))?));
-    let all: Vec<(PartitionId, Prefix)> = open.into_iter().filter_map(with_prefix).collect();
+    // Only the rest can touch the disk, so equal replicas cost no switch of threads.
+    if open.is_empty() {
+        return Ok(());
+    }
+    repair.blocking(compare_each(&peer, open, exchanges)).await
+}
+
+/// Compares the hash of each partition, and repairs those that differ.
+async fn compare_each(
+    peer: &ExchangePeer<'_>,
+    partitions: Vec<PartitionId>,
+    exchanges: &SharedState,
+) -> Result<(), Error> {
+    let ring = &peer.view.current;
+    let with_prefix = |partition| Some((partition, Prefix::covering(ring.range_of(partition))?));
+    let all: Vec<(PartitionId, Prefix)> = partitions.into_iter().filter_map(with_prefix).collect();
+
+    let mut equal = Vec::new();
     let mut differing = Vec::new();
     for ((partition, prefix), verdict) in all.iter().zip(peer.verdicts(&all).await?) {
         match verdict {
@@ -91,8 +91,26 @@ pub(super) async fn compare(
         }
     }
 
-    same(&equal);
-    repair_all(&peer, differing, exchanges).await
+    note_same(peer, &equal, exchanges);
+    exchanges.with_refill(|refill| refill.compared(peer.id, &equal, peer.view));
+    repair_all(peer, differing, exchanges).await
+}
+
+fn note_same(peer: &ExchangePeer<'_>, partitions: &[PartitionId], exchanges: &SharedState) {
+    let now = Instant::now();
+    for partition in partitions {
+        let pair = Pair {
+            partition: *partition,
+            peer: peer.id,
+        };
+        peer.repair.comparisons.same(pair, now);
+    }
+
+    // Repairs that have failed here may have been made by other nodes.
+    let mut retries = exchanges.retries.lock();
+    for partition in partitions {
+        retries.worked(peer.id, PartitionName(*partition));
+    }
 }
 
 /// Repairs all partitions that differ.

@@ -32,7 +32,6 @@ use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::{WriteSeq, planted};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use self::busy::BusyPairs;
 use super::retries::Retries;
@@ -54,7 +53,8 @@ pub trait Refill: Send {
     /// Returns the partitions whose repair with `peer` should wait.
     fn deferred(&self, peer: NodeId, began: &View) -> BTreeSet<PartitionId>;
 
-    /// Records that partitions were compared with another owner to the last key.
+    /// Records that partitions were compared with another owner to the last key. Those that were not
+    /// forgotten may be left out.
     fn compared(&mut self, peer: NodeId, partitions: &[PartitionId], began: &View);
 
     /// Checks all partitions again. Called once an interval.
@@ -84,6 +84,12 @@ impl Repair {
         }))
     }
 
+    /// Returns whether a comparison of partitions by their hashes is too short to leave the runtime
+    /// for it. It never waits for the disk.
+    pub fn compares_in_place(&self) -> bool {
+        self.cluster.view().current.partitions() <= IN_PLACE_PARTITIONS_MAX
+    }
+
     /// Returns the data that anti-entropy has transferred since the start, with all peers.
     pub fn exchanged(&self) -> TransferCounts {
         self.comparisons.total()
@@ -105,6 +111,9 @@ impl SharedState {
         Some(act(refill.lock().as_mut()))
     }
 }
+
+/// Up to this many, the hashes of all partitions are sums of the trees' buckets, not of their leaves.
+const IN_PLACE_PARTITIONS_MAX: u32 = 4_096;
 
 /// Pauses before a failed partition is tried again.
 const PAUSES: Backoff = Backoff {
@@ -129,7 +138,7 @@ pub async fn run(repair: &Arc<Repair>, refill: Option<Box<dyn Refill>>) -> Error
 
     loop {
         // Collect the comparisons that end until the next interval.
-        let next = Instant::now() + repair.config.exchange_interval;
+        let next = repair.host.next_round(repair.config.exchange_interval);
         let mut idle = None;
         loop {
             if comparing.is_empty() {
@@ -138,9 +147,10 @@ pub async fn run(repair: &Arc<Repair>, refill: Option<Box<dyn Refill>>) -> Error
             tokio::select! {
                 biased;
                 Some(ended) = under_way.join_next() => match ended {
-                    Ok((peer, compared)) => {
+                    Ok(Compared { peer, began, outcome }) => {
                         comparing.remove(&peer);
-                        comparison::note_outcome(peer, compared, &exchanges, &status);
+                        exchanges.with_refill(|refill| refill.attempted(peer, &began));
+                        comparison::note_outcome(peer, outcome, &exchanges, &status);
                     }
                     Err(error) => return error::of_task(error),
                 },
@@ -170,18 +180,21 @@ pub async fn run(repair: &Arc<Repair>, refill: Option<Box<dyn Refill>>) -> Error
     }
 }
 
-async fn compare(
-    repair: Arc<Repair>,
+/// A comparison that has ended.
+struct Compared {
     peer: NodeId,
-    exchanges: Arc<SharedState>,
-) -> (NodeId, Result<(), Error>) {
-    let compared = async {
-        let began = repair.cluster.view();
-        let compared = comparison::compare(&repair, peer, &exchanges).await;
-        exchanges.with_refill(|refill| refill.attempted(peer, &began));
-        compared
-    };
-    (peer, repair.blocking(compared).await)
+    began: Arc<View>,
+    outcome: Result<(), Error>,
+}
+
+async fn compare(repair: Arc<Repair>, peer: NodeId, exchanges: Arc<SharedState>) -> Compared {
+    let began = repair.cluster.view();
+    let outcome = comparison::compare(&repair, peer, &began, &exchanges).await;
+    Compared {
+        peer,
+        began,
+        outcome,
+    }
 }
 
 /// Returns the live nodes that share a partition with this one.

@@ -165,7 +165,8 @@ pub async fn maintain(repair: &Repair, on_damaged_register: OnDamagedRegister<'_
 
         // With nothing to rebuild, scrub.
         let ring = Arc::clone(&repair.cluster.view().current);
-        match scrub.advance(ring.as_ref(), Instant::now()) {
+        let next_round = repair.host.next_round(interval);
+        match scrub.advance(ring.as_ref(), Instant::now(), next_round) {
             Ok(Some((done, total, unit))) => status.progress(done, total, unit),
             Ok(None) => {}
             Err(error) => status.report(Event::Failed(&format_args!("scrub: {error}"))),

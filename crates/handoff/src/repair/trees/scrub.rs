@@ -73,15 +73,16 @@ impl<'a> Scrub<'a> {
     }
 
     /// Takes a step if one is due, and reports the new losses of the engine, whatever has found
-    /// them. Blocks for the reading.
+    /// them. It looks for losses again from `next_round` on. Blocks for the reading.
     pub(super) fn advance(
         &mut self,
         ring: &dyn Placement,
         now: Instant,
+        next_round: Instant,
     ) -> Result<Option<Progress>> {
         let progress = (self.due <= now).then(|| self.step(ring, now));
         if self.losses_due <= now {
-            self.losses_due = now + self.interval;
+            self.losses_due = next_round;
             self.report_losses(ring);
         }
         progress.transpose()

@@ -20,7 +20,7 @@ use dynamokv_rpc::pb;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::status::{State, Status};
 use crate::Error;
@@ -28,6 +28,7 @@ use crate::base::view::ViewPublisher;
 use crate::local::blocking::{Blocking, Duty};
 use crate::local::problems::redaction::redact;
 use crate::local::problems::{Kind, Problems};
+use crate::local::ticks;
 
 /// The loop of a worker ends only by an error.
 pub(crate) type Ended = Result<!, Error>;
@@ -96,14 +97,16 @@ impl Worker {
         mut start: impl FnMut() -> BoxFuture<'static, Ended>,
     ) -> Error {
         loop {
+            let mut work = start();
+            if self.rules.is_member {
+                work = outside_quarantine(Arc::clone(&self.cluster), work).boxed();
+            }
             let work = match self.rules.duty {
-                Some(duty) => blocking.run_as(duty, start()).boxed(),
-                None => start(),
+                Some(duty) => blocking.run_loop(duty, work).boxed(),
+                None => work,
             };
-            let failure = match AssertUnwindSafe(self.outside_quarantine(work))
-                .catch_unwind()
-                .await
-            {
+
+            let failure = match AssertUnwindSafe(work).catch_unwind().await {
                 Ok(Err(error)) if error.is_final() || self.rules.is_critical => return error,
                 Err(_) if self.rules.is_critical => return self.ended(),
                 Ok(Err(error)) => error.to_string(),
@@ -120,30 +123,16 @@ impl Worker {
         Error::PartEnded { part: self.name }
     }
 
-    async fn outside_quarantine(&self, mut work: BoxFuture<'_, Ended>) -> Ended {
-        if !self.rules.is_member {
-            return work.await;
-        }
-        loop {
-            self.cluster.quarantine_ended().await;
-            tokio::select! {
-                biased;
-                () = self.cluster.quarantine_began() => {}
-                ended = &mut work => return ended,
-            }
-        }
-    }
-
-    /// Ends a round, and waits for `pause`.
+    /// Ends a round, and waits for `pause`, or until the last [tick](ticks) within it.
     pub(crate) async fn rest(&self, pause: Duration) {
         let _idle = self.resting();
-        sleep(pause).await;
+        ticks::sleep(pause).await;
     }
 
-    /// Ends a round, and waits for `event`, but at most for `pause`.
+    /// Ends a round, and waits for `event`, but at most as long as [`rest`](Self::rest).
     pub(crate) async fn rest_until(&self, event: impl Future, pause: Duration) {
         let _idle = self.resting();
-        let _ = timeout(pause, event).await;
+        let _ = timeout_at(ticks::due(pause), event).await;
     }
 
     /// Ends a round. The worker is idle until the result is dropped.
@@ -275,6 +264,17 @@ impl Worker {
     fn waiting(&self, state: State) -> Waiting<'_> {
         self.status.lock().state = state;
         Waiting(self)
+    }
+}
+
+async fn outside_quarantine(cluster: Arc<ViewPublisher>, mut work: BoxFuture<'_, Ended>) -> Ended {
+    loop {
+        cluster.quarantine_ended().await;
+        tokio::select! {
+            biased;
+            () = cluster.quarantine_began() => {}
+            ended = &mut work => return ended,
+        }
     }
 }
 

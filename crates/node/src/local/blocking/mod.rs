@@ -5,9 +5,12 @@
 //! awaits it. Each poll takes one of the few [`turns`] of its [`Duty`], so a slow disk blocks a fixed
 //! number of threads.
 //!
+//! The loops of the workers take such turns too, but on the threads of a [`pool`].
+//!
 //! Requests for single keys stay on the worker threads, and [prefetch](super::prefetch) their
 //! records. [`stalls`] has those that must wait for the disk all the same.
 
+mod pool;
 mod stalls;
 mod turns;
 
@@ -20,10 +23,12 @@ use std::time::Duration;
 use dynamokv_serve::in_place::block_in_place;
 use dynamokv_storage::SyncMode;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use self::pool::Pool;
 pub(crate) use self::stalls::hook_storage;
 use self::turns::Turns;
 
@@ -77,7 +82,7 @@ fn with_turn<R>(work: impl FnOnce() -> R) -> R {
     TURN.sync_scope((), work)
 }
 
-fn has_worker_threads() -> bool {
+pub(super) fn has_worker_threads() -> bool {
     Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
@@ -92,14 +97,19 @@ pub(crate) struct Blocking {
     /// Each running job holds a receiver. `None` in a simulated node.
     jobs: Option<watch::Sender<()>>,
     turns: Arc<[Turns; Duty::ALL.len()]>,
+    /// `None` if work runs in place.
+    pools: Option<Arc<[Arc<Pool>; Duty::ALL.len()]>>,
 }
 
 impl Blocking {
     pub(crate) fn new(mode: SyncMode) -> Self {
         let turns = Duty::ALL.map(|duty| Turns::new(duty.turns(worker_threads())));
+        let pool = |duty: Duty| Pool::new(Handle::current(), duty.turns(worker_threads()));
+        let has_threads = mode == SyncMode::Thread;
         Self {
-            jobs: (mode == SyncMode::Thread).then(watch::Sender::default),
+            jobs: has_threads.then(watch::Sender::default),
             turns: Arc::new(turns),
+            pools: (has_threads && has_worker_threads()).then(|| Arc::new(Duty::ALL.map(pool))),
         }
     }
 
@@ -137,6 +147,27 @@ impl Blocking {
             block_in_place(|| with_turn(|| work.as_mut().poll(context)))
         })
         .await
+    }
+
+    /// As [`run_as`](Self::run_as), for work that is woken again and again. It then wakes one thread
+    /// of a [`pool`], and neither the caller nor the runtime.
+    pub(crate) async fn run_loop<T: Send + 'static>(
+        &self,
+        duty: Duty,
+        work: BoxFuture<'static, T>,
+    ) -> T {
+        let Some(pools) = &self.pools else {
+            return self.run_as(duty, work).await;
+        };
+
+        // The job counts from now on, since a thread may have it before its first poll.
+        let job = self.begin_job();
+        let blocking = self.clone();
+        let work = async move {
+            let _job = job;
+            blocking.run_as(duty, work).await
+        };
+        pools[duty as usize].run(work.boxed()).await
     }
 
     /// Returns whether a write must [wait](Self::admit_write) before it begins.

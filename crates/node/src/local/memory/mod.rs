@@ -16,6 +16,7 @@ use dynamokv_storage::{Engine, Error, Growth, MemoryGate};
 use parking_lot::Mutex;
 
 use crate::local::problems::{Kind, Problems};
+use crate::local::ticks;
 
 /// How short memory is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,7 +125,7 @@ impl MemoryLimit {
             self.measure();
             self.report(problems);
             problems.log();
-            tokio::time::sleep(MEASURE_EVERY).await;
+            ticks::sleep(MEASURE_EVERY).await;
         }
     }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use dynamokv_storage::Engine;
 
 use super::{HealthChecks, own};
+use crate::local::blocking::Duty;
 use crate::local::problems::Kind;
+use crate::local::ticks;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The share by which the data must be able to grow. A share of the disk would be no measure, since
@@ -18,9 +20,11 @@ const ROOM_BYTES_MIN: u64 = 512 << 20;
 pub(crate) async fn watch(health: &HealthChecks) {
     let engine = Arc::clone(health.store.engine());
     while engine.disk_space().is_some() {
-        let shortage = health.blocking.run(async { shortage(engine.as_ref()) });
+        let engine = Arc::clone(&engine);
+        let shortage = Box::pin(async move { shortage(engine.as_ref()) });
+        let shortage = health.blocking.run_loop(Duty::Background, shortage);
         health.problems.replace(Kind::DiskLow, own(shortage.await));
-        tokio::time::sleep(LOOK_EVERY).await;
+        ticks::sleep(LOOK_EVERY).await;
     }
 }
 

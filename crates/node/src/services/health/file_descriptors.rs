@@ -5,6 +5,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use crate::local::problems::{Kind, Problems};
+use crate::local::ticks;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// `EMFILE` on Linux: the process has no file descriptor left.
@@ -16,7 +17,7 @@ pub(crate) async fn watch(problems: &Problems) {
         let shortage = shortage(open(), fs::read_to_string("/proc/self/limits"));
         let shortage = shortage.map(|shortage| ("", shortage));
         problems.replace(Kind::OpenFiles, shortage);
-        tokio::time::sleep(LOOK_EVERY).await;
+        ticks::sleep(LOOK_EVERY).await;
     }
 }
 

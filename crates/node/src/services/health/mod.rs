@@ -46,6 +46,7 @@ use crate::cluster::settings::{Metadata, majority_loss};
 use crate::local::memory::MemoryLimit;
 use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::local::problems::{Effect, Kind, Problem};
+use crate::local::ticks;
 use crate::local::words::counted;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::twins;
@@ -122,7 +123,7 @@ pub(crate) async fn watch_setup(health: &HealthChecks, gateways: &Gateways) {
         shared_settings::check(health, &view, gateways);
         tokens.check(health);
         bootstrap(health, &view);
-        tokio::time::sleep(CHECK_EVERY).await;
+        ticks::sleep(CHECK_EVERY).await;
     }
 }
 

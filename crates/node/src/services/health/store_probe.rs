@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::probes::self_test::{ENTRY, write_entry};
+use crate::local::ticks;
 
 /// Interval between checks for other writes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -38,11 +39,11 @@ impl StoreProbe {
         loop {
             let newest = store.newest_durable();
             if newest > settled && self.is_well() {
-                due = Instant::now() + TRY_EVERY;
+                due = ticks::due(TRY_EVERY);
             }
             if Instant::now() >= due || !self.is_well() || store.is_full() {
                 self.attempt(store, worker).await;
-                due = Instant::now() + TRY_EVERY;
+                due = ticks::due(TRY_EVERY);
             }
             settled = store.newest_durable();
             worker.rest(LOOK_EVERY).await;
