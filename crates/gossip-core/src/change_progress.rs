@@ -164,18 +164,21 @@ impl ChangeProgress {
         has_handed_over: bool,
     ) -> Option<Status> {
         let in_a_ring = facts.in_a_ring(self.me);
-        let goes = |open: &Change| !open.target.contains(self.me);
-        let is_let_go =
-            self.stage(facts) >= Some(Stage::ReadNew) && facts.open.as_ref().is_some_and(goes);
-
         match status {
             _ if status.wants_in() && facts.current.contains(self.me) => Some(Status::Up),
             Status::Leaving if !in_a_ring && has_handed_over => Some(Status::Left),
             // A change that only goes forward may grant a leave that was withdrawn meanwhile.
-            Status::Up if is_let_go => Some(Status::Leaving),
+            Status::Up if self.is_let_go(facts) => Some(Status::Leaving),
             Status::Up if !in_a_ring => Some(Status::Removing),
             _ => None,
         }
+    }
+
+    /// Returns whether the open change takes this node out of the ring, and can no longer be
+    /// aborted.
+    pub fn is_let_go(&self, facts: &ClusterFacts) -> bool {
+        let goes = |open: &Change| !open.target.contains(self.me);
+        self.stage(facts) >= Some(Stage::ReadNew) && facts.open.as_ref().is_some_and(goes)
     }
 
     fn takes_part(&self, facts: &ClusterFacts) -> bool {

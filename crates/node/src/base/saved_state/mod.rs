@@ -73,7 +73,8 @@ pub(crate) struct SavedMembership {
     /// Whether the node was ever a member. One that was removed must not join again with its old
     /// data.
     pub(crate) member: bool,
-    /// Whether the node was asked to leave. It continues to leave after a restart.
+    /// Whether the node continues to leave after a restart. [`save`] never takes that back; only
+    /// [`save_withdrawn`] does.
     pub(crate) leaving: bool,
     /// Whether a change has ever taken members away, and left too few for this node's R or W.
     pub(crate) shrunk: bool,

@@ -263,7 +263,11 @@ impl ChangeExecutor {
             mark: self.progress.mark(),
             removals: SavedRemovals::of(gossip),
             nodes: gossip.memory(),
-            leaving: gossip.local().profile.status == Status::Leaving,
+            // `leave` saves the request itself. A copy of it could wait here for room on the disk,
+            // and then undo a cancel. So this saves only a leave that is final.
+            leaving: gossip
+                .facts()
+                .is_some_and(|facts| self.progress.is_let_go(facts)),
             member: self.saved.member
                 || gossip
                     .facts()

@@ -291,6 +291,31 @@ fn a_leave_that_is_cancelled_on_full_disks_stays_cancelled() {
     check!(scenario, WithdrawalIgnored);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_save_that_has_waited_for_room_brings_no_cancelled_leave_back() {
+    // Once there is room, the retry of the save races with the withdrawal.
+    for delay in [0, 500].map(Duration::from_millis) {
+        let cluster = Cluster::form(4, &[]).await;
+        let set_full = |full| cluster.world.host(3, |host| host.disk().set_full(full));
+        cluster
+            .node(3)
+            .service()
+            .leave(Default::default())
+            .await
+            .unwrap();
+        set_full(true);
+        sleep(A_WHILE).await;
+        cluster.cancel().await.unwrap();
+
+        sleep(A_WHILE + delay).await;
+        set_full(false);
+        assert!(cluster.ends_with(4).await);
+
+        cluster.restart(3);
+        assert!(cluster.ends_with(4).await, "{delay:?}");
+    }
+}
+
 #[test]
 fn a_dead_member_whose_replacement_has_failed_waits_for_its_removal() {
     async fn scenario() -> bool {
