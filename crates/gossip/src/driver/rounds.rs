@@ -92,7 +92,7 @@ impl<T: GossipTransport> Rounds<T> {
             // Only a `Syn` waits for a running exchange: probes must not, since that exchange may
             // hang.
             let waits = matches!(outgoing.message, Message::Syn(_));
-            if waits && self.is_busy(&to, to_node) {
+            if waits && self.is_busy(&to) {
                 passed_over.extend(to_node);
                 continue;
             }
@@ -104,12 +104,11 @@ impl<T: GossipTransport> Rounds<T> {
         passed_over
     }
 
-    /// Returns whether a running exchange holds up the next one. A node that is down gets no
-    /// probes, so an exchange that a partition has swallowed must not hide its return for long.
-    fn is_busy(&self, to: &str, to_node: Option<NodeId>) -> bool {
-        let is_down = |node| !self.handle.with(|gossip| gossip.is_live(node));
-        let mut running = self.busy.values().filter(|running| running.to == to);
-        running.any(|it| it.began.elapsed() < RETRY_DOWN_AFTER || !to_node.is_some_and(is_down))
+    /// Returns whether a running exchange holds up the next one. An old one does not: a partition
+    /// may have swallowed it, and must not keep news from the node long after its end.
+    fn is_busy(&self, to: &str) -> bool {
+        let mut running = self.busy.values();
+        running.any(|it| it.to == to && it.began.elapsed() < RETRY_AFTER)
     }
 
     fn ended(&mut self, ended: Result<Id, tokio::task::JoinError>) {
@@ -228,6 +227,6 @@ async fn send<T: GossipTransport>(
 }
 
 const EXCHANGE_MAX: Duration = Duration::from_secs(5);
-const RETRY_DOWN_AFTER: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
 const STOP_ANNOUNCEMENT_MAX: Duration = Duration::from_secs(1);
 const STOP_ANNOUNCEMENT_RETRY: Duration = Duration::from_millis(50);

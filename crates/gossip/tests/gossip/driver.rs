@@ -201,6 +201,23 @@ async fn exchanges_that_a_partition_has_swallowed_do_not_hide_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_swallowed_exchange_does_not_keep_news_from_a_live_node() {
+    let (network, nodes) = cluster(2).await;
+    let interval = nodes[0].0.with(|gossip| gossip.config().interval);
+    *network.partitioned.lock() = true;
+    sleep(interval * 3 / 2).await;
+    *network.partitioned.lock() = false;
+
+    let [sender, receiver] = [&nodes[0].0, &nodes[1].0];
+    sender
+        .with(|gossip| gossip.set_kv("colour", "red"))
+        .unwrap();
+    let is_known = || receiver.with(|gossip| gossip.kv(NodeId(1), "colour").is_some());
+    until(2 * SECOND + interval, is_known).await;
+    assert!(all_see(&nodes, 2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_panicking_transport_does_not_end_the_loop() {
     let (network, nodes) = cluster(2).await;
     *network.panics.lock() = true;
