@@ -428,13 +428,15 @@ async fn a_damaged_key_waits_for_no_owner_whose_transfer_may_need_it() {
     cluster.put(0, &key).await;
     assert!(!is_complete());
 
-    // The receiver fails each read of the key, and cannot fetch another copy.
+    // The receiver fails each read of the key, even after another owner has sent it a copy.
     sleep(A_WHILE / 10).await;
-    cluster.plant_record(3, &key, b"damaged");
     cluster.mend();
     cluster.world.network(hold_transfer);
-    until("the key is complete", is_complete).await;
-    assert_eq!(cluster.record(3, &key).unwrap(), "damaged");
+    moment_when(|| {
+        cluster.plant_record(3, &key, b"damaged");
+        is_complete()
+    })
+    .await;
     assert!(source.view().next.is_some());
 }
 

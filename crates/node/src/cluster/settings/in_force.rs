@@ -121,9 +121,9 @@ impl InForce {
                 (Name::Keyspace(name), _) => defined.extend(defined_by(name, entry)),
                 (Name::Token(id), value) => tokens.push((id, value)),
                 (Name::Restore(name), value) => self.restores.apply(name, value.as_deref()),
-                (Name::Backup(_) | Name::Change(_) | Name::Database(_), _) => {}
+                (Name::Backup(_) | Name::Database(_), _) => {}
                 (Name::Loss | Name::LossReport, _) => {}
-                (Name::Verdicts, _) => self.cluster.wake(),
+                (Name::Change(_) | Name::Verdicts, _) => self.cluster.wake(),
                 (Name::Origin, value) => {
                     listed.origin = value.and_then(|text| text.parse().ok()).unwrap_or_default()
                 }

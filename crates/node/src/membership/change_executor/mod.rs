@@ -441,9 +441,7 @@ impl ChangeExecutor {
                 // Release the registers of partitions that this node has given away. If the change
                 // returns such a partition, their outdated state must not count as a vote.
                 let released = registers::local::release_unowned(&self.registers);
-                // A node that joins must know the linearizable keyspaces. An incomplete catalog
-                // (`Ok(false)`) is enough here: `stream` waits for the rest.
-                let followed = settings::catch_up(&self.base, &self.metadata).await;
+                let followed = self.fetch_catalog_for(facts).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
                     self.worker
                         .failed(format_args!("membership change not prepared: {error}"));
@@ -462,6 +460,24 @@ impl ChangeExecutor {
                 Ok(true)
             }
             Stage::Finished => Ok(true),
+        }
+    }
+
+    /// Fetches what this node needs of the catalog to announce the open change. `stream` waits for
+    /// the rest.
+    ///
+    /// A node that joins must know the linearizable keyspaces, but a member only that the change is
+    /// chosen. It must not wait for a silent node: the others may be refusing its requests already.
+    async fn fetch_catalog_for(&self, facts: &ClusterFacts) -> Result<(), Error> {
+        let is_chosen = || {
+            choice::follow(&self.base, &self.metadata.catalog);
+            self.with_gossip(|gossip| gossip.is_chosen())
+        };
+
+        tokio::select! {
+            biased;
+            () = self.until(is_chosen), if facts.current.contains(self.base.me) => Ok(()),
+            fetched = settings::catch_up(&self.base, &self.metadata) => fetched.map(drop),
         }
     }
 

@@ -187,6 +187,21 @@ async fn a_member_that_only_gossips_stops_no_change_even_as_the_proposer() {
     cluster.rest().await;
 }
 
+/// The others may have gone on without the member, and refuse its requests until it announces.
+#[tokio::test(start_paused = true)]
+async fn a_member_announces_a_change_without_waiting_for_a_silent_node() {
+    let cluster = Cluster::form(4, &[]).await;
+    let [proposer, member, silent, _] = cluster.by_id();
+    let before = cluster.fence(member).change();
+
+    cluster.cut(member, silent);
+    cluster.raise_weight(proposer).await;
+    moment_when(|| cluster.node(member).view().next.is_some()).await;
+
+    sleep(A_WHILE / 100).await;
+    assert!(cluster.fence(member).change() > before);
+}
+
 #[tokio::test(start_paused = true)]
 async fn with_two_owners_down_the_other_partitions_are_copied_and_the_two_are_named() {
     let cluster = Cluster::form(5, &[]).await;
