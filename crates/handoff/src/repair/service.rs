@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, ReplicaError, View};
+use futures_util::future::BoxFuture;
 use prost::Message;
 
 use super::item_scan::scan_for_repair;
@@ -29,7 +30,17 @@ impl Repair {
     /// As [`answer`](Self::answer), for a caller that has admitted the sender by rules of its own.
     /// It blocks on the disk.
     #[doc(hidden)]
-    pub async fn answer_admitted(
+    pub fn answer_admitted<'a>(
+        &'a self,
+        view: &'a View,
+        fence: Fence,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, ReplicaError>> {
+        // Boxed here, or each caller would compile a copy of all answers.
+        Box::pin(self.dispatch(view, fence, request))
+    }
+
+    async fn dispatch(
         &self,
         view: &View,
         fence: Fence,

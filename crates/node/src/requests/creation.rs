@@ -36,7 +36,7 @@ impl Gate {
 
         // The answer must arrive before the caller gives the attempt up.
         let within = within.map_or(COMMAND_WAIT, |within| within.mul_f32(0.8));
-        let changed = Box::pin(commands::change(core, &core.metadata, &changes, within)).await;
+        let changed = commands::change(core, &core.metadata, &changes, within).await;
 
         let now = core.keyspaces.by_name(keyspace);
         let is_open = core.keyspaces.is_created(keyspace) && !now.pending;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::View;
 use dynamokv_ring::NodeId;
+use futures_util::future::BoxFuture;
 
 use super::deletion::Deletion;
 use super::dry_run::DryRun;
@@ -38,7 +39,17 @@ pub(crate) struct Changed {
 }
 
 /// Changes settings, keyspaces, certificates or tokens.
-pub(crate) async fn change(
+pub(crate) fn change<'a>(
+    base: &'a Base,
+    metadata: &'a Metadata,
+    changes: &'a [Change<'a>],
+    within: Duration,
+) -> BoxFuture<'a, Result<Changed, CommandError>> {
+    // Boxed here, or each caller would compile a copy of all commands.
+    Box::pin(carry_out_all(base, metadata, changes, within))
+}
+
+async fn carry_out_all(
     base: &Base,
     metadata: &Metadata,
     changes: &[Change<'_>],
