@@ -34,6 +34,7 @@ use crate::cluster::catalog::{Entry, Next, Proposer, reachable};
 use crate::cluster::settings::attendance::{Attendance, Missing};
 use crate::cluster::settings::keyspace_entry::KeyspaceEntry;
 use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Creations, Metadata};
+use crate::local::ticks;
 use crate::registers::{Registers, catch_up, founding};
 
 /// The first pause between two looks at the other members. It doubles up to the gossip interval.
@@ -70,8 +71,8 @@ pub(crate) async fn run(
         }
 
         let _idle = worker.resting();
-        let pause = pauses.after(looks);
-        looks = match tokio::time::timeout(pause, metadata.create_now.notified()).await {
+        let due = ticks::due(pauses.after(looks));
+        looks = match tokio::time::timeout_at(due, metadata.create_now.notified()).await {
             Ok(()) => 1,
             Err(_) => looks.saturating_add(1),
         };

@@ -12,6 +12,7 @@ use super::{lost_records, unknown_loss};
 use crate::Error;
 use crate::base::{Base, lost};
 use crate::local::problems::{Kind, LOST_WRITES};
+use crate::local::ticks;
 
 /// Interval between checks of the engine.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -41,7 +42,7 @@ pub(crate) async fn failure_to_restart_for(
         if let Some(failure) = engine.failure().filter(|failure| !go_on(failure)) {
             return Arc::new(Error::Storage(failure));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        ticks::sleep(LOOK_EVERY).await;
     }
 }
 

@@ -31,7 +31,7 @@ fn counting_moves() -> (Runtime, Arc<AtomicUsize>) {
 fn rounds_without_work_take_no_thread_from_the_runtime() {
     let (runtime, moves) = counting_moves();
     runtime.block_on(async {
-        let nodes = cluster_with(1, |_, config| {
+        let nodes = cluster_with(3, |_, config| {
             config.exchange_interval_ms = 100;
             memory()
         })

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dynamokv_gossip::{ChangeProgress, Gossip, HeldRequests, Stage};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use super::joiners::Joiners;
 use super::ledger::Ledger;
@@ -17,6 +17,7 @@ use crate::base::Base;
 use crate::base::workers::Worker;
 use crate::cluster::settings::names::REPLICAS;
 use crate::cluster::settings::{COMMAND_WAIT, Metadata};
+use crate::local::ticks;
 
 /// Gossip intervals for which the other nodes leave a commit to the leader.
 const PATIENCE_INTERVALS: u32 = 3;
@@ -94,7 +95,8 @@ impl Judge {
                 self.propose_verdict(&open, streamed_since, worker).await;
             }
 
-            let _ = timeout(base.config.gossip_interval(), changes.changed()).await;
+            let due = ticks::due(base.config.gossip_interval());
+            let _ = timeout_at(due, changes.changed()).await;
         }
     }
 

@@ -44,6 +44,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::base::workers::Worker;
+use crate::local::ticks;
 use crate::membership::rebalance::StreamInStatus;
 use crate::repair::tombstone_gc::TombstoneGc;
 use crate::requests::Gate;
@@ -127,7 +128,7 @@ async fn follow_readiness(checks: &HealthChecks, health: &Health) {
         health.set_ready(health::not_ready(checks).is_empty());
         tokio::select! {
             () = changes.changed() => {}
-            () = tokio::time::sleep(health::CHECK_EVERY) => {}
+            () = ticks::sleep(health::CHECK_EVERY) => {}
         }
     }
 }

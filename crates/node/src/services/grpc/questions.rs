@@ -37,7 +37,9 @@ impl Services {
             return Err(Refusal::OtherCluster.into());
         }
 
-        if NON_BLOCKING.contains(&number_of(&request)?) {
+        let number = number_of(&request)?;
+        let is_light = number == COMPARE_PARTITIONS && self.repair.compares_in_place();
+        if is_light || NON_BLOCKING.contains(&number) {
             return self.dispatch(fence, request).await;
         }
         self.core.blocking.run(self.dispatch(fence, request)).await
