@@ -7,6 +7,7 @@
 use std::fmt;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::str::FromStr;
+use std::time::Duration;
 
 use dynamokv_quorum::zones::ZoneQuorum;
 
@@ -87,9 +88,47 @@ pub struct KeyspaceSettings {
     pub write_quorum: Option<KeyspaceQuorum>,
 }
 
+/// Rounds up, to at least one second.
+fn whole_seconds(time: Duration) -> NonZeroU64 {
+    let seconds = time
+        .as_secs()
+        .saturating_add(u64::from(time.subsec_nanos() > 0));
+    NonZeroU64::new(seconds).unwrap_or(NonZeroU64::MIN)
+}
+
 impl KeyspaceSettings {
     /// The value of the cluster setting that orders to drop the keyspace.
     pub const DROP: &str = "drop";
+
+    /// Returns the settings of a keyspace in which the last write wins, as for sessions and flags.
+    pub fn last_writer() -> Self {
+        Self {
+            last_writer: true,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the settings of a keyspace for locks and exact updates.
+    pub fn linearizable() -> Self {
+        Self {
+            linearizable: true,
+            ..Self::default()
+        }
+    }
+
+    /// Sets [`ttl_s`](Self::ttl_s), rounded up to seconds.
+    #[must_use]
+    pub fn with_ttl(mut self, ttl: Duration) -> Self {
+        self.ttl_s = Some(whole_seconds(ttl).get());
+        self
+    }
+
+    /// Sets [`ttl_max_s`](Self::ttl_max_s), rounded up to seconds.
+    #[must_use]
+    pub fn with_ttl_max(mut self, ttl: Duration) -> Self {
+        self.ttl_max_s = Some(whole_seconds(ttl));
+        self
+    }
 
     /// Returns the name of the cluster setting that has the settings of a keyspace.
     pub fn name_of(keyspace: &str) -> String {

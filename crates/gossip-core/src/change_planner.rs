@@ -388,7 +388,7 @@ pub enum WaitReason {
     Unknown(NodeId),
     /// The removal of the node to be replaced is about to be requested.
     Removal(NodeId),
-    /// No other node would be left to take the data.
+    /// Too few other members would be left to serve the data.
     Others,
     /// Too few members would remain without the node, and the request does not ignore the majority.
     Majority {
@@ -438,7 +438,7 @@ impl fmt::Display for WaitReason {
                 write!(f, "the removal of {dead} is about to be requested")
             }
             WaitReason::Others => {
-                f.write_str("it is the last member: no other node could take its data")
+                f.write_str("too few members would be left to serve its data: add one")
             }
             WaitReason::Majority {
                 remaining, members, ..

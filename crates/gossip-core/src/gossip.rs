@@ -19,6 +19,7 @@ mod probing;
 mod reconcile;
 mod removal;
 mod rounds;
+mod size;
 mod stopping;
 mod twins;
 
@@ -106,6 +107,8 @@ pub struct Gossip {
     absent: BTreeSet<NodeId>,
     held: HeldRequests,
     rules: RingRules,
+    /// See [`grow_replicas_to`](Self::grow_replicas_to).
+    replicas_goal: usize,
     /// See [`require_feature`](Self::require_feature).
     required_feature: Option<&'static str>,
     rng: ChaCha8Rng,
@@ -197,6 +200,7 @@ impl Gossip {
             absent: BTreeSet::new(),
             held: HeldRequests::default(),
             rules: RingRules::default(),
+            replicas_goal: 0,
             required_feature: None,
             process: rng.next_u64(),
             rng,

@@ -47,6 +47,7 @@ pub use dynamokv_vclock as vclock;
 pub use base::transport::{Network, Transport};
 #[doc(hidden)]
 pub use cluster::quotas::usage::{KEY_USAGE, UsageReport};
+pub use dynamokv_api::KeyspaceSettings;
 pub use dynamokv_security::Secret;
 pub use dynamokv_settings::Invalid as ConfigError;
 #[doc(hidden)]
@@ -57,13 +58,18 @@ pub use local::config::{DurabilityMode, EngineKind, NodeConfig};
 pub use local::error::Error;
 pub use local::memory::shares::SystemMemory;
 pub use local::open_files::raise_open_files_limit;
+pub use local::problems::Problem;
+#[doc(hidden)]
+pub use membership::seeds::Resolver;
+pub use process::builder::NodeBuilder;
+pub use process::members::Member;
+pub use process::node::Node;
 pub use process::parts::{Addresses, Parts};
 pub use process::serve::{serve, serve_with_names};
 pub use process::service::Service;
 pub use process::standalone::Standalone;
 pub use process::startup::Surroundings;
 pub use process::stop_signal::StopSignal;
-pub use process::{Node, NodeBuilder};
 pub use recovery::rejoin::{Rejoin, rejoin};
 pub use recovery::restore::{Restore, restore, restore_on};
 pub use recovery::unknown_loss::accept_loss;

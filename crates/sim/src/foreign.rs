@@ -38,6 +38,7 @@ impl ForeignNode {
         let clock = Arc::clone(world);
         let address = world.host(place, |host| host.address().to_owned());
         let around = Surroundings {
+            resolver: None,
             engine: Arc::new(MemoryEngine::new(Family::CLUSTER)),
             folder_identity: None,
             sync_mode: SyncMode::Manual,

@@ -10,7 +10,8 @@ use dynamokv::gossip::Status;
 use dynamokv::ring::NodeId;
 use dynamokv::storage::{Engine, State, SyncMode};
 use dynamokv::{
-    DurabilityMode, EngineKind, Error, NodeConfig, Parts, Restore, Surroundings, restore_on,
+    DurabilityMode, EngineKind, Error, NodeConfig, Parts, Resolver, Restore, Surroundings,
+    restore_on,
 };
 use tokio::task::JoinSet;
 
@@ -29,6 +30,8 @@ use crate::world::World;
 pub struct Host {
     place: usize,
     pub(crate) config: NodeConfig,
+    /// Resolves the name of a [platform](crate::platform), if the node runs on one.
+    pub(crate) resolver: Option<Resolver>,
     disk: Disk,
     /// The present faults that [impair](Fault::impairs_a_disk) the disk.
     pub(crate) disk_faults: BTreeSet<Fault>,
@@ -94,6 +97,7 @@ impl Host {
         Self {
             place,
             config: config(plan, place),
+            resolver: None,
             disk: empty_disk(plan, place),
             disk_faults: BTreeSet::new(),
             life: 0,
@@ -270,6 +274,7 @@ impl Host {
             random_seed,
             wall_clock: wall_clock(move || clock.now(), &self.clock_skew_ms),
             address: self.address.clone(),
+            resolver: self.resolver.clone(),
         };
 
         let down = Down::default();

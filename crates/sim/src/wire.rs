@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use dynamokv::{Node, Parts};
+use dynamokv::Parts;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use turmoil::{Builder, Sim};
@@ -275,15 +275,15 @@ impl Stage {
     }
 
     fn with_nodes<R>(&self, look: impl FnOnce(&[(usize, &Parts)]) -> R) -> R {
-        let running: Vec<(usize, Arc<Node>)> = self
+        let running: Vec<(usize, Arc<Parts>)> = self
             .cells
             .iter()
             .enumerate()
-            .filter_map(|(place, cell)| Some((place, cell.node()?)))
+            .filter_map(|(place, cell)| Some((place, cell.node()?.parts())))
             .collect();
         let nodes: Vec<(usize, &Parts)> = running
             .iter()
-            .map(|(place, node)| (*place, node.parts()))
+            .map(|(place, parts)| (*place, &**parts))
             .collect();
         look(&nodes)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey};
 use dynamokv::testing::{NodeOnPipes, World};
-use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig};
+use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig, Parts};
 use tokio::sync::watch;
 
 use crate::clock::wall_clock;
@@ -35,6 +35,8 @@ pub struct TestNode {
     disk: Option<Arc<dyn Engine>>,
     own_start: Option<Box<dyn Fn(NodeBuilder) -> Starting + Send + Sync>>,
     sync_every: watch::Sender<Duration>,
+    /// Those of the running node. They come first, so that a drop ends them with the node.
+    parts: Option<Arc<Parts>>,
     running: Option<Running>,
     /// The ports that it has had, which no other test may get while the node is down.
     ports: Vec<Port>,
@@ -94,6 +96,7 @@ impl TestNode {
             disk,
             own_start: None,
             sync_every: watch::Sender::new(SYNC_EVERY),
+            parts: None,
             running: None,
             ports: Vec::new(),
         }
@@ -145,6 +148,7 @@ impl TestNode {
             Some(world) => self.start_paused(builder, &world).await?,
             None => Running::RealTime(self.start_on_threads(builder).await?),
         });
+        self.parts = Some(self.running().parts());
         self.config.listen = self.address().to_owned();
         Ok(())
     }
@@ -188,6 +192,11 @@ impl TestNode {
         }
     }
 
+    /// The parts of the running node, as it was started.
+    pub fn parts(&self) -> &Parts {
+        self.parts.as_ref().expect("running")
+    }
+
     /// Returns whether the running node sees so many members, and no open change.
     pub fn sees_members(&self, count: usize) -> bool {
         let view = self.running().parts().view();
@@ -217,6 +226,7 @@ impl TestNode {
 
     /// Stops the node without warning, as `kill -9` does.
     pub async fn kill(&mut self) {
+        self.parts = None;
         match self.running.take().expect("running") {
             Running::PausedTime(node, syncs) => {
                 drop(syncs);
@@ -228,6 +238,7 @@ impl TestNode {
 
     /// Stops the node cleanly.
     pub async fn stop(&mut self) {
+        self.parts = None;
         match self.running.take().expect("running") {
             Running::PausedTime(node, _syncs) => node.stop().await.unwrap(),
             Running::RealTime(node) => node.stop().await.unwrap(),

@@ -96,6 +96,7 @@ async fn confirm_and_run(
         ));
     }
     config.bootstrap = false;
+    config.expect = 0;
 
     let loaded = config.security().load();
     let (_, security) =

@@ -149,7 +149,7 @@ impl Patient {
             !status.contains("are lost") && !status.contains("damage")
         })
         .await;
-        let store = self.node.running().parts().store();
+        let store = self.node.parts().store();
         assert!(store.engine().losses().is_empty());
         eventually("no key is incomplete", async || {
             store.incomplete_keys().is_empty()

@@ -27,6 +27,8 @@ pub struct HeldRequests {
     pub vacant: BTreeSet<NodeId>,
     /// Whether a node may not join while its [twin](Gossip::twin_of) is in a ring.
     pub twins: bool,
+    /// Leaves wait if fewer members than this would stay.
+    pub members_min: usize,
 }
 
 impl Gossip {

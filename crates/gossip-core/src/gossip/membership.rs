@@ -115,7 +115,9 @@ impl Gossip {
     ) -> Option<Change> {
         let current = &planner.facts.current;
         let ordered = (self.rules.replicas)(self).filter(|_| !self.held.replicas);
+        let coming = planned.as_ref().map_or(current, |change| &change.target);
         let ordered = self.replicas_of_removal().or(ordered);
+        let ordered = ordered.or_else(|| self.grown_replicas(coming));
         let Some(replicas) = ordered.filter(|ordered| *ordered != current.replicas) else {
             return planned;
         };
@@ -165,6 +167,12 @@ impl Gossip {
                 request.waits_for = Some(WaitReason::Owners { removed });
             }
         }
+
+        pending.extend(self.held_leaves().into_iter().map(|node| PendingRequest {
+            node,
+            wish: MembershipRequest::Leave,
+            waits_for: Some(WaitReason::Others),
+        }));
         pending
     }
 
@@ -216,9 +224,13 @@ impl Gossip {
     }
 
     fn candidates(&self) -> Vec<Candidate> {
+        let held_leaves = self.held_leaves();
         let candidate = |state: &NodeState| Candidate {
             member: state.member(),
-            status: state.profile.status,
+            status: match held_leaves.contains(&state.id) {
+                true => Status::Up,
+                false => state.profile.status,
+            },
             live: self.is_live(state.id)
                 && !self.held.joiners.contains_key(&state.id)
                 && self.held_by_twin(state).is_none(),

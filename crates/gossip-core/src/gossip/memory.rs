@@ -135,7 +135,8 @@ impl Gossip {
         }
     }
 
-    pub(super) fn last_address_of(&self, id: NodeId) -> Option<&str> {
+    /// Returns the address of a node, or the remembered one if it was not met since this start.
+    pub fn last_address_of(&self, id: NodeId) -> Option<&str> {
         let remembered = || self.remembered_node(id).map(|node| node.address.as_str());
         self.address_of(id).or_else(remembered)
     }

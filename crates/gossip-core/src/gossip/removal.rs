@@ -62,6 +62,14 @@ impl Gossip {
         self.ask_to_remove(id, true)
     }
 
+    /// Checks whether these members could all be removed, and requests nothing.
+    ///
+    /// # Errors
+    /// As for [`request_removal`](Self::request_removal).
+    pub fn check_removal(&self, nodes: &BTreeSet<NodeId>) -> Result<()> {
+        self.removals_with(nodes, false).map(drop)
+    }
+
     fn ask_to_remove(&mut self, id: NodeId, without_majority: bool) -> Result<()> {
         // A node outside the rings has no data to move, and has left at once.
         if self.facts.is_some() && !self.in_a_ring(id) && self.peers.contains_key(&id) {

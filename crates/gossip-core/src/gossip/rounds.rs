@@ -91,6 +91,16 @@ impl Gossip {
         self.syns_to(vec![id]).pop()
     }
 
+    /// Starts an exchange with whichever node is at this address, as with a seed. This is for
+    /// addresses that the program learns while it runs.
+    /// [`poll_outgoing`](Self::poll_outgoing) returns the message.
+    pub fn contact_address(&mut self, address: String) {
+        if !self.is_removed && !self.silent && !self.is_address_of_outdated(&address) {
+            let outgoing = self.syn_to_seed(address);
+            self.probing.push(outgoing);
+        }
+    }
+
     /// Returns the time until the next round: the interval, plus or minus a tenth, so that the
     /// rounds of different nodes do not synchronize.
     pub fn next_interval(&mut self) -> Duration {

@@ -100,6 +100,15 @@ impl Base {
         self.config.quorums().write_of(copies)
     }
 
+    /// The number of members without which requests with the default quorums fail.
+    pub(crate) fn members_needed(&self) -> usize {
+        let view = self.cluster.view();
+        let coming = view.next.as_ref().unwrap_or(&view.current);
+        self.config
+            .quorums()
+            .members_needed(coming.replicas_wanted())
+    }
+
     /// Returns the smallest W with which a write in `ring` may have been acknowledged. Any
     /// N - W + 1 of its owners together have all such writes. O(keyspaces + members).
     ///

@@ -50,7 +50,7 @@ pub enum Error {
         "the disk has lost synced writes ({what}). Their keys are unknown and no replica has \
          them, so any key may have an older value, and deleted keys may be back: restore a \
          snapshot (`dynamokv restore`), or accept the loss with `dynamokv verify DATA-DIR \
-         --accept-loss`"
+         --accept-loss`, or in Rust with `dynamokv::accept_loss`"
     )]
     WritesLost {
         /// The files, and what is wrong with them.
@@ -169,9 +169,14 @@ pub enum Error {
     /// lack.
     #[error(
         "this node was removed from the cluster; its data directory is kept: `dynamokv \
-         rejoin` turns it into a new node, which sends its data to the others"
+         rejoin` or the setting `remove-after-s` turns it into a new node, which sends its data to \
+         the others"
     )]
     Removed,
+    /// All members of a cluster in memory are gone, and with them its data, before this node has
+    /// joined. Start the node again: it then takes part in a new cluster.
+    #[error("all members were lost before this node has joined; start it again for a new cluster")]
+    ClusterLost,
     /// A removed node cannot rejoin. Its data directory is unchanged.
     #[error("the node cannot rejoin: {reason}")]
     Rejoin {
@@ -209,6 +214,15 @@ pub enum Error {
     #[non_exhaustive]
     CannotLeave {
         /// Why it is refused.
+        reason: String,
+    },
+    /// The cluster has not taken an order of the host. Correct what the reason names.
+    #[error("cannot {order}: {reason}")]
+    #[non_exhaustive]
+    Order {
+        /// What was ordered.
+        order: &'static str,
+        /// Why it is refused, or why its outcome is unknown.
         reason: String,
     },
     /// The node has not handed over its data yet. It may go on leaving, also after a restart: call
@@ -263,7 +277,7 @@ impl Error {
     pub(crate) fn is_final(&self) -> bool {
         matches!(
             self,
-            Self::OlderDisk { .. } | Self::OlderMembers { .. } | Self::Stopped
+            Self::OlderDisk { .. } | Self::OlderMembers { .. } | Self::ClusterLost | Self::Stopped
         )
     }
 

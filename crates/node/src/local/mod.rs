@@ -1,6 +1,8 @@
 //! What a node has without any other node: its settings, clock, disk and memory, and the record of
 //! its own problems.
 
+pub(crate) mod audience; // who reads the advice of a node
+
 pub(crate) mod admin_error; // why an admin command has failed
 pub(crate) mod blocking; // runs work that reads the disk outside of the runtime
 pub(crate) mod config; // settings of a node

@@ -1,33 +1,58 @@
-//! Tells an operator why a removal is refused or waits, with the command that overrides it. Gossip
-//! knows neither the command line nor the kinds of keys.
+//! Tells why a request is refused or waits, with the command or method that overrides it. Gossip
+//! knows neither of those, nor the kinds of keys.
 
 use std::collections::BTreeSet;
 
 use dynamokv_gossip::{Error, Gossip, WaitReason};
+use dynamokv_ring::NodeId;
+
+use crate::local::audience::Audience;
+
+/// Returns how a member is removed, to follow "or" in a sentence.
+pub(crate) fn to_remove(member: NodeId, audience: Audience) -> String {
+    match audience {
+        Audience::Operator => format!("run `dynamokv remove {member}`"),
+        Audience::Host => format!("call `Node::remove` for {member}"),
+    }
+}
+
+/// Returns the message for a leave after which too few members would stay.
+pub(crate) fn on_stranding_leave(needed: usize) -> String {
+    format!(
+        "reads and writes need {needed} members, and fewer would stay: let another node join \
+         first, or stop this one without leaving"
+    )
+}
 
 /// Returns the message for a refused removal.
-pub(crate) fn on_refusal(error: &Error) -> String {
+pub(crate) fn on_refusal(error: &Error, audience: Audience) -> String {
+    let forced = match audience {
+        Audience::Operator => "`dynamokv remove --without-majority`",
+        Audience::Host => FORCING_METHOD,
+    };
+
     match error {
-        Error::NoMajority { .. } => {
+        Error::NoMajority { .. } if audience == Audience::Operator => {
             format!("{error}: in that case, run the command again with `--without-majority`")
         }
+        Error::NoMajority { .. } => format!("{error}: in that case, call {forced}"),
         Error::OwnersLost { id } => format!(
             "without {id} some linearizable keys lose a majority of their replicas, counting \
              those that are removed or have not caught up, and may lose their latest writes: \
-             bring one of the nodes back, or accept the loss with \
-             `dynamokv remove --without-majority`"
+             bring one of the nodes back, or accept the loss with {forced}"
         ),
         _ => error.to_string(),
     }
 }
 
 /// Returns the message for a membership request that waits.
-pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason) -> String {
+pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason, audience: Audience) -> String {
     let (removed, why) = match wait {
         WaitReason::Replacement(dead) => {
             return format!(
                 "{wait}: it stays removed, and would only stop again; start a new node in its \
-                 place, or run `dynamokv remove {dead}` to go on without"
+                 place, or {} to go on without",
+                to_remove(dead, audience)
             );
         }
         WaitReason::Twin(_) => return format!("{wait}, and an empty data directory"),
@@ -37,7 +62,13 @@ pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason) -> String {
         WaitReason::Proposal(_) => return on_minority(gossip).unwrap_or_else(|| wait.to_string()),
         _ => return wait.to_string(),
     };
-    format!("{why}: `dynamokv remove {removed} --without-majority` removes it anyway")
+
+    match audience {
+        Audience::Operator => {
+            format!("{why}: `dynamokv remove {removed} --without-majority` removes it anyway")
+        }
+        Audience::Host => format!("{why}: {FORCING_METHOD} removes {removed} anyway"),
+    }
 }
 
 /// Returns why no change can be chosen, if too many members are down.
@@ -59,5 +90,6 @@ pub(crate) fn on_minority(gossip: &Gossip) -> Option<String> {
     })
 }
 
+const FORCING_METHOD: &str = "`Node::remove_without_majority`";
 const OWNERS: &str = "linearizable keys would lose most of their replicas, counting other removed \
     nodes and replicas that have not caught up";

@@ -5,32 +5,39 @@
 //! others have answered that they know none. Otherwise a first seed that has lost its disk would
 //! create a second cluster beside its old one.
 //!
+//! With `expect`, no seed need be the first. The nodes agree on a [`founder`], which waits for the
+//! same answers from every address of the seeds.
+//!
 //! All seeds may have lost their disks, while other members run on. Those keep calling the nodes that
-//! they miss, so the first seed listens for a while, and creates nothing after such a call.
+//! they miss, so the founder listens for a while, and creates nothing after such a call.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_gossip::{ClusterFacts, Contact, Gossip};
 use dynamokv_ring::{Member, NodeId, Zone};
-use dynamokv_storage::ObjectStore;
+use dynamokv_storage::{ObjectStore, planted};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::founder;
+use super::seeds::Seeds;
 use crate::base::saved_state::{self, SavedMembership};
 use crate::{Error, NodeConfig};
 
 /// Gossip intervals after the creation in which this node stops if it meets an older cluster of the
 /// same name. Later it holds data that must not be given up for such a report.
 const YOUNG: u32 = 60;
-/// Gossip intervals for which the first seed listens for an older cluster.
+/// Gossip intervals for which a founder listens for an older cluster.
 const LISTENS: u32 = 10;
 /// Gossip intervals after which the call of another cluster is no longer reported.
 const CALL_REPORTED: u32 = 60;
 
 /// Whether this node creates a cluster, and when.
-#[derive(Debug)]
 pub(crate) struct Bootstrap {
     plan: Plan,
+    seeds: Arc<Seeds>,
     /// When this node created a cluster, if it did so since its start.
     founded: Mutex<Option<Instant>>,
     /// The last call that a cluster of this name has meant for another node at this address.
@@ -55,6 +62,8 @@ enum Plan {
     After(Vec<String>, ClusterFacts),
     /// `bootstrap` is set, but this other address is the first of `seeds`.
     ByOther(String),
+    /// Creates the cluster if so many nodes support this one, and no address of the seeds knows one.
+    Supported(usize, ClusterFacts),
 }
 
 impl Bootstrap {
@@ -63,10 +72,12 @@ impl Bootstrap {
         config: &NodeConfig,
         me: NodeId,
         address: &str,
+        seeds: Arc<Seeds>,
         random_seed: u64,
     ) -> Result<Self, Error> {
         Ok(Self {
             plan: Plan::new(config, me, address, random_seed)?,
+            seeds,
             founded: Mutex::default(),
             overheard: Mutex::default(),
             started: Instant::now(),
@@ -82,14 +93,63 @@ impl Bootstrap {
         }
     }
 
-    /// Returns the cluster to create now that all seeds have answered.
-    pub(crate) fn due(&self, gossip: &Gossip) -> Option<&ClusterFacts> {
-        let has_listened = self.started.elapsed() >= self.interval * LISTENS;
-        let is_first = has_listened && self.overheard.lock().is_none();
+    /// Takes this node's part in the choice of a founder. Returns the cluster to create now.
+    pub(crate) fn due(&self, gossip: &mut Gossip) -> Option<&ClusterFacts> {
         match &self.plan {
-            Plan::After(others, facts) if is_first && gossip.may_bootstrap(others) => Some(facts),
+            Plan::After(others, facts) => {
+                let is_first = self.has_listened() && self.overheard.lock().is_none();
+                (is_first && gossip.may_bootstrap(others)).then_some(facts)
+            }
+            Plan::Supported(expected, facts) => {
+                let listed = self.seeds.others();
+                founder::support(gossip, |gossip, id| {
+                    is_gone(gossip, id, listed.as_ref().ok())
+                });
+                self.obstacle(gossip, *expected).is_none().then_some(facts)
+            }
             _ => None,
         }
+    }
+
+    fn has_listened(&self) -> bool {
+        self.started.elapsed() >= self.interval * LISTENS
+    }
+
+    /// Describes what keeps this node from creating a cluster of `expected` nodes now.
+    fn obstacle(&self, gossip: &Gossip, expected: usize) -> Option<String> {
+        let listed = match self.seeds.others() {
+            Ok(listed) => Vec::from_iter(listed),
+            Err(failure) => return Some(failure),
+        };
+        if !gossip.may_bootstrap(&listed) && !planted::is("listed-address-skipped") {
+            return Some(format!("{} must answer first", silent(gossip, &listed)));
+        }
+
+        // No operator would restart this node, so a cluster that has stopped calling is gone.
+        if let Some(Call { from, .. }) = self.recent_call() {
+            return Some(format!("{from} belongs to a cluster of this name"));
+        }
+
+        let supporters = founder::supporters(gossip).len();
+        if supporters < expected && !planted::is("expected-number-ignored") {
+            return Some(format!(
+                "{supporters} of the {expected} expected nodes agree on a founder"
+            ));
+        }
+        if founder::candidate(gossip) != Some(gossip.id()) {
+            return Some("another node is about to create it".to_owned());
+        }
+        (!self.has_listened()).then(|| self.listens())
+    }
+
+    fn listens(&self) -> String {
+        let time = self.interval * LISTENS;
+        format!("it creates one {time:?} after its start, unless an older one calls")
+    }
+
+    fn recent_call(&self) -> Option<Call> {
+        let call = self.overheard.lock().clone();
+        call.filter(|call| call.at.elapsed() < self.interval * CALL_REPORTED)
     }
 
     /// Records that a member of a cluster of this name has called another node at this address.
@@ -103,9 +163,8 @@ impl Bootstrap {
 
     /// Returns the member of a cluster other than `own` that has lately called a node at this address.
     pub(crate) fn called_by_other(&self, own: u64) -> Option<String> {
-        let call = self.overheard.lock().clone()?;
-        let is_recent = call.at.elapsed() < self.interval * CALL_REPORTED;
-        (is_recent && own != 0 && call.cluster != own).then_some(call.from)
+        let call = self.recent_call()?;
+        (own != 0 && call.cluster != own).then_some(call.from)
     }
 
     /// Returns whether the cluster is created by the agreement of several seeds.
@@ -135,18 +194,12 @@ impl Bootstrap {
                     );
                 }
 
-                let silent = others.iter().filter(|seed| {
-                    !matches!(gossip.contact_at(seed), Some(Contact::Answered { .. }))
-                });
-                let silent: Vec<&str> = silent.map(String::as_str).collect();
-                match silent.join(", ").as_str() {
-                    "" => format!(
-                        "it creates one {:?} after its start, unless an older one calls",
-                        self.interval * LISTENS
-                    ),
+                match silent(gossip, others).as_str() {
+                    "" => self.listens(),
                     silent => format!("it creates one when {silent} have answered"),
                 }
             }
+            Plan::Supported(expected, _) => self.obstacle(gossip, *expected).unwrap_or_default(),
             Plan::ByOther(first) => format!(
                 "{first}, the first of `seeds`, creates it; if that means this node, write it as {}",
                 gossip.local().profile.address
@@ -154,6 +207,21 @@ impl Bootstrap {
             Plan::Join | Plan::AtStart(_) => String::new(),
         }
     }
+}
+
+/// Lists those of these addresses that have not answered.
+fn silent(gossip: &Gossip, addresses: &[String]) -> String {
+    let has_answered =
+        |address| matches!(gossip.contact_at(address), Some(Contact::Answered { .. }));
+    let addresses = addresses.iter().map(String::as_str);
+    Vec::from_iter(addresses.filter(|address| !has_answered(address))).join(", ")
+}
+
+/// Returns whether a node is down, and all `listed` addresses answer without it.
+fn is_gone(gossip: &Gossip, id: NodeId, listed: Option<&BTreeSet<String>>) -> bool {
+    let all_answer =
+        |listed: &BTreeSet<String>| gossip.may_bootstrap(&Vec::from_iter(listed.clone()));
+    !gossip.is_live(id) && listed.is_some_and(all_answer)
 }
 
 impl Plan {
@@ -167,16 +235,6 @@ impl Plan {
             return Ok(Self::Join);
         }
 
-        let others: Vec<String> = config
-            .seeds
-            .iter()
-            .filter(|seed| *seed != address)
-            .cloned()
-            .collect();
-        if let Some(first) = config.seeds.first().filter(|first| *first != address) {
-            return Ok(Self::ByOther(first.clone()));
-        }
-
         let facts = ClusterFacts::bootstrap(
             random_seed.rotate_left(32).max(1),
             &config.cluster,
@@ -184,8 +242,13 @@ impl Plan {
             config.copies(),
             member(config, me),
         )?;
-        Ok(match others.as_slice() {
-            [] => Self::AtStart(facts),
+        let mut others = config.seeds.clone();
+        others.retain(|seed| seed != address);
+
+        Ok(match config.seeds.first() {
+            _ if others.is_empty() && config.expect <= 1 => Self::AtStart(facts),
+            _ if config.expect > 0 => Self::Supported(config.expect, facts),
+            Some(first) if first != address => Self::ByOther(first.clone()),
             _ => Self::After(others, facts),
         })
     }
@@ -249,7 +312,8 @@ mod tests {
             seeds: ["a:1", "b:1", "c:1"].map(String::from).into(),
             ..NodeConfig::default()
         };
-        let bootstrap = Bootstrap::new(&config, NodeId(1), "a:1", 1).unwrap();
+        let seeds = Arc::new(Seeds::new(None));
+        let bootstrap = Bootstrap::new(&config, NodeId(1), "a:1", seeds, 1).unwrap();
         tokio::time::sleep(config.gossip_interval() * LISTENS).await;
 
         let local = LocalNode::new(NodeId(1), 1, "a:1");
@@ -257,7 +321,7 @@ mod tests {
         let mut gossip = Gossip::new(Config::new("c"), local, Vec::new(), 1, now).unwrap();
         let mut after = |seed: &str, contact| {
             gossip.note_contact(seed, contact);
-            bootstrap.due(&gossip).is_some()
+            bootstrap.due(&mut gossip).is_some()
         };
         let none = Contact::Answered { cluster_id: None };
         let silent = Contact::Failed {

@@ -1,6 +1,6 @@
 //! Membership: which nodes are in the cluster, and how that changes while it serves requests.
 //!
-//! 1. [`bootstrap`] creates a cluster with one member.
+//! 1. [`bootstrap`] creates a cluster with one member. Others find it through their [`seeds`].
 //! 2. Nodes gossip their requests to join or leave. The live member with the lowest id proposes a
 //!    *change* from the current ring to the next one, and the catalog makes the [`choice`].
 //! 3. On each node, the [`change_executor`] goes through the stages of that change, in step with
@@ -9,6 +9,7 @@
 //! 4. From gossip and this node's stage, [`view`](crate::base::view) makes the
 //!    [`View`](dynamokv_coordinator::View) that routes all requests. [`gossip_events`] keeps it up
 //!    to date, and stops a node that the cluster has removed or refuses.
+//! 5. A dead member stays until an operator or [`auto_removal`] requests its [`removal`].
 //!
 //! Invariant: at each moment of a change, every node writes to the ring from which any other reads,
 //! or a majority of the owners refuses one of the two.
@@ -16,11 +17,12 @@
 mod absence;
 pub(crate) mod advice;
 mod audit;
+pub(crate) mod auto_removal;
 pub(crate) mod bootstrap;
 pub(crate) mod cancel;
 pub(crate) mod change_executor;
 mod choice;
-pub(crate) mod first_seed; // whether this node is the one that creates the cluster
+mod founder;
 pub(crate) mod gains;
 pub(crate) mod gossip_events;
 pub(crate) mod inheritance;
@@ -28,5 +30,7 @@ pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
 pub(crate) mod place;
 pub(crate) mod rebalance;
+pub(crate) mod removal;
+pub(crate) mod seeds;
 pub(crate) mod twins;
 pub(crate) mod verdict;

@@ -20,8 +20,10 @@ use crate::local::blocking::{Blocking, worker_threads};
 use crate::local::clock::Clock;
 use crate::local::prefetch::Prefetcher;
 use crate::local::problems::Problems;
+use crate::membership::auto_removal::AutoRemoval;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::rebalance::StreamInStatus;
+use crate::membership::seeds::Seeds;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::Registers;
 use crate::repair::host::RepairHost;
@@ -40,6 +42,7 @@ pub(super) struct Loaded<'a> {
     pub(super) observers: Observers,
     pub(super) cluster: Arc<ViewPublisher>,
     pub(super) bootstrap: Bootstrap,
+    pub(super) seeds: Arc<Seeds>,
     pub(super) saved: &'a SavedMembership,
     pub(super) liveness: Option<LivenessRecord>,
 }
@@ -56,6 +59,7 @@ pub(super) fn assemble(
         observers,
         cluster,
         bootstrap,
+        seeds,
         saved,
         liveness,
     } = loaded;
@@ -100,6 +104,7 @@ pub(super) fn assemble(
 
     // What the higher parts share.
     let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
+    let problems = problems.addressed_to(config.audience());
     let blocking = Blocking::new(store.options().sync_mode);
     let read_threads = config.read_threads(worker_threads());
     let base = Arc::new(Base {
@@ -145,6 +150,8 @@ pub(super) fn assemble(
     let health = HealthChecks {
         base: base(),
         bootstrap: Arc::new(bootstrap),
+        seeds,
+        auto_removal: AutoRemoval::new(config, saved.member),
         quarantine: Arc::new(quarantine),
         metadata: metadata(),
         registers: registers(),

@@ -15,21 +15,27 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
 use super::in_own_task;
+use crate::cluster::settings::COMMAND_WAIT;
+use crate::local::audience::Audience;
 use crate::local::config::FORMER_SELF;
 use crate::local::engine;
+use crate::membership::advice;
+use crate::membership::cancel::{self, Scope};
+use crate::membership::verdict::withdrawal;
 use crate::recovery::engine_restart;
+use crate::requests::data_path::DataPath;
 use crate::services::health::rollout;
 use crate::{Error, Node};
 
 /// Interval between checks of the probe.
-const PROBE_EVERY: Duration = Duration::from_millis(50);
+pub(super) const PROBE_EVERY: Duration = Duration::from_millis(50);
 /// Pause after a refused command, whose cause may pass.
 const ORDER_EVERY: Duration = Duration::from_millis(500);
 
 /// The server for the program's own calls, with its client. Both outlast a [`Node::recover`].
 pub(super) struct LocalPort {
     pub(super) server: LocalServer,
-    client: Client,
+    pub(super) client: Client,
 }
 
 impl LocalPort {
@@ -71,7 +77,7 @@ impl Node {
     /// and watches fail with [`Precondition`](dynamokv_client::Error::Precondition) and the reason
     /// [`NotMember`](dynamokv_client::Reason::NotMember).
     pub fn client(&self) -> Client {
-        self.local.client.clone()
+        self.shared.local.client.clone()
     }
 
     /// Returns a [client](Self::client) with another configuration. It has its own budget for
@@ -81,19 +87,26 @@ impl Node {
     /// [`Config`](dynamokv_client::Error::Config) for an invalid setting.
     pub fn client_with(&self, config: ClientConfig) -> dynamokv_client::Result<Client> {
         config.validate()?;
-        Ok(client_of(&self.local.server, config))
+        Ok(client_of(&self.shared.local.server, config))
     }
 
     /// Waits until the probe `/rolloutz` succeeds, for at most `within`: this node is a full member
-    /// and has its data, so a rolling restart may stop the next one.
+    /// and has its data, so a rolling restart may stop the next one. The keyspaces of its builder
+    /// are then open too. With a time of zero, this is a readiness probe.
     ///
     /// # Errors
-    /// [`Error::NotReady`] after `within`, or the reason why the node has [`ended`](Self::ended).
+    /// [`Error::NotReady`] after `within`; [`Error::CannotCreateKeyspace`] for a keyspace of the
+    /// builder; or the reason why the node has [`ended`](Self::ended).
     pub async fn wait_until_next_may_go(&self, within: Duration) -> Result<(), Arc<Error>> {
-        let services = self.parts.services();
-        let probe = || rollout::next_may_go(&services.health);
-        let passed = async {
-            while probe().is_err() {
+        let not_ready = |reason| Arc::new(Error::NotReady { within, reason });
+        let probe = || {
+            let keyspaces = self.shared.keyspaces.lock().clone().transpose()?;
+            let services = self.parts().services();
+            rollout::next_may_go(&services.health, Audience::Host).map_err(not_ready)?;
+            keyspaces.ok_or_else(|| not_ready("its keyspaces are being created".to_owned()))
+        };
+        let decided = async {
+            while probe().is_err_and(|error| matches!(*error, Error::NotReady { .. })) {
                 sleep(PROBE_EVERY).await;
             }
         };
@@ -101,9 +114,7 @@ impl Node {
         tokio::select! {
             biased;
             reason = self.ended() => Err(reason),
-            _ = timeout(within, passed) => {
-                probe().map_err(|reason| Arc::new(Error::NotReady { within, reason }))
-            }
+            _ = timeout(within, decided) => probe(),
         }
     }
 
@@ -119,29 +130,7 @@ impl Node {
         settings: KeyspaceSettings,
         within: Duration,
     ) -> Result<(), Arc<Error>> {
-        let mut reason = "the other members have not confirmed it; check that they run".to_owned();
-        let attempts = async {
-            loop {
-                let Err(error) = self.local.client.create_keyspace(name, settings).await else {
-                    return true;
-                };
-
-                let is_starting = error
-                    .details()
-                    .is_some_and(|it| it.reason == Reason::NotMember);
-                reason = error.to_string();
-                if error.kind() != ErrorKind::Unknown && !is_starting {
-                    return false;
-                }
-                sleep(ORDER_EVERY).await;
-            }
-        };
-
-        if timeout(within, attempts).await == Ok(true) {
-            return Ok(());
-        }
-        let name = name.to_owned();
-        Err(Arc::new(Error::CannotCreateKeyspace { name, reason }))
+        create_keyspace(&self.shared.local.client, name, settings, within).await
     }
 
     /// Creates a keyspace for locks and exact updates, as [`create_keyspace`](Self::create_keyspace)
@@ -154,7 +143,7 @@ impl Node {
         name: &str,
         within: Duration,
     ) -> Result<(), Arc<Error>> {
-        let mut settings = self.parts.services().core.keyspaces.by_name(name);
+        let mut settings = self.parts().services().core.keyspaces.by_name(name);
         settings.linearizable = true;
         self.create_keyspace(name, settings, within).await
     }
@@ -163,13 +152,14 @@ impl Node {
     /// for at most `within`. Call [`shutdown`](Self::shutdown) afterwards.
     ///
     /// # Errors
-    /// [`Error::CannotLeave`], as for the only member; [`Error::StillLeaving`] after `within`; or
-    /// another reason why the node has [`ended`](Self::ended).
+    /// [`Error::CannotLeave`] if too few members would stay to serve the data;
+    /// [`Error::StillLeaving`] after `within`; or another reason why the node has
+    /// [`ended`](Self::ended).
     pub async fn leave(&self, within: Duration) -> Result<(), Arc<Error>> {
-        let service = self.parts.service();
+        let services = self.parts().services();
         let refused = in_own_task(async move {
-            match service.leave(pb::LeaveRequest::default()).await {
-                Ok(_) => std::future::pending().await,
+            match services.leave(pb::LeaveRequest::default()).await {
+                Ok(_) => withdraw_if_held(&services.core).await,
                 Err(refusal) => refusal.to_string(),
             }
         });
@@ -197,50 +187,89 @@ impl Node {
     /// `reason` itself if it is no [`Error::Storage`], or if the program has given the node an
     /// engine or a network. Otherwise the error of a start that needs an operator, as after
     /// damage to the node's own metadata, of which no replica has a copy.
-    pub fn recover(mut self, reason: Arc<Error>) -> BoxFuture<'static, Result<Self, Arc<Error>>> {
+    pub fn recover(self, reason: Arc<Error>) -> BoxFuture<'static, Result<Self, Arc<Error>>> {
         Box::pin(in_own_task(async move {
-            let (Error::Storage(failure), Some(builder)) = (&*reason, self.builder.take()) else {
+            let (Error::Storage(failure), true) = (&*reason, self.can_recover) else {
                 self.stop().await?;
                 return Err(reason);
             };
 
             // A store that has failed cannot be closed cleanly, and does not have to be.
-            let local = Arc::clone(&self.local);
+            let local = Arc::clone(&self.shared.local);
+            let template = self.shared.template.again();
             let _ = self.stop().await;
             tracing::error!(%failure, "node restarts");
 
             // If this fails, each attempt to start does too, and reports it.
-            let next = builder();
-            if let Ok((guard, _)) = next.config.load_security() {
-                let _ = next.stand_by.begin(&next.config, guard).await;
+            if let Ok((guard, _)) = template.config.load_security() {
+                let _ = template.stand_by.begin(&template.config, guard).await;
             }
 
             let is_damaged = matches!(failure, StorageError::Corrupted { .. });
             if is_damaged {
-                engine_restart::retry(|| engine::rebuild(builder().config).boxed()).await?;
+                engine_restart::retry(|| engine::rebuild(template.config.clone()).boxed()).await?;
             }
 
             let start = || {
-                let mut next = builder();
+                let mut next = template.again();
                 // The folder is the same, so the data of a former self cannot come back.
                 if is_damaged && !next.config.replaces_by_id() {
                     next.config.replace = Some(FORMER_SELF.to_owned());
                 }
-                next.start()
+                next.start_with(Arc::clone(&local))
             };
-            let mut node = engine_restart::retry(start).await?;
-            node.builder = Some(builder);
-            node.local = local;
-            node.serve_local();
-            Ok(node)
+            Ok(engine_restart::retry(start).await?)
         }))
     }
+}
 
-    pub(super) fn serve_local(&self) {
-        let services = self.parts.services();
-        let config = services.core.config.server();
-        let pauses = Arc::clone(self.parts.pauses());
-        let server = &self.local.server;
-        server.open(services.gate.clone(), &config, self.server.load(), pauses);
+/// See [`Node::create_keyspace`].
+pub(super) async fn create_keyspace(
+    client: &Client,
+    name: &str,
+    settings: KeyspaceSettings,
+    within: Duration,
+) -> Result<(), Arc<Error>> {
+    let mut reason = "the other members have not confirmed it; check that they run".to_owned();
+    let attempts = async {
+        loop {
+            let Err(error) = client.create_keyspace(name, settings).await else {
+                return true;
+            };
+
+            let is_starting = error
+                .details()
+                .is_some_and(|it| it.reason == Reason::NotMember);
+            reason = error.to_string();
+            if error.kind() != ErrorKind::Unknown && !is_starting {
+                return false;
+            }
+            sleep(ORDER_EVERY).await;
+        }
+    };
+
+    if timeout(within, attempts).await == Ok(true) {
+        return Ok(());
+    }
+    let name = name.to_owned();
+    Err(Arc::new(Error::CannotCreateKeyspace { name, reason }))
+}
+
+/// Takes the leave of this node back if it is held up, since others have asked at the same time.
+/// Completes only then, with the reason. The node would otherwise leave at some later join.
+async fn withdraw_if_held(core: &DataPath) -> String {
+    loop {
+        sleep(ORDER_EVERY).await;
+        let held = core.cluster.gossip().with(|gossip| gossip.held_leaves());
+        if !held.contains(&core.me) {
+            continue;
+        }
+
+        let cancelled = cancel::cancel(core, &core.metadata, Scope::Node(core.me), COMMAND_WAIT);
+        if cancelled.await.is_ok_and(|it| !it.withdrawn.is_empty()) {
+            // The judge of changes repeats this if it fails.
+            let _ = withdrawal::apply(core, &core.metadata).await;
+            return advice::on_stranding_leave(core.members_needed());
+        }
     }
 }

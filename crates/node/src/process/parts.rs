@@ -19,8 +19,10 @@ use tokio::task::JoinSet;
 use crate::base::saved_state;
 use crate::base::transport::{DynTransport, Transport};
 use crate::base::view::ViewPublisher;
+use crate::local::audience::Audience;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::place::Place;
+use crate::membership::seeds::Seeds;
 use crate::process::assembly::{Loaded, assemble};
 use crate::process::service::Service;
 use crate::process::startup::{Surroundings, load_membership, open_store, start_gossip};
@@ -187,7 +189,7 @@ impl Parts {
     /// Returns whether the probe `/rolloutz` succeeds: the node is ready, a full member and refilled,
     /// and no former self of it is in the ring.
     pub fn next_may_go(&self) -> bool {
-        health::rollout::next_may_go(&self.service.services.health).is_ok()
+        health::rollout::next_may_go(&self.service.services.health, Audience::Host).is_ok()
     }
 
     /// Number of operations that this node coordinates now, including those that were answered and
@@ -236,6 +238,12 @@ impl Parts {
             reason = self.stop_reason.wait() => reason,
             failure = engine_restart::failure_to_restart_for(self.core.store.engine().as_ref(), go_on) => failure,
         }
+    }
+
+    /// Completes when a worker stops the node. The future does not keep the node.
+    pub(super) fn stopped(&self) -> impl Future<Output = Arc<Error>> + use<> {
+        let reason = self.stop_reason.clone();
+        async move { reason.wait().await }
     }
 
     /// Waits for a stable membership, as
@@ -317,7 +325,9 @@ fn start(
         None => None,
     };
     let me = NodeId(store.options().node);
-    let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
+    let seeds = Arc::new(Seeds::new(around.resolver.clone()));
+    let address = &around.address;
+    let bootstrap = Bootstrap::new(config, me, address, Arc::clone(&seeds), around.random_seed)?;
     let saved = load_membership(&store, me, &bootstrap)?;
     let liveness = saved_state::load_liveness(&store)?;
     let ticket = restart_ticket::load(&store)?;
@@ -354,6 +364,7 @@ fn start(
         observers,
         cluster,
         bootstrap,
+        seeds,
         saved: &saved,
         liveness,
     };

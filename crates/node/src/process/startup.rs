@@ -20,7 +20,8 @@ use crate::local::config::MIB;
 use crate::local::engine;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::inheritance;
-use crate::recovery::unknown_loss;
+use crate::membership::seeds::Resolver;
+use crate::recovery::{rejoin, unknown_loss};
 use crate::repair::agenda::Agenda;
 use crate::repair::observers::Observers;
 use crate::repair::tombstone_gc;
@@ -40,6 +41,8 @@ pub struct Surroundings {
     pub wall_clock: WallClock,
     /// The address at which other nodes reach this one, `host:port`.
     pub address: String,
+    /// Resolves the names of seeds and members; `None` if each name stands for one node.
+    pub resolver: Option<Resolver>,
 }
 
 pub(crate) fn open_store(
@@ -47,11 +50,11 @@ pub(crate) fn open_store(
     around: &Surroundings,
 ) -> Result<(Arc<ObjectStore>, Observers), Error> {
     unknown_loss::refuse(around.engine.as_ref(), config)?;
+    let new_id = NodeId(around.random_seed.max(1));
+    rejoin::automatically(config, &around.engine, new_id, (around.wall_clock)())?;
+
     let kept = ObjectStore::owner(around.engine.as_ref())?.map(NodeId);
-    let id = config
-        .node_id()?
-        .or(kept)
-        .unwrap_or(NodeId(around.random_seed.max(1)));
+    let id = config.node_id()?.or(kept).unwrap_or(new_id);
     let options = StoreOptions {
         durability: engine::durability(config),
         sync_mode: around.sync_mode,
@@ -85,8 +88,11 @@ pub(crate) fn load_membership(
     // The disk may have lost the ring and kept the mark of a member. That proves no removal, and the
     // node learns the ring from the others, as one with an empty disk does.
     old.member &= in_a_ring || old.leaving || !store.engine().lost_synced_writes();
-    let removed = saved_state::load_removed(store)?.is_some();
-    if removed || (old.member && !in_a_ring && !old.leaving) {
+    if old.member && !in_a_ring && !old.leaving {
+        // The node has stopped before it could save when it was removed.
+        saved_state::save_removed(store, 0)?;
+    }
+    if saved_state::load_removed(store)?.is_some() {
         return Err(Error::Removed);
     }
     match bootstrap.at_start() {
@@ -155,6 +161,7 @@ pub(crate) fn start_gossip(
     let now = tokio::time::Instant::now().into_std();
     let mut gossip = Gossip::new(settings, local, seeds, random_seed, now)?;
     gossip.set_ring_rules(RING_RULES);
+    gossip.grow_replicas_to(config.replicas_goal().unwrap_or_default());
     gossip.remember(saved.nodes.values().cloned());
     if let Some(facts) = saved.facts.clone() {
         gossip.set_facts(facts)?;

@@ -151,6 +151,9 @@ pub(super) fn spawn(
             &n.core, &n.core.metadata.catalog, &n.activity, &n.gate.requests, &n.hints, &w);
         "survey", LOCAL:
             activity::survey::run(&n.core, &n.activity.survey, &n.core.metadata.quotas, &w);
+        "seeds", TIMER: n.health.seeds.run(&n.core, &w);
+        "automatic removal", MEMBER:
+            n.health.auto_removal.run(&n.core.registers, &n.health.seeds, &w);
     }
 
     tasks

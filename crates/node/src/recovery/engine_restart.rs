@@ -100,7 +100,10 @@ pub(crate) async fn retry<R>(
 
 fn needs_an_operator(error: &Error) -> bool {
     let (Error::Storage(reason) | Error::DataDir { reason, .. }) = error else {
-        return matches!(error, Error::WritesLost { .. });
+        return matches!(
+            error,
+            Error::WritesLost { .. } | Error::Removed | Error::Rejoin { .. }
+        );
     };
     matches!(
         reason,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dynamokv_gossip::ClusterFacts;
 use dynamokv_ring::NodeId;
-use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
+use dynamokv_storage::{Engine, ObjectStore, StoreOptions, planted};
 
 use crate::base::Base;
 use crate::base::saved_state::{self, LivenessRecord};
@@ -85,6 +85,33 @@ pub fn rejoin(engine: Arc<dyn Engine>, request: &Rejoin) -> Result<NodeId, Error
     Ok(request.node)
 }
 
+/// Lets the removed node in `engine`, if there is one, rejoin as `node` where the cluster removes
+/// members automatically. No operator has decided that removal, and none would undo it.
+///
+/// # Errors
+/// Those of [`rejoin`].
+pub(crate) fn automatically(
+    config: &NodeConfig,
+    engine: &Arc<dyn Engine>,
+    node: NodeId,
+    now_ms: u64,
+) -> Result<(), Error> {
+    let is_wanted = config.remove_after().is_some() && !planted::is("removed-node-stays-out");
+    if !is_wanted || !saved_state::is_removed_in(engine.as_ref())? {
+        return Ok(());
+    }
+
+    let request = Rejoin {
+        node,
+        now_ms,
+        grace_ms: config.tombstone_grace_s.saturating_mul(1_000),
+        force: false,
+    };
+    rejoin(Arc::clone(engine), &request)?;
+    tracing::warn!(%node, "removed node rejoins with its data");
+    Ok(())
+}
+
 /// Saves in the data directory that this node was removed, at `since_ms` at the earliest. Returns
 /// the error with which the node stops.
 pub(crate) fn removed(base: &Base, since_ms: u64) -> Error {
@@ -108,7 +135,7 @@ fn check(store: &ObjectStore, request: &Rejoin) -> Result<(), String> {
             Err(format!(
                 "its node may have been removed more than {grace_s} s ago, for which the cluster \
              keeps tombstones (`tombstone-grace-s`): it could bring deleted keys back. Start \
-             an empty node instead, or use --force to restore all of its data"
+             an empty node instead, or run `dynamokv rejoin --force` to restore all of its data"
             ))
         }
         Some(_) => Ok(()),

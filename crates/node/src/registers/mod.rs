@@ -69,7 +69,7 @@ const QUEUES_MAX: usize = 1 << 17;
 /// What a node has for its registers.
 pub(crate) struct Registers {
     base: Arc<Base>,
-    metadata: Arc<Metadata>,
+    pub(crate) metadata: Arc<Metadata>,
     pauses: Arc<PauseDetector>,
     pub(crate) acceptor: Acceptor,
     lost_votes: lost_votes::LostVotes,

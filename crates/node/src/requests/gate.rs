@@ -19,6 +19,7 @@ use crate::base::keyspaces;
 use crate::base::relayed::reported;
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
+use crate::local::audience::Audience;
 use crate::objects::{Call, ItemsRequest, Reply, WriteCall, WriteKind};
 use crate::registers;
 use crate::repair::expiry;
@@ -114,9 +115,12 @@ impl Gate {
 
         let name = keyspace.as_str();
         let mut failure = Failure::from(refusal);
+        let creation = match self.core.config.audience() {
+            Audience::Operator => format!("run `dynamokv keyspace create {name}`"),
+            Audience::Host => "create it by `NodeBuilder::keyspace`".to_owned(),
+        };
         failure.message = format!(
-            "keyspace {name:?} was not created, or was dropped; correct the name, or run `dynamokv \
-             keyspace create {name}`"
+            "keyspace {name:?} was not created, or was dropped; correct the name, or {creation}"
         );
         self.unless_outdated(reported(self.core.me, failure))
     }

@@ -192,7 +192,7 @@ async fn a_cleared_keyspace_is_empty_and_usable_at_once_with_a_member_down() {
     );
     let old = dynamokv::storage::ObjectKey::new("chat", "old").unwrap();
     for node in &nodes {
-        let store = node.running().parts().store();
+        let store = node.parts().store();
         eventually("the old data is deleted", async || {
             store.get(&old).unwrap().is_none()
         })

@@ -235,7 +235,7 @@ async fn data_that_turns_up_under_an_unknown_name_gets_its_keyspace() {
     client.with(all).put("key", "v").await.unwrap();
     let key = |keyspace| dynamokv::storage::ObjectKey::new(keyspace, "key").unwrap();
     for node in &nodes[..2] {
-        let store = node.running().parts().store();
+        let store = node.parts().store();
         let state = store.get(&key("default")).unwrap().unwrap();
         store.join(&key("stray"), &state, |_| ()).unwrap();
     }

@@ -79,7 +79,7 @@ async fn await_catalog(nodes: &[TestNode]) {
 
 /// Makes a running node pass for one of an earlier release, until it starts again.
 fn pose_as(node: &TestNode, features: &str) {
-    let gossip = node.running().parts().gossip();
+    let gossip = node.parts().gossip();
     let posed = gossip.with(|gossip| gossip.set_kv(KEY_FEATURES, features));
     posed.unwrap();
 }
@@ -267,7 +267,7 @@ async fn earlier_switches_are_on_at_once_and_format_11_waits_for_all_members() {
 
     // Nodes of 0.1.1 would read these entries.
     for node in &nodes {
-        let gossip = node.running().parts().gossip();
+        let gossip = node.parts().gossip();
         let text = gossip.with(|gossip| gossip.kv(gossip.id(), "settings").map(str::to_owned));
         let settings: dynamokv::api::ClusterSettings = text.unwrap().parse().unwrap();
         assert!(

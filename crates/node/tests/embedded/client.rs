@@ -151,7 +151,7 @@ async fn a_write_from_before_a_pause_does_not_begin_after_it() {
     let paused_ms = Arc::new(AtomicU64::new(0));
     let ahead = Arc::clone(&paused_ms);
     let clock = move || Instant::now() + Duration::from_millis(ahead.load(Relaxed));
-    let pauses = nodes[0].running().parts().pauses();
+    let pauses = nodes[0].parts().pauses();
     pauses.set_clock(Arc::new(clock));
 
     let once = ClientConfig {

@@ -2,4 +2,5 @@
 
 mod client;
 mod life;
+mod platform;
 mod testing;

@@ -8,7 +8,7 @@ use dynamokv::{Error, NodeConfig};
 
 use super::changes::joiner;
 use dynamokv_testkit::{
-    TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
+    PATIENCE, TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
     reserved_address, settle,
 };
 
@@ -255,10 +255,15 @@ async fn too_few_members_are_ready_only_while_the_cluster_is_new() {
 
     grow(&mut nodes, 3).await;
     for members in [2, 1] {
-        let mut leaver = nodes.pop().unwrap();
-        leaver.client().leave().await;
-        leaver.ended().await;
-        leaver.stop().await;
+        // Only removals take a cluster below its quorums.
+        let mut last = nodes.pop().unwrap();
+        let refusal = last.running().leave(PATIENCE).await.unwrap_err();
+        assert!(refusal.to_string().contains("need 3 members"), "{refusal}");
+
+        let id = last.running().id();
+        last.stop().await;
+        let removed = nodes[0].running().remove_without_majority(id);
+        removed.await.unwrap();
         settle(&nodes, members).await;
         let said = problem(&nodes[0], "quorum").await;
         assert!(said.contains(&format!("of {members} members")), "{said}");

@@ -11,7 +11,7 @@ async fn restart_with(node: &mut TestNode, zone: &str, weight: u32) -> (String, 
     node.restart().await.unwrap();
     eventually("it is ready", async || node.client().status().await.ready).await;
 
-    let gossip = node.running().parts().gossip();
+    let gossip = node.parts().gossip();
     let member = gossip.with(|gossip| gossip.local().member());
     let is_reported = node.client().has_problem("zone").await;
     (member.zone.to_string(), member.weight.get(), is_reported)

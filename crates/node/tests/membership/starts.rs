@@ -366,7 +366,7 @@ async fn a_restart_does_not_make_a_disk_with_a_spent_ticket_trusted() {
     let (mut nodes, _) = three().await;
     start_with_spent_ticket(&mut nodes).await;
     eventually("it saves that its disk is in doubt", async || {
-        let store = nodes[2].running().parts().store();
+        let store = nodes[2].parts().store();
         let refill = store.meta_get("cluster/forgotten").unwrap();
         refill.is_some_and(|partitions| !partitions.is_empty())
     })
@@ -509,7 +509,7 @@ async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
 
     let mut newcomer = TestNode::start(joining).await;
     eventually("it knows the members", async || {
-        let gossip = newcomer.running().parts().gossip();
+        let gossip = newcomer.parts().gossip();
         gossip.with(|gossip| gossip.snapshot()).members.len() == 4
     })
     .await;
@@ -519,11 +519,11 @@ async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
     newcomer.kill().await;
     newcomer.restart().await.unwrap();
     let heartbeats = |node: &TestNode| {
-        let gossip = node.running().parts().gossip();
+        let gossip = node.parts().gossip();
         gossip.with(|gossip| gossip.heartbeats(gossip.id()).unwrap_or_default())
     };
     let record = |node: &TestNode| {
-        let store = node.running().parts().store();
+        let store = node.parts().store();
         store.meta_get("cluster/alive").unwrap()
     };
     let began = heartbeats(&newcomer);

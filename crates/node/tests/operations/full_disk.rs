@@ -290,7 +290,7 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
                 disk.set_room((disk.used() + reserve_bytes * 9 / 16).min(*room));
 
                 // An engine that last found room would not look again before 64 KiB of writes.
-                let engine = node.running().parts().store().engine();
+                let engine = node.parts().store().engine();
                 engine.check_room().unwrap_err();
             }
             leaver.put(key, "refused", b"").await.unwrap_err();

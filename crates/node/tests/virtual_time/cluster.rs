@@ -30,7 +30,7 @@ impl Deref for Node {
     type Target = Parts;
 
     fn deref(&self) -> &Parts {
-        self.0.running().parts()
+        self.0.parts()
     }
 }
 

@@ -75,7 +75,8 @@ impl Cell {
     pub(super) async fn live(self: Arc<Self>) -> turmoil::Result {
         match self.start().await {
             Ok((node, plug)) => {
-                let syncing = plug.keep_synced(node.parts().store(), || self.sync_time());
+                let store = Arc::clone(node.parts().store());
+                let syncing = plug.keep_synced(&store, || self.sync_time());
                 tokio::select! {
                     biased;
                     () = plug.power_lost() => self.note_end(&"its power went"),
@@ -201,7 +202,7 @@ impl Machines for Vec<Arc<Cell>> {
     fn stored_keys(&self) -> Vec<ObjectKey> {
         let nodes = self.iter().filter_map(|cell| cell.node());
         nodes
-            .flat_map(|node| rest::stored_keys(node.parts()))
+            .flat_map(|node| rest::stored_keys(&node.parts()))
             .collect()
     }
 

@@ -53,6 +53,8 @@ const CONFIRMED_NEWEST: &str = "cluster/newest";
 const STALE: &str = "cluster/older";
 /// Since when this node may have been removed, as a big-endian number; empty if it was not.
 const REMOVED: &str = "cluster/removed";
+/// When this node last saw all members live, as a big-endian number.
+const ALL_LIVE: &str = "cluster/all-live";
 /// The address of a member of another cluster with the same name, if there is one.
 const DUPLICATE_OF: &str = "cluster/second";
 
@@ -415,10 +417,36 @@ pub(crate) fn save_removed(store: &ObjectStore, since_ms: u64) -> Result<(), Err
 
 /// Returns the earliest time at which this node may have been removed, or `None` if it was not.
 pub(crate) fn load_removed(store: &ObjectStore) -> Result<Option<u64>, Error> {
-    let unreadable = || Error::BadMemory { entry: REMOVED };
-    let since = store.meta_get(REMOVED)?.filter(|since| !since.is_empty());
-    let since = since.map(|since| since.as_ref().try_into().map(u64::from_be_bytes));
-    since.transpose().map_err(|_| unreadable())
+    let Some(since_ms) = load_time(store, REMOVED)? else {
+        return Ok(None);
+    };
+
+    // No member can have removed it while all answered it.
+    Ok(Some(since_ms).max(load_time(store, ALL_LIVE)?))
+}
+
+/// Saves that this node sees all members live. Not synced: an earlier time is only more cautious.
+pub(crate) fn save_all_live(store: &ObjectStore, at_ms: u64) -> Result<(), Error> {
+    let mut batch = Batch::new();
+    ObjectStore::stage_meta(&mut batch, ALL_LIVE, at_ms.to_be_bytes());
+    store.write(batch)?;
+    Ok(())
+}
+
+fn load_time(store: &ObjectStore, entry: &'static str) -> Result<Option<u64>, Error> {
+    let bytes = store.meta_get(entry)?.filter(|bytes| !bytes.is_empty());
+    let time = bytes.map(|bytes| bytes.as_ref().try_into().map(u64::from_be_bytes));
+    time.transpose().map_err(|_| Error::BadMemory { entry })
+}
+
+/// Returns whether the store in `engine` is marked as that of a removed node.
+pub(crate) fn is_removed_in(engine: &dyn Engine) -> Result<bool, Error> {
+    Ok(ObjectStore::meta_in(engine, REMOVED)?.is_some_and(|since| !since.is_empty()))
+}
+
+/// Returns whether this node has the data of one that was removed.
+pub(crate) fn has_rejoined(store: &ObjectStore) -> Result<bool, Error> {
+    Ok(store.meta_get(REMOVED)?.is_some())
 }
 
 /// Saves the cluster for a node that is about to join it under a new id. The addresses of other

@@ -30,7 +30,7 @@ pub(crate) const REPLICAS: &str = ClusterSettings::REPLICAS;
 const VERDICTS: &str = "change/verdicts";
 const LOSS: &str = "linearizable-loss";
 /// The value that accepts a loss.
-pub(super) const ACCEPTED: &str = "accepted";
+pub(crate) const ACCEPTED: &str = "accepted";
 
 /// What an entry is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_rpc::{AddressError, host_port};
 use dynamokv_settings::Settings;
 
-use crate::{ConfigError, NodeConfig};
+use crate::{ConfigError, EngineKind, NodeConfig};
 
 /// The features for ports that this program was built with.
 const FEATURES: &[&str] = &[
@@ -31,7 +31,7 @@ impl Settings for NodeConfig {
         let secured = self.security().check();
         secured.map_err(|(key, reason)| ConfigError::new(key, reason))?;
 
-        let replicas = self.copies();
+        let replicas = self.replicas_goal().unwrap_or(self.copies());
         let hard = self.siblings_hard;
         // A node that joins does not know the number of replicas yet.
         let fits = |quorum| !self.founds() || quorum <= replicas;
@@ -97,9 +97,34 @@ impl Settings for NodeConfig {
                 format!("keeps one copy of each key, and `replicas` is {}: set only one of them", self.replicas),
             ),
             (
+                "expect",
+                !self.single || self.expect == 0,
+                "lets the cluster grow, and `single` keeps one copy of each key: set only one of them".to_owned(),
+            ),
+            (
+                "expect",
+                self.expect < 2 || !self.seeds.is_empty(),
+                format!("is {}, so `seeds` must say where the other nodes are", self.expect),
+            ),
+            (
+                "remove-after-s",
+                self.remove_after_s.is_none() || self.id.is_none() && !self.replaces_by_id(),
+                "removes lost members itself, and gives a removed node a new id: set neither `id` nor an id in `replace`".to_owned(),
+            ),
+            (
+                "remove-without-majority",
+                !self.remove_without_majority || self.remove_after_s.is_some(),
+                "needs `remove-after-s`".to_owned(),
+            ),
+            (
+                "remove-without-majority",
+                !self.remove_without_majority || self.engine == EngineKind::Memory,
+                "is only for the engine `memory`: a member with a data directory may return with the writes that this would give up".to_owned(),
+            ),
+            (
                 "standalone",
                 !(self.standalone && (self.founds() || !self.seeds.is_empty())),
-                "serves a single node without a cluster, and excludes `bootstrap`, `single` and `seeds`".to_owned(),
+                "serves a single node without a cluster, and excludes `bootstrap`, `single`, `expect` and `seeds`".to_owned(),
             ),
         ];
 
@@ -208,7 +233,7 @@ mod tests {
     #[test]
     fn each_limit_names_its_key() {
         type Change = fn(&mut NodeConfig);
-        let cases: [(&str, Change); 33] = [
+        let cases: [(&str, Change); 39] = [
             ("http-listen", |c| c.http_listen = Some(String::new())),
             ("admin-listen", |c| c.admin_listen = Some("7071".into())),
             ("connections-max", |c| c.connections_max = 0),
@@ -254,6 +279,21 @@ mod tests {
                 c.seeds = vec!["a:1".into()];
             }),
             ("single", |c| (c.single, c.replicas) = (true, 5)),
+            ("expect", |c| c.expect = 3),
+            ("expect", |c| (c.single, c.expect) = (true, 1)),
+            ("remove-after-s", |c| c.remove_after_s = Some(0)),
+            ("remove-after-s", |c| {
+                c.remove_after_s = Some(60);
+                c.id = Some("00000000000000a1".into());
+            }),
+            ("remove-without-majority", |c| {
+                c.remove_without_majority = true;
+                c.engine = EngineKind::Memory;
+            }),
+            ("remove-without-majority", |c| {
+                c.remove_without_majority = true;
+                c.remove_after_s = Some(60);
+            }),
         ];
         for (key, change) in cases {
             let mut config = NodeConfig::default();

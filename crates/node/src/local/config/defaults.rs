@@ -10,6 +10,7 @@ use dynamokv_ring::Member;
 use dynamokv_settings::{Loaded, Origin};
 use dynamokv_storage::{Family, FolderKind, open_folder_read_only};
 
+use crate::local::audience::Audience;
 use crate::{ConfigError, EngineKind, NodeConfig};
 
 /// A file that marks the store in a folder of the unit as outdated. The node must not return to it
@@ -23,6 +24,7 @@ pub(crate) struct Derived {
     is_weight_unset: bool,
     /// The details of the problem that the unit's folder has a store, and `data-dir` names another.
     pub(crate) misplaced: Option<String>,
+    pub(crate) audience: Audience,
 }
 
 impl NodeConfig {

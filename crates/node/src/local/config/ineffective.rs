@@ -12,6 +12,7 @@ const OF_CLUSTERS: &[&str] = &[
     "redis-listen",
     "snapshot-dir",
     "replace",
+    "remove-after-s",
     "replicas",
     "read-quorum",
     "write-quorum",
@@ -22,13 +23,14 @@ impl NodeConfig {
     #[doc(hidden)]
     pub fn ineffective(loaded: &Loaded<Self>) -> Vec<String> {
         let config = &loaded.settings;
-        let rules: [(&[&str], bool, &str); 8] = [
+        let rules: [(&[&str], bool, &str); 9] = [
             (
                 &["secret", "secret-file"],
                 config.tls_cert.is_some(),
                 "with `tls-cert`",
             ),
             (OF_CLUSTERS, config.standalone, "with `standalone`"),
+            (&["bootstrap"], config.expect > 0, "with `expect`"),
             (&["families"], !config.standalone, "without `standalone`"),
             (
                 &["replicas"],

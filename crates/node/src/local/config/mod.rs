@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use self::check::parse_id;
 use self::defaults::Derived;
 use crate::ConfigError;
+use crate::local::audience::Audience;
 
 pub(crate) use self::quorums::Quorums;
 
@@ -92,7 +93,7 @@ pub struct NodeConfig {
     pub listen: String,
     /// Address that other nodes and clients use to reach this node. Set it if it differs from
     /// `listen`, for example behind NAT. If unset, a node that listens on `0.0.0.0` advertises its
-    /// host name.
+    /// host name, or its IP address if `expect` or `remove-after-s` is set.
     pub advertise: Option<String>,
     /// Address of the monitoring port, as `host:port`. It serves `/livez`, `/readyz`, `/rolloutz`
     /// and `/metrics` over HTTP. Disabled if unset.
@@ -196,8 +197,24 @@ pub struct NodeConfig {
     /// Create a single-node cluster. This is short for `bootstrap` with `replicas = 1`. It has all
     /// features, and you can add nodes later.
     pub single: bool,
-    /// Addresses of nodes to contact in order to join the cluster, each as `host:port`.
+    /// Addresses of nodes to contact in order to join the cluster, each as `host:port`. A name is
+    /// resolved again and again, to all its addresses.
     pub seeds: Vec<String>,
+    /// Number of equal nodes that create a cluster together, in place of `bootstrap`. They do so
+    /// once that many agree on a founder, and every address of `seeds` has answered that it knows
+    /// no cluster. Start fewer than twice this number at first. If it is below `replicas`, N begins
+    /// there, and grows as members join. Use 0 for a node that only joins.
+    #[schemars(range(min = 0, max = 1_024))]
+    pub expect: usize,
+    /// Seconds after which a silent member is removed automatically, if that is safe. A node that
+    /// was removed rejoins with its data. Use the same value on all nodes, and one name in `seeds`
+    /// that lists them all. Disabled if unset.
+    #[schemars(range(min = 1, max = 86_400))]
+    pub remove_after_s: Option<u64>,
+    /// Let `remove-after-s` remove members that the platform has given up, even if no majority
+    /// remains. Linearizable keys can then lose writes, and a lock can have two holders. Only for
+    /// the engine `memory`.
+    pub remove_without_majority: bool,
     /// Id of a permanently lost member that this node replaces, as 16 hexadecimal digits. The
     /// cluster removes that member and adds this node in one step. `zone` and `weight` then default
     /// to those of that member. Ignored once this node has joined. `former-self` stands for the
@@ -361,6 +378,9 @@ impl Default for NodeConfig {
             bootstrap: false,
             single: false,
             seeds: Vec::new(),
+            expect: 0,
+            remove_after_s: None,
+            remove_without_majority: false,
             replace: None,
             partitions: 256,
             replicas: 3,
@@ -467,12 +487,41 @@ impl NodeConfig {
 
     /// Returns whether the node creates a cluster if it knows none.
     pub(crate) fn founds(&self) -> bool {
-        self.bootstrap || self.single
+        self.bootstrap || self.single || self.expect > 0
     }
 
     /// N of a cluster that this node creates.
     pub(crate) fn copies(&self) -> usize {
-        if self.single { 1 } else { self.replicas }
+        match self.expect {
+            _ if self.single => 1,
+            0 => self.replicas,
+            expected => expected.min(self.replicas),
+        }
+    }
+
+    /// Returns the N to which the cluster grows as members join, if it begins with less.
+    pub(crate) fn replicas_goal(&self) -> Option<usize> {
+        (1..self.replicas)
+            .contains(&self.expect)
+            .then_some(self.replicas)
+    }
+
+    /// Returns the only seed if it is a name, which the platform is then taken to keep up to date.
+    pub(crate) fn platform_name(&self) -> Option<&str> {
+        match self.seeds.as_slice() {
+            [name] if name.parse::<SocketAddr>().is_err() => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The silence after which a member is removed.
+    pub(crate) fn remove_after(&self) -> Option<Duration> {
+        self.remove_after_s.map(Duration::from_secs)
+    }
+
+    /// The reader of this node's advice.
+    pub(crate) fn audience(&self) -> Audience {
+        self.derived.audience
     }
 
     /// Limits of the gRPC server.

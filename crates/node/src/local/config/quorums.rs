@@ -31,6 +31,11 @@ impl Quorums {
         quorum(self.write, copies)
     }
 
+    /// The number of members without which reads or writes fail.
+    pub(crate) fn members_needed(self, copies: usize) -> usize {
+        self.read_of(copies).max(self.write_of(copies)).get()
+    }
+
     /// The number of copies that any acknowledged write has, as far as it can be relied on: other
     /// nodes may have a smaller W than this one, but then promise less than a majority does.
     pub(crate) fn acknowledged_of(self, copies: usize) -> NonZeroUsize {

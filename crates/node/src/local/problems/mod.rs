@@ -1,6 +1,7 @@
 //! The problems of this node: what does not work, since when, and what helps.
 
 pub(crate) mod gossiped;
+mod host_advice;
 #[cfg(test)]
 mod page;
 pub(crate) mod redaction;
@@ -14,6 +15,8 @@ use dynamokv_rpc::operator::worker_title;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::local::audience::Audience;
 
 /// The effect of a problem on the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +74,8 @@ kinds! {
     NoCluster "no-cluster" NotReady after 3:
         "this node knows no cluster"
         => "to join one, give it a running member as `--seed HOST:PORT`, and wait until that \
-         answers. Only if there is none yet, create one with `dynamokv serve --bootstrap`"
+         answers. Only if there is none yet, create one with `dynamokv serve --bootstrap`, or \
+         with `--expect` on all nodes"
     AddressTaken "address-taken" NotReady after 0:
         "this node has an empty data directory and the address of the member NODE, and does not \
          join beside it"
@@ -232,6 +236,10 @@ kinds! {
         "the migration of settings and keyspaces waits for NODE: admin commands are refused, and \
          membership changes wait"
         => "start it with this release, or run `dynamokv remove NODE` if it is permanently lost"
+    Removal "removal-waits" Observed after 0:
+        "NODE has been silent for `remove-after-s`, but cannot be removed safely"
+        => "start it again with its data, or mend the network. Only if it is permanently lost, run \
+         `dynamokv remove NODE`, with `--without-majority` if that is refused"
     Down "down" Observed after 3:
         "NODE is down"
         => "start it again, or run `dynamokv remove NODE` if it is permanently lost"
@@ -315,9 +323,9 @@ pub(crate) const LOST_WRITES: &str = "synced writes";
 /// Greatest number of problems of one kind.
 const SUBJECTS_MAX: usize = 100;
 
-/// One thing that does not work.
+/// One thing that does not work. It is displayed as what is wrong, with the details.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub struct Problem {
     pub(crate) kind: Kind,
     /// The partition or node that has the problem; empty for this node.
     pub(crate) subject: String,
@@ -326,11 +334,27 @@ pub(crate) struct Problem {
     /// The details, without the names of keys: probes show them to callers without an identity.
     pub(crate) reason: String,
     pub(crate) lasts: Duration,
+    audience: Audience,
 }
 
 impl Problem {
+    /// The name of its kind, such as `down`, as in the metric `dynamokv_problems`.
+    pub fn kind(&self) -> &'static str {
+        self.kind.name()
+    }
+
+    /// What has the problem, such as the id of a member; empty for this node itself.
+    pub fn subject(&self) -> &str {
+        &self.subject
+    }
+
+    /// How long it has lasted.
+    pub fn lasts(&self) -> Duration {
+        self.lasts
+    }
+
     /// Returns whether this problem makes the node not ready.
-    pub(crate) fn is_not_ready(&self) -> bool {
+    pub fn is_not_ready(&self) -> bool {
         self.kind.effect() == Effect::NotReady
     }
 
@@ -339,9 +363,15 @@ impl Problem {
         self.about(self.kind.what())
     }
 
-    /// Describes what an operator can do.
-    pub(crate) fn help(&self) -> String {
-        self.about(self.kind.help())
+    /// Describes the remedy.
+    pub fn help(&self) -> String {
+        let for_host = host_advice::of(self.kind).filter(|_| self.audience == Audience::Host);
+        self.about(for_host.unwrap_or(self.kind.help()))
+    }
+
+    /// Returns the problem with the advice for this reader.
+    pub(crate) fn addressed_to(self, audience: Audience) -> Self {
+        Self { audience, ..self }
     }
 
     /// Describes the problem, its duration, and what an operator can do.
@@ -380,6 +410,7 @@ pub(crate) struct Problems {
     interval: Duration,
     known: Mutex<BTreeMap<(Kind, String), Known>>,
     names: Option<watch::Receiver<NodeNames>>,
+    audience: Audience,
 }
 
 #[derive(Debug)]
@@ -402,6 +433,11 @@ impl Problems {
     pub(crate) fn with_names(self, names: watch::Receiver<NodeNames>) -> Self {
         let names = Some(names);
         Self { names, ..self }
+    }
+
+    /// Makes the reports advise this reader.
+    pub(crate) fn addressed_to(self, audience: Audience) -> Self {
+        Self { audience, ..self }
     }
 
     /// Adds a problem, or updates its reason.
@@ -513,6 +549,7 @@ impl Problems {
             label,
             reason: self.named(&redaction::redact(&known.reason)),
             lasts: known.since.elapsed(),
+            audience: self.audience,
         }
     }
 }

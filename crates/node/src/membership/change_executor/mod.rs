@@ -192,7 +192,10 @@ impl ChangeExecutor {
         // Only an operator can weigh the node's own writes against deleted keys, by `rejoin`.
         let too_old = joiner_copies::too_old(&self.base, &self.base.cluster.view())?;
         if let Some(start) = too_old.filter(|start| start.had_records) {
-            return Err(rejoin::removed(&self.base, start.at_ms));
+            // Each automatic rejoin would begin that time anew, so it goes by the last membership.
+            let is_automatic = self.base.config.remove_after().is_some();
+            let since_ms = if is_automatic { 0 } else { start.at_ms };
+            return Err(rejoin::removed(&self.base, since_ms));
         }
 
         // Gossip may have brought other facts during the save.
@@ -291,10 +294,12 @@ impl ChangeExecutor {
             return false;
         };
 
-        let quorums = self.base.config.quorums();
-        let copies = now.current.replicas;
-        let needed = quorums.read_of(copies).max(quorums.write_of(copies));
-        now.current.members.len() < before.current.members.len().min(needed.get())
+        let needed = self
+            .base
+            .config
+            .quorums()
+            .members_needed(now.current.replicas);
+        now.current.members.len() < before.current.members.len().min(needed)
     }
 
     /// Makes the membership state durable, and retries while the disk is full or cannot sync. The

@@ -53,6 +53,7 @@ impl Judge {
         let gossip = base.cluster.gossip();
         let mut held = HeldRequests::default();
         held.twins = !planted::is("twin-admitted");
+        held.members_min = base.members_needed();
 
         if !planted::is("lost-joiner-admitted") {
             held.joiners = self.joiners.held(base, ledger);

@@ -6,12 +6,13 @@ use dynamokv_security::ClientSecurity;
 use dynamokv_serve::ports::Tcp;
 
 use crate::process::open;
-use crate::{ConfigError, Error, Node, NodeConfig};
+use crate::process::running::Running;
+use crate::{ConfigError, Error, NodeConfig};
 
 /// The key in gossip of the address of a node's console.
 const KEY_CONSOLE: &str = "console";
 
-impl Node {
+impl Running {
     /// The console asks this node at its advertised address, and the others, as this node.
     pub(in crate::process) async fn serve_console(
         &mut self,
@@ -26,7 +27,7 @@ impl Node {
         let gossip = self.parts.gossip().clone();
         gossip.with(|gossip| gossip.set_kv(KEY_CONSOLE, reached))?;
 
-        let advertised = self.address();
+        let advertised = self.address.as_str();
         let host = advertised
             .rsplit_once(':')
             .map_or(advertised, |(host, _)| host);

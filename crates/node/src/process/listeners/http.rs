@@ -11,12 +11,13 @@ use futures_util::FutureExt;
 
 use super::Listening;
 use crate::process::open;
-use crate::{Error, Node, NodeConfig};
+use crate::process::running::Running;
+use crate::{Error, NodeConfig};
 
 /// Greatest number of connections to the port for operators' tools.
 const ADMIN_CONNECTIONS_MAX: usize = 64;
 
-impl Node {
+impl Running {
     pub(super) async fn serve_http(
         &mut self,
         config: &NodeConfig,

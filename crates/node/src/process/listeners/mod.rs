@@ -17,9 +17,10 @@ use dynamokv_serve::ports::Ports;
 use futures_util::future::BoxFuture;
 
 pub(super) use self::stand_by::StandBy;
+use super::running::Running;
 use crate::services::http_addresses;
 use crate::services::scrape::Scrape;
-use crate::{Error, Node, NodeConfig};
+use crate::{Error, NodeConfig};
 
 /// Longest wait at a stop for HTTP requests and Redis commands in progress.
 const GRACE: Duration = Duration::from_secs(5);
@@ -58,37 +59,23 @@ struct Listening {
     stop: Box<dyn FnOnce(Duration) -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
-impl Node {
-    /// The address of the HTTP port for operators' tools, if there is one.
-    pub fn admin_address(&self) -> Option<&str> {
-        Some(&self.listeners.admin.as_ref()?.address)
+impl Running {
+    /// Sets each port to the address that it has, so that a later start keeps a port that the system
+    /// has chosen.
+    pub(super) fn pin_ports(&self, config: &mut NodeConfig) {
+        let address = |port: &Option<Listening>| Some(port.as_ref()?.address.clone());
+
+        // A name in `listen` also goes into the certificate, and so must stay.
+        if config.listen.ends_with(":0") {
+            config.listen.clone_from(&self.bound);
+        }
+        config.admin_listen = address(&self.listeners.admin);
+        config.http_listen = address(&self.listeners.http);
+        config.console_listen = address(&self.listeners.console);
+        config.redis_listen = address(&self.listeners.redis);
     }
 
-    /// The address of the HTTP port for keys, if there is one.
-    pub fn http_address(&self) -> Option<&str> {
-        Some(&self.listeners.http.as_ref()?.address)
-    }
-
-    /// The address of the console, if there is one.
-    pub fn console_address(&self) -> Option<&str> {
-        Some(&self.listeners.console.as_ref()?.address)
-    }
-
-    /// The address of the port for Redis clients, if there is one.
-    pub fn redis_address(&self) -> Option<&str> {
-        Some(&self.listeners.redis.as_ref()?.address)
-    }
-
-    /// Returns the metrics for Prometheus, as `/metrics` serves them on `admin-listen`. It needs
-    /// neither that port nor a feature.
-    ///
-    /// The format is OpenMetrics text, whose last line is `# EOF`: put your own metrics before it.
-    /// Costs O(members + partitions + hints), and may read the hints from the disk.
-    pub fn metrics(&self) -> String {
-        self.scrape().text()
-    }
-
-    fn scrape(&self) -> Scrape {
+    pub(super) fn scrape(&self) -> Scrape {
         Scrape {
             service: self.parts.services(),
             load: self.server.load(),
@@ -119,7 +106,8 @@ impl Node {
 
     /// Tells the other members where this node serves HTTP, or that it does not.
     pub(super) fn announce_http(&self) -> Result<(), Error> {
-        let reached = self.http_address().map(|port| self.as_reached(port));
+        let port = self.listeners.http.as_ref();
+        let reached = port.map(|port| self.as_reached(&port.address));
         http_addresses::announce(&self.parts.services().core, reached.as_deref())
     }
 

@@ -10,9 +10,10 @@ use futures_util::FutureExt;
 use super::Listening;
 use crate::local::seed::random_seed;
 use crate::process::open;
-use crate::{Error, Node, NodeConfig};
+use crate::process::running::Running;
+use crate::{Error, NodeConfig};
 
-impl Node {
+impl Running {
     pub(super) async fn serve_redis(
         &mut self,
         config: &NodeConfig,

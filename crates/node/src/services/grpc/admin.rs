@@ -24,6 +24,7 @@ use crate::base::saved_state::{self, WeightAndZone};
 use crate::local::admin_error::AdminError;
 use crate::local::config::DurabilityMode;
 use crate::local::problems::{Kind, Problem};
+use crate::membership::advice;
 use crate::membership::verdict::withdrawal;
 use crate::registers;
 use crate::services::health::{self, certificate, losses};
@@ -170,6 +171,7 @@ impl Services {
         let gossip = core.cluster.gossip();
         let _alone = withdrawal::apply(core, &core.metadata).await?;
         let refused = |reason: &str| AdminError::Precondition(reason.to_owned());
+        let needed = core.members_needed();
         gossip.with(|gossip| {
             if gossip
                 .facts()
@@ -180,6 +182,9 @@ impl Services {
                 ));
             }
             match gossip.local().profile.status {
+                Status::Up if gossip.staying_members().len() <= needed => {
+                    Err(refused(&advice::on_stranding_leave(needed)))
+                }
                 Status::Up | Status::Leaving => Ok(()),
                 status => Err(refused(&format!(
                     "this node is {status}, and only a member can leave"

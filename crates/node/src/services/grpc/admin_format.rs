@@ -14,6 +14,7 @@ use dynamokv_rpc::pb;
 use super::admin_fields::object_key;
 use crate::cluster::settings::names::TOKEN;
 use crate::local::admin_error::AdminError;
+use crate::local::audience::Audience;
 use crate::local::problems::Problem;
 use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::membership::advice;
@@ -64,7 +65,7 @@ pub(super) fn pending_requests(gossip: &Gossip, has_catalog: bool) -> Vec<pb::Pe
             _ if is_held_back(pending.node) => {
                 "the migration must end first; `dynamokv status` says what it waits for".to_owned()
             }
-            Some(wait) => advice::on_wait(gossip, wait),
+            Some(wait) => advice::on_wait(gossip, wait, Audience::Operator),
             None => "a live member".to_owned(),
         },
     };

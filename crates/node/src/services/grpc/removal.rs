@@ -10,11 +10,10 @@ use dynamokv_storage::planted;
 use super::admin_fields::{node_id, zone};
 use super::admin_format::names;
 use super::preview::{REPLICAS_MAX, warn};
-use crate::base::saved_state::{self, SavedRemovals};
 use crate::local::admin_error::AdminError;
+use crate::local::audience::Audience;
 use crate::local::words::counted;
-use crate::membership::{advice, cancel};
-use crate::registers;
+use crate::membership::removal::Removal;
 use crate::requests::data_path::DataPath;
 
 /// With a single copy, the next lost disk would lose data.
@@ -25,30 +24,12 @@ pub(super) async fn remove_node(
     request: &pb::RemoveRequest,
 ) -> Result<(), AdminError> {
     let node = node_id("node", &request.node)?;
-    test_disk(core).await?;
-
-    // Gossip has nothing to remove of a former joiner that it has not met.
-    let was_joining = end_join(core, node, request.without_majority).await?;
-    if was_joining
-        && core
-            .cluster
-            .gossip()
-            .with(|gossip| gossip.member(node).is_none())
-    {
-        return Ok(());
-    }
-
-    let ask = |gossip: &mut Gossip| {
-        match request.without_majority || planted::is("loss-accepted-unasked") {
-            true => gossip.request_removal_without_majority(node),
-            false => gossip.request_removal(node),
-        }?;
-        if planted::is("removals-checked-apart") {
-            gossip.request_removal_without_majority(node)?;
-        }
-        Ok(())
+    let removal = Removal {
+        registers: &core.registers,
+        without_majority: request.without_majority,
+        audience: Audience::Operator,
     };
-    record(core, request.without_majority, ask).await
+    removal.request(node).await
 }
 
 pub(super) async fn remove_zone(
@@ -66,9 +47,14 @@ pub(super) async fn remove_zone(
         return Ok(response);
     }
 
-    test_disk(core).await?;
+    let removal = Removal {
+        registers: &core.registers,
+        without_majority,
+        audience: Audience::Operator,
+    };
+    removal.test_disk().await?;
     for node in &lost {
-        end_join(core, *node, without_majority).await?;
+        removal.end_join(*node).await?;
     }
 
     let ask = |gossip: &mut Gossip| {
@@ -80,7 +66,7 @@ pub(super) async fn remove_zone(
         let replicas = kept.map_or(replicas, |facts| facts.current.replicas);
         gossip.request_joint_removal(&lost, replicas, without_majority)
     };
-    record(core, without_majority, ask).await?;
+    removal.record(ask).await?;
     Ok(response)
 }
 
@@ -170,59 +156,4 @@ fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<
         ));
     }
     Ok(lost)
-}
-
-/// Saves the earlier requests again. A gossiped removal cannot be withdrawn, so a disk that takes
-/// no writes must fail the command before that.
-async fn test_disk(core: &DataPath) -> Result<(), AdminError> {
-    let earlier = core
-        .cluster
-        .gossip()
-        .with(|gossip| SavedRemovals::of(gossip));
-    save(core, &earlier).await
-}
-
-/// See [`cancel::before_removal`]. An operator that overrides the majority needs no vote.
-async fn end_join(
-    core: &DataPath,
-    node: NodeId,
-    without_majority: bool,
-) -> Result<bool, AdminError> {
-    match cancel::before_removal(core, &core.metadata, node).await {
-        Err(error) if !without_majority => Err(AdminError::Unknown(format!(
-            "{error}; wait for these members or start them, and remove only those that are lost \
-             for good"
-        ))),
-        voted => Ok(voted.unwrap_or(false)),
-    }
-}
-
-/// Makes a request to gossip, and completes when that is durable.
-async fn record(
-    core: &DataPath,
-    without_majority: bool,
-    ask: impl FnOnce(&mut Gossip) -> Result<(), dynamokv_gossip::Error>,
-) -> Result<(), AdminError> {
-    let gossip = core.cluster.gossip();
-    let asked = gossip.with(|gossip| ask(gossip).map(|()| SavedRemovals::of(gossip)));
-    let asked = asked.map_err(|error| {
-        AdminError::Precondition(core.cluster.with_names(&advice::on_refusal(&error)))
-    })?;
-
-    // The report needs the present ring, which the removal may replace during any wait.
-    if without_majority {
-        let reported = registers::lost_votes::report_removals(&core.registers).await;
-        reported.map_err(|error| AdminError::Failed(error.to_string()))?;
-    }
-
-    // The request is saved before the answer, so that a restart continues with it.
-    save(core, &asked).await?;
-    core.cluster.refresh();
-    gossip.gossip_now();
-    Ok(())
-}
-
-async fn save(core: &DataPath, removals: &SavedRemovals) -> Result<(), AdminError> {
-    let saved = saved_state::save_removals(&core.store, removals).await;
-    saved.map_err(|error| AdminError::Failed(error.to_string()))
 }

@@ -7,6 +7,7 @@ use dynamokv_coordinator::View;
 use dynamokv_gossip::{Contact, Gossip, MembershipRequest, PendingRequest, WaitReason};
 use dynamokv_ring::NodeId;
 
+use crate::local::audience::Audience;
 use crate::local::problems::Kind;
 use crate::local::problems::gossiped::{KEY_PROBLEMS, reports};
 use crate::membership::advice;
@@ -69,7 +70,7 @@ pub(super) fn blockers(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
 
 /// Returns the membership requests that wait for an operator. Nodes that are down only count if
 /// others want to remove them.
-pub(super) fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
+pub(super) fn pending(gossip: &Gossip, audience: Audience) -> Vec<(NodeId, String)> {
     let is_wanted =
         |wish: &PendingRequest| wish.wish == MembershipRequest::Remove || gossip.is_live(wish.node);
 
@@ -83,7 +84,7 @@ pub(super) fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
             | WaitReason::Replacement(_)
             | WaitReason::Others
             | WaitReason::Majority { .. }
-            | WaitReason::Owners { .. }) => advice::on_wait(gossip, wait),
+            | WaitReason::Owners { .. }) => advice::on_wait(gossip, wait, audience),
             WaitReason::Proposal(_) => advice::on_minority(gossip)?,
             _ => return None,
         };

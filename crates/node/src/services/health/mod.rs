@@ -43,12 +43,15 @@ use crate::cluster::probes::reach;
 use crate::cluster::settings::rules::KEYSPACES_MAX;
 use crate::cluster::settings::tokens::TOKENS_MAX;
 use crate::cluster::settings::{Metadata, majority_loss};
+use crate::local::audience::Audience;
 use crate::local::memory::MemoryLimit;
 use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::local::problems::{Effect, Kind, Problem};
 use crate::local::ticks;
 use crate::local::words::counted;
+use crate::membership::auto_removal::AutoRemoval;
 use crate::membership::bootstrap::Bootstrap;
+use crate::membership::seeds::Seeds;
 use crate::membership::twins;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::{Registers, catch_up};
@@ -67,6 +70,8 @@ const GROWTH_WINDOW: u32 = 60;
 pub(crate) struct HealthChecks {
     pub(crate) base: Arc<Base>,
     pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) seeds: Arc<Seeds>,
+    pub(crate) auto_removal: AutoRemoval,
     pub(crate) quarantine: Arc<Quarantine>,
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) registers: Arc<Registers>,
@@ -440,7 +445,7 @@ fn others(health: &HealthChecks, view: &View) {
             changes::without_vacancies(gossip, down(gossip, view)),
             id_conflicts(gossip),
             changes::blockers(gossip, view),
-            changes::pending(gossip),
+            changes::pending(gossip, health.config.audience()),
         )
     });
 
@@ -449,19 +454,22 @@ fn others(health: &HealthChecks, view: &View) {
         health.cluster.suspect(*node);
     }
 
+    // Only the command line removes a whole site.
+    let silent_site = |id| match health.config.audience() {
+        Audience::Operator => silent_site(view, &down, id),
+        Audience::Host => String::new(),
+    };
+
     let problems = &health.problems;
     problems.replace(Kind::Seeds, seeds);
     problems.replace(Kind::Unreached, unreached);
-    problems.replace(
-        Kind::Down,
-        down.iter().map(|id| (id, silent_site(view, &down, *id))),
-    );
+    problems.replace(Kind::Down, down.iter().map(|id| (id, silent_site(*id))));
     problems.replace(Kind::IdConflict, id_conflicts);
     problems.replace(
         Kind::Displaced,
         gossip.with(|gossip| displaced(gossip, view)),
     );
-    let with_site = |(id, reason): (NodeId, String)| match silent_site(view, &down, id).as_str() {
+    let with_site = |(id, reason): (NodeId, String)| match silent_site(id).as_str() {
         "" => (id, reason),
         warning => (id, warning.to_owned()),
     };

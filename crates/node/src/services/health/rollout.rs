@@ -1,39 +1,71 @@
 //! Decides whether a rollout or a drain may go on to the next node.
 //!
 //! It judges only this node. If a node that is down made the others fail too, a platform would take
-//! them all for broken.
+//! them all for broken. The exception is a new node, which may wait once for an
+//! [automatic removal](crate::membership::auto_removal).
 
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::Status;
 
 use super::{HealthChecks, not_ready};
-use crate::local::problems::Kind;
+use crate::local::audience::Audience;
+use crate::local::problems::{Kind, Problem};
+use crate::membership::advice;
 
 /// Returns why this node cannot stand in for the next one yet.
-pub(crate) fn next_may_go(health: &HealthChecks) -> Result<(), String> {
-    if let Some(problem) = not_ready(health).first() {
-        return Err(problem.sentence());
-    }
-
+pub(crate) fn next_may_go(health: &HealthChecks, audience: Audience) -> Result<(), String> {
+    let told = |problem: Problem| problem.addressed_to(audience).sentence();
+    let view = health.cluster.view();
     let (status, twin) = health
         .cluster
         .gossip()
         .with(|gossip| (gossip.local().profile.status, gossip.twin_of(health.me)));
-    if status != Status::Up || !health.cluster.view().current.contains(health.me) {
-        return Err(format!(
+
+    // What holds up a join is more telling than that it waits.
+    let with_cause = |reason: String| {
+        let causes = [Kind::Removal, Kind::Pending, Kind::Change];
+        match causes
+            .iter()
+            .find_map(|kind| health.problems.of_kind(*kind))
+        {
+            Some(cause) if status != Status::Up => format!("{reason}; {}", told(cause)),
+            _ => reason,
+        }
+    };
+
+    if let Some(problem) = not_ready(health).into_iter().next() {
+        return Err(with_cause(told(problem)));
+    }
+    if status != Status::Up || !view.current.contains(health.me) {
+        return Err(with_cause(format!(
             "this node is no full member; its status is `{status}`"
-        ));
+        )));
     }
     if let Some(refill) = health.problems.of_kind(Kind::Refill) {
-        return Err(refill.sentence());
+        return Err(told(refill));
+    }
+    if let Some(twin) = twin {
+        return Err(format!(
+            "the member {} had the address of this node, and is still in the ring: start it \
+             elsewhere, or {} if its data is lost",
+            twin.member,
+            advice::to_remove(twin.member, audience)
+        ));
     }
 
-    match twin {
-        Some(twin) => Err(format!(
-            "the member {0} had the address of this node, and is still in the ring: start it \
-             elsewhere, or run `dynamokv remove {0}` if its data is lost",
-            twin.member
-        )),
-        None => Ok(()),
+    // A founder by `bootstrap` may be alone until it is ready, but the expected nodes run already.
+    let members = view.current.members().len();
+    if members < health.config.expect.min(health.members_needed()) {
+        return Err("the other nodes are about to join the new cluster".to_owned());
     }
+
+    health
+        .auto_removal
+        .holds_newcomer()
+        .map_or(Ok(()), |reason| {
+            Err(match health.problems.of_kind(Kind::Removal) {
+                Some(cause) => format!("{reason}; {}", told(cause)),
+                None => reason,
+            })
+        })
 }

@@ -23,7 +23,7 @@ impl AdminTarget for Scrape {
 
     async fn next_may_go(&self) -> Result<(), String> {
         self.ready().await?;
-        health::rollout::next_may_go(&self.service.health)
+        health::rollout::next_may_go(&self.service.health, self.service.core.config.audience())
     }
 
     fn member_addresses(&self) -> Vec<String> {
