@@ -7,7 +7,7 @@
 //! clients, and the state at the [end].
 //!
 //! That is the fast path, for most seeds. The full path, for fewer, has gRPC between the nodes and
-//! from the clients: [wire].
+//! from the clients: [wire]. On a [platform], the nodes have no operator.
 //!
 //! ```
 //! use dynamokv_sim::{Plan, run};
@@ -51,6 +51,7 @@ mod panics;
 mod phone;
 pub mod plan;
 pub mod planted;
+pub mod platform;
 mod ranges;
 pub mod record;
 mod registers;

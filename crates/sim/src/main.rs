@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use dynamokv_sim::{EngineKind, Fault, Plan, Report, Sites, describe_counts, run, shrink, wire};
+use dynamokv_sim::{
+    EngineKind, Fault, Plan, Report, Sites, describe_counts, platform, run, shrink, wire,
+};
 use parking_lot::Mutex;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -59,6 +61,9 @@ struct Options {
     /// Take the full path: gRPC in turmoil's network, with the faults that it can make.
     #[arg(long)]
     wire: bool,
+    /// Run equal copies on a platform that starts and kills them, without an operator.
+    #[arg(long, conflicts_with_all = ["wire", "sites", "with", "without"])]
+    platform: bool,
     /// Threads, each with a seed of its own at a time.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -92,7 +97,11 @@ impl Options {
     }
 
     fn run(&self, plan: Plan, keep_trace: bool) -> Report {
-        let path = if self.wire { wire::run } else { run };
+        let path = match self {
+            Self { wire: true, .. } => wire::run,
+            Self { platform: true, .. } => platform::run,
+            _ => run,
+        };
         #[cfg(feature = "planted-bugs")]
         return dynamokv_sim::planted::with(self.planted, || path(plan, keep_trace));
         #[cfg(not(feature = "planted-bugs"))]
@@ -101,6 +110,9 @@ impl Options {
 
     /// The command that repeats a run.
     fn again(&self, plan: &Plan) -> String {
+        if self.platform {
+            return format!("cargo sim --platform --seed {} --trace", plan.seed);
+        }
         let path = if self.wire { " --wire" } else { "" };
         format!("cargo sim {}{path} --trace", plan.arguments())
     }
@@ -191,8 +203,11 @@ fn many(options: &Options) -> ExitCode {
                     if let Some(violation) = &report.violation {
                         println!("BROKEN {}\n  {violation}", report.plan);
                         println!("  again: {}", options.again(&report.plan));
-                        let least = shrink(report.clone(), |plan| options.run(plan, false));
-                        println!("  least: {}", options.again(&least.plan));
+                        // A run on a platform has no operations or faults to take away.
+                        if !options.platform {
+                            let least = shrink(report.clone(), |plan| options.run(plan, false));
+                            println!("  least: {}", options.again(&least.plan));
+                        }
                     }
                     sum.lock().add(report);
                 }

@@ -292,6 +292,28 @@ bugs! {
     ReserveNotLent = "reserve-not-lent",
     /// The removal of a zone keeps the number of replicas.
     ReplicasKept = "replicas-kept",
+    /// A node creates a cluster with fewer supporters than are expected.
+    ExpectedNumberIgnored = "expected-number-ignored",
+    /// A node creates a cluster although an address of its seeds has not answered.
+    ListedAddressSkipped = "listed-address-skipped",
+    /// Any number of silent members is removed without the word of the platform.
+    SilenceSuffices = "silence-suffices",
+    /// A failure of the resolver counts as a name that omits the silent members.
+    FailedLookupTrusted = "failed-lookup-trusted",
+    /// A name counts although it omits the remover, or another member that answers.
+    PartialListTrusted = "partial-list-trusted",
+    /// A minority removes the silent members.
+    MinorityRemoves = "minority-removes",
+    /// Automatic removals take most replicas of linearizable keys.
+    ReplicasGivenUp = "replicas-given-up",
+    /// With `remove-without-majority`, silence suffices to remove a member that the name lists.
+    SidesRemoveEachOther = "sides-remove-each-other",
+    /// A member is removed in the first round in which the guards agree.
+    RemovalNotConfirmed = "removal-not-confirmed",
+    /// A new node is ready while a dead one is still a member.
+    ReadyBeforeRemoval = "ready-before-removal",
+    /// A node that was removed automatically does not rejoin.
+    RemovedNodeStaysOut = "removed-node-stays-out",
 }
 
 impl fmt::Display for Bug {

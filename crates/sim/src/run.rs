@@ -58,8 +58,17 @@ pub struct Report {
 ///
 /// # Panics
 /// Where the runtime cannot be made, or where the nodes panic.
-#[allow(clippy::expect_used)]
 pub fn run(plan: Plan, keep_trace: bool) -> Report {
+    in_virtual_time(plan, keep_trace, play)
+}
+
+/// Makes the world of a plan, and plays it on a runtime of its own.
+#[allow(clippy::expect_used)]
+pub(crate) fn in_virtual_time(
+    plan: Plan,
+    keep_trace: bool,
+    play: impl AsyncFnOnce(&Arc<World>) -> Report,
+) -> Report {
     panics::watch();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -147,13 +156,22 @@ pub(crate) fn conclude(record: &Record, end: &End) -> Report {
     let mut counts = record.counts();
     counts.extend(record.tally.lock().counts());
 
-    let violation = panics::noticed()
-        .or_else(|| record.broken())
+    let violation = record
+        .broken()
         .or_else(|| invariants::check(&history, end).err());
     record.note(EVERYBODY, format_args!("the end: {:?}", fingerprint(end)));
+    report(record, violation, counts)
+}
+
+/// Returns the report of a run. A panic of a node comes before any other violation.
+pub(crate) fn report(
+    record: &Record,
+    violation: Option<Violation>,
+    counts: BTreeMap<String, u64>,
+) -> Report {
     Report {
         plan: record.plan().clone(),
-        violation,
+        violation: panics::noticed().or(violation),
         digest: record.trace(|trace| trace.digest()),
         events: record.trace(|trace| trace.events()),
         virtual_time: record.now(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::ValueEnum;
 use dynamokv_sim::planted::{self, Bug};
-use dynamokv_sim::{EngineKind, Fault, Plan, Sites, run};
+use dynamokv_sim::{EngineKind, Fault, Plan, Sites, platform, run};
 
 /// A run spends a fifth of its time in the system's allocator.
 #[global_allocator]
@@ -82,6 +82,25 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::LoneLocalCopy, [1, 2, 3]),
     (Bug::ForeignStandInCounted, [1, 2, 3]),
     (Bug::SurvivalOverstated, [1, 2, 3]),
+];
+
+/// The same for the bugs that need a platform, each with the promise that it breaks.
+const CATCHING_ON_A_PLATFORM: &[(Bug, &str, [u64; 3])] = &[
+    (Bug::ExpectedNumberIgnored, "one_cluster_forms", [1, 2, 3]),
+    (Bug::ListedAddressSkipped, "one_cluster_forms", [1, 2, 3]),
+    (Bug::SilenceSuffices, "only_safe_removals", [1, 2, 3]),
+    (Bug::FailedLookupTrusted, "only_safe_removals", [1, 2, 3]),
+    (Bug::PartialListTrusted, "only_safe_removals", [1, 2, 3]),
+    (Bug::MinorityRemoves, "only_safe_removals", [1, 2, 3]),
+    (Bug::ReplicasGivenUp, "only_safe_removals", [1, 2, 3]),
+    (Bug::SidesRemoveEachOther, "only_safe_removals", [1, 2, 3]),
+    (Bug::RemovalNotConfirmed, "only_safe_removals", [1, 2, 3]),
+    (
+        Bug::ReadyBeforeRemoval,
+        "new_copies_wait_for_removals",
+        [1, 2, 3],
+    ),
+    (Bug::RemovedNodeStaysOut, "copies_keep_running", [1, 2, 3]),
 ];
 
 /// Tests of the node or the store catch these, which need an older format, or an accident too rare
@@ -339,6 +358,14 @@ fn search_anew() {
             println!("(Bug::{bug:?}, {found:?}),");
         }
     }
+
+    for &(bug, promise, seeds) in CATCHING_ON_A_PLATFORM {
+        let catches = |seed: &u64| broken_on_a_platform(*seed, Some(bug)) == Some(promise);
+        if !seeds.iter().any(catches) {
+            let found: Vec<u64> = (1..=SEARCHED_MAX).filter(catches).take(3).collect();
+            println!("(Bug::{bug:?}, {promise:?}, {found:?}),");
+        }
+    }
 }
 
 const SEARCHED_MAX: u64 = 400;
@@ -378,7 +405,31 @@ fn each_planted_bug_is_caught_and_only_with_the_bug() {
             .iter()
             .filter(|bug| !CAUGHT_ELSEWHERE.contains(bug) && !CAUGHT_BY_THE_ENGINE.contains(bug))
             .filter(|bug| !CAUGHT_BY_SCRIPTS.contains(bug))
+            .filter(|bug| CATCHING_ON_A_PLATFORM
+                .iter()
+                .all(|(caught, ..)| caught != *bug))
             .all(|bug| CATCHING.iter().any(|(caught, _)| caught == bug)),
         "every bug is looked for"
     );
+}
+
+/// Returns the promise that a run of the seed on a platform breaks.
+fn broken_on_a_platform(seed: u64, bug: Option<Bug>) -> Option<&'static str> {
+    let report = planted::with(bug, || platform::run(Plan::new(seed, 0), false));
+    Some(report.violation?.invariant)
+}
+
+#[test]
+fn each_guard_of_a_cluster_without_an_operator_is_needed() {
+    for &(bug, promise, seeds) in CATCHING_ON_A_PLATFORM {
+        let catches = |seed: &u64| broken_on_a_platform(*seed, Some(bug)) == Some(promise);
+        let Some(seed) = seeds.into_iter().find(catches) else {
+            panic!("{bug:?} is not caught: search anew");
+        };
+        assert_eq!(
+            broken_on_a_platform(seed, None),
+            None,
+            "without {bug}: {seed}"
+        );
+    }
 }
