@@ -74,10 +74,9 @@ spec:
             # Optional only for a cluster that has certificates, or sets DYNAMOKV_INSECURE.
             - name: DYNAMOKV_SECRET
               valueFrom: {secretKeyRef: {name: dynamokv, key: secret, optional: true}}
-            # The first seed creates the cluster if none exists.
-            - {name: DYNAMOKV_BOOTSTRAP, value: "true"}
-            - name: DYNAMOKV_SEEDS
-              value: "dynamokv-0.dynamokv.$(NAMESPACE).svc:7070,dynamokv-1.dynamokv.$(NAMESPACE).svc:7070,dynamokv-2.dynamokv.$(NAMESPACE).svc:7070"
+            # The headless service lists all pods. Three of them create the cluster if none exists.
+            - {name: DYNAMOKV_SEEDS, value: "dynamokv.$(NAMESPACE).svc:7070"}
+            - {name: DYNAMOKV_EXPECT, value: "3"}
             # A pod with an empty volume replaces the member that it was, and fetches the data again.
             - {name: DYNAMOKV_REPLACE, value: former-self}
             # For commands in the container.

@@ -15,8 +15,7 @@ mod routes;
 use std::error::Error;
 use std::time::Duration;
 
-use dynamokv::api::KeyspaceSettings;
-use dynamokv::{EngineKind, Node, NodeConfig, StopSignal};
+use dynamokv::{KeyspaceSettings, Node, StopSignal};
 use tokio::net::TcpListener;
 
 #[tokio::main]
@@ -26,22 +25,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: carts ADDRESS OWN-NODE NODE...".into());
     };
 
-    let mut config = NodeConfig::default();
-    config.engine = EngineKind::Memory;
-    config.bootstrap = true;
-    config.listen.clone_from(own_node);
-    config.seeds = all_nodes.to_vec();
-    let node = Node::builder(config).start().await?;
+    let node = Node::embedded("carts")
+        .listen(own_node)
+        .seeds(all_nodes)
+        .expect(all_nodes.len())
+        .in_memory()
+        .remove_after(Duration::from_secs(30))
+        .keyspace("carts", KeyspaceSettings::default())
+        .start()
+        .await?;
 
     // The port opens once this copy has its data, so a rollout that waits for it loses no cart.
     node.wait_until_next_may_go(Duration::from_secs(300))
         .await?;
-    node.create_keyspace(
-        "carts",
-        KeyspaceSettings::default(),
-        Duration::from_secs(300),
-    )
-    .await?;
 
     let mut stop = StopSignal::new()?;
     let listener = TcpListener::bind(address).await?;

@@ -248,6 +248,10 @@ class Platform:
             word = re.sub(
                 "/data|/certs", lambda it: f"{self.work}/{folders[it[0]]}", word
             )
+            # The headless service stands for all its pods.
+            pods = ",".join(f"{each.host}:7070" for each in self.nodes)
+            word = word.replace("=dynamokv.shop.svc:7070", f"={pods}")
+
             name = r"(?:([\w-]+)\.dynamokv(?:\.shop\.svc)?|([\w.]+))(?=:\d+)"
             return re.sub(name, lambda found: hosts[found[1] or found[2]], word)
 
