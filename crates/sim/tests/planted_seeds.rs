@@ -86,21 +86,25 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
 
 /// The same for the bugs that need a platform, each with the promise that it breaks.
 const CATCHING_ON_A_PLATFORM: &[(Bug, &str, [u64; 3])] = &[
-    (Bug::ExpectedNumberIgnored, "one_cluster_forms", [1, 2, 3]),
-    (Bug::ListedAddressSkipped, "one_cluster_forms", [1, 2, 3]),
-    (Bug::SilenceSuffices, "only_safe_removals", [1, 2, 3]),
-    (Bug::FailedLookupTrusted, "only_safe_removals", [1, 2, 3]),
-    (Bug::PartialListTrusted, "only_safe_removals", [1, 2, 3]),
+    (Bug::ExpectedNumberIgnored, "one_cluster_forms", [4, 11, 14]),
+    (Bug::ListedAddressSkipped, "one_cluster_forms", [4, 6, 8]),
+    (Bug::SilenceSuffices, "only_safe_removals", [2, 6, 10]),
+    (Bug::FailedLookupTrusted, "only_safe_removals", [2, 24, 58]),
+    (Bug::PartialListTrusted, "only_safe_removals", [6, 34, 60]),
     (Bug::MinorityRemoves, "only_safe_removals", [1, 2, 3]),
-    (Bug::ReplicasGivenUp, "only_safe_removals", [1, 2, 3]),
-    (Bug::SidesRemoveEachOther, "only_safe_removals", [1, 2, 3]),
-    (Bug::RemovalNotConfirmed, "only_safe_removals", [1, 2, 3]),
+    (Bug::ReplicasGivenUp, "only_safe_removals", [1, 4, 11]),
+    (
+        Bug::SidesRemoveEachOther,
+        "only_safe_removals",
+        [17, 34, 36],
+    ),
+    (Bug::RemovalNotConfirmed, "only_safe_removals", [44, 2, 3]),
     (
         Bug::ReadyBeforeRemoval,
         "new_copies_wait_for_removals",
-        [1, 2, 3],
+        [3, 4, 5],
     ),
-    (Bug::RemovedNodeStaysOut, "copies_keep_running", [1, 2, 3]),
+    (Bug::RemovedNodeStaysOut, "copies_keep_running", [2, 3, 5]),
 ];
 
 /// Tests of the node or the store catch these, which need an older format, or an accident too rare

@@ -318,7 +318,7 @@ impl NodeBuilder {
     }
 }
 
-fn launch_over(network: impl Network, ports: impl Ports + Send + Sync + 'static) -> Launch {
+fn launch_over(network: impl Network, ports: impl Ports + 'static) -> Launch {
     let ports = Arc::new(ports);
     Arc::new(move |builder| {
         let network = network.clone();

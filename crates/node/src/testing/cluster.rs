@@ -259,16 +259,18 @@ impl Cluster {
 
 /// Returns the settings for the first start of a node. Node 0 creates the cluster.
 fn settings(number: usize, addresses: &[String]) -> NodeConfig {
-    let mut config = NodeConfig::default();
-    config.name = format!("n{number}");
-    config.listen.clone_from(&addresses[number]);
-    config.engine = EngineKind::Memory;
-    config.bootstrap = number == 0;
-    config.seeds = addresses[..number].to_vec();
-    config.replicas = config.replicas.min(addresses.len());
-    // Joins and background work cost CPU time for each partition.
-    config.partitions = 16;
-    config
+    let usual = NodeConfig::default();
+    NodeConfig {
+        name: format!("n{number}"),
+        listen: addresses[number].clone(),
+        engine: EngineKind::Memory,
+        bootstrap: number == 0,
+        seeds: addresses[..number].to_vec(),
+        replicas: usual.replicas.min(addresses.len()),
+        // Joins and background work cost CPU time for each partition.
+        partitions: 16,
+        ..usual
+    }
 }
 
 fn empty_disk() -> Arc<dyn Engine> {
