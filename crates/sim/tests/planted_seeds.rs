@@ -98,7 +98,7 @@ const CATCHING_ON_A_PLATFORM: &[(Bug, &str, [u64; 3])] = &[
         "only_safe_removals",
         [17, 34, 36],
     ),
-    (Bug::RemovalNotConfirmed, "only_safe_removals", [44, 2, 3]),
+    (Bug::RemovalNotConfirmed, "only_safe_removals", [44, 155, 2]),
     (
         Bug::ReadyBeforeRemoval,
         "new_copies_wait_for_removals",

@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 use self::unknown_fields::Unknown;
 use crate::prepare::invalid;
 use crate::{
-    Change, Client, Context, DefaultTransport, Error, LastWriter, NewValue, Result, Transport,
-    Value, Versions, Watch,
+    Change, Client, Context, DefaultTransport, Error, LastWriter, NewValue, Reason, Result,
+    Transport, Value, Versions, Watch,
 };
 
 const CONTENT_TYPE: &str = "application/json";
@@ -136,8 +136,8 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
         self.merge_pages(key, first).await
     }
 
-    /// Reads a key, then writes a value that replaces all values read. Where siblings are kept, it
-    /// goes on if too few replicas answer the read: the values that it has not seen stay.
+    /// Reads a key, then writes a value that replaces all values read. Like [`Client::put`], it goes
+    /// on if too few replicas answer the read, and then cannot check the type of what it replaces.
     ///
     /// # Errors
     /// As for [`modify`](Self::modify).
@@ -151,8 +151,16 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
             }
             Ok(Change::Put(as_json(encoded.clone())))
         };
-        client.run_update(key.into(), false, replace).await?;
-        Ok(())
+        let key = key.into();
+        match client.run_update(key.clone(), false, replace).await {
+            // An update needs a whole read where the last writer wins, but this value rests on none.
+            Err(Error::NotApplied(details))
+                if details.reason == Reason::Unreadable && client.may_write_unread() =>
+            {
+                self.overwrite(key, value).await
+            }
+            written => written.map(drop),
+        }
     }
 
     /// Writes a value as [`put`](Self::put) does, but also replaces values that are no `V`, such as

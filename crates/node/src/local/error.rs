@@ -154,9 +154,9 @@ pub enum Error {
     /// directory is kept, but cannot be used again.
     #[error(
         "a cluster named {cluster:?} exists already, with a node at {address}, and this node \
-         belongs to a second one: start it with an empty data directory, without \
-         `--bootstrap`, with `--seed {address}`, and with `--replace ID` if it was a member \
-         before (`dynamokv members` shows its old id)"
+         belongs to a second one, whose writes the first does not have: start it empty, with \
+         {address} among its `seeds`, without `bootstrap`, and with `replace` set to its old id if \
+         it was a member before"
     )]
     SecondCluster {
         /// The name of both clusters.

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use crate::base::Base;
 use crate::base::workers::{Ended, Worker};
+use crate::local::ticks;
 
 /// Returns all addresses of a name, each as `host:port`.
 #[doc(hidden)]
@@ -26,8 +27,9 @@ pub type Resolver =
 pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// Number of addresses that a node without a cluster or a peer contacts in one round.
 const CONTACTS_WHEN_ALONE: usize = 16;
-/// Gossip intervals between the rounds of a node that misses no member.
-const CALM_INTERVALS: u32 = 30;
+/// Gossip intervals between the rounds of a node that misses no member. A new node for which the
+/// name omits all members must be found while it still listens for a cluster.
+const CALM_INTERVALS: u32 = 3;
 
 /// The seeds of a node, as the resolver has last seen them.
 pub(crate) struct Seeds {
@@ -88,7 +90,7 @@ impl Seeds {
             // A member that is down may be at a new address, and know none of the present ones.
             let mut changes = base.cluster.changes();
             let has_cause = async {
-                tokio::time::sleep(config.gossip_interval()).await;
+                ticks::sleep(config.gossip_interval()).await;
                 while gossip.with(|gossip| misses_no_member(gossip)) {
                     changes.changed().await;
                 }

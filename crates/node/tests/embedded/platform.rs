@@ -216,6 +216,18 @@ async fn replicas_grow_with_the_copies_and_a_leave_strands_none() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_find_a_new_copy_that_the_name_lists_alone_before_it_founds_a_cluster() {
+    let platform = Platform::new(|builder| builder.expect(1));
+    let first = platform.start_all(1).await.remove(0);
+    sleep(LONG).await;
+    assert_eq!(first.problems(), []);
+
+    platform.listed.lock().clear();
+    let second = platform.start().await;
+    await_members(&second, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_joiner_in_memory_ends_if_all_members_are_lost() {
     let platform = Platform::new(|builder| builder.remove_without_majority());
     let members = platform.start_all(3).await;

@@ -34,11 +34,15 @@ pub(super) fn of(kind: Kind) -> Option<&'static str> {
             "look at `Node::problems` of this copy and of the others"
         }
         Kind::Removal => {
-            "start it again with its data, or mend the network. Only if it is permanently lost, \
+            "let it run again with its data, or mend the network. Only if it is permanently lost, \
              call `Node::remove`, or `Node::remove_without_majority` if that is refused. For copies \
              in memory, `NodeBuilder::remove_without_majority` accepts such losses beforehand"
         }
-        Kind::Down | Kind::Change | Kind::HintRanges | Kind::Deletes => {
+        Kind::Change => {
+            "if it is up, mend the problems that it reports, such as a full disk. If it is down, \
+             start it again, or call `Node::remove` if it is permanently lost"
+        }
+        Kind::Down | Kind::HintRanges | Kind::Deletes => {
             "start NODE again if it is down. If it is permanently lost, call `Node::remove`; \
              `NodeBuilder::remove_after` does that when it is safe"
         }

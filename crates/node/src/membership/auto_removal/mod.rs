@@ -224,8 +224,11 @@ async fn remove(
                 tracing::warn!(member = %id, without_majority, "removing a silent member");
                 requested += 1;
             }
-            Ok(()) => {}
-            Err(error) => obstacles.push((id, error.to_string())),
+            Err(error) if base.cluster.view().has_member(id) => {
+                obstacles.push((id, error.to_string()));
+            }
+            // The request was made before, or another member has ended the node's join meanwhile.
+            _ => {}
         }
     }
 

@@ -437,10 +437,17 @@ fn counts(health: &HealthChecks, view: &View) {
 
 /// Checks the other nodes, and what waits for them.
 fn others(health: &HealthChecks, view: &View) {
+    // A name that lists only this node has nothing else to answer.
+    let is_listed_alone = health.seeds.others().is_ok_and(|others| others.is_empty());
+    let other_seeds: &[String] = match is_listed_alone {
+        true => &[],
+        false => &health.config.seeds,
+    };
+
     let gossip = health.cluster.gossip();
     let (seeds, unreached, down, id_conflicts, blockers, pending) = gossip.with(|gossip| {
         (
-            silent_seeds(gossip, &health.config.seeds),
+            silent_seeds(gossip, other_seeds),
             unreached(gossip),
             changes::without_vacancies(gossip, down(gossip, view)),
             id_conflicts(gossip),

@@ -189,3 +189,18 @@ async fn values_of_each_kind_expire_in_a_skipped_month_also_while_a_node_is_down
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_typed_put_of_a_last_writer_works_with_two_of_five_nodes_down() {
+    let mut cluster = Cluster::start(5).await;
+    let settings = "last-writer".parse().unwrap();
+    cluster.create_keyspace("sessions", settings).await;
+    cluster.kill(3).await;
+    cluster.kill(4).await;
+    cluster.advance(MINUTE / 4).await;
+
+    let sessions = cluster.client(0).in_keyspace("sessions").latest();
+    for number in 0..30 {
+        sessions.put(number.to_string(), &number).await.unwrap();
+    }
+}
