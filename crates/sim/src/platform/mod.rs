@@ -1,8 +1,8 @@
 //! **No operator is needed.** Equal copies run on a platform that starts and kills them, and lists
 //! them under one name. They form one cluster, remove only what they may, and lose no write.
 //!
-//! A seed decides the settings and some [`events`]. The [`name`] lags, fails and omits copies. The
-//! [`copies`] are checked all the time, and the [`load`] after each event.
+//! A seed decides the settings and some events. The name lags, fails and omits copies. The copies
+//! are checked all the time, and the acknowledged writes after each event.
 
 mod copies;
 mod events;
