@@ -249,7 +249,7 @@ class Platform:
                 "/data|/certs", lambda it: f"{self.work}/{folders[it[0]]}", word
             )
             # The headless service stands for all its pods.
-            pods = ",".join(f"{each.host}:7070" for each in self.nodes)
+            pods = ",".join(f"{each.host}.dynamokv:7070" for each in self.nodes)
             word = word.replace("=dynamokv.shop.svc:7070", f"={pods}")
 
             name = r"(?:([\w-]+)\.dynamokv(?:\.shop\.svc)?|([\w.]+))(?=:\d+)"
