@@ -14,9 +14,8 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -24,17 +23,17 @@ from typing import Any
 import bad_day_page
 from bad_day_load import KEYSPACE, Sample, Target, fill, sustain
 from page_parts import DOCS, checked_out_commit, machine, new_results_folder, output
+from stores import await_idle, etcd_members
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
 from harness.processes import (
+    PATIENCE_S,
     Cluster,
     Place,
     Servers,
     await_that,
     cluster,
-    cpu_seconds,
     free_address,
-    running,
 )
 
 RATE = 500
@@ -111,53 +110,21 @@ def dynamokv(
         yield Store(Target(http[:VICTIM], False, keys), nodes.nodes, events)
 
 
-def is_leader(address: str) -> bool:
-    with suppress(OSError):
-        url = f"http://{address}/v3/maintenance/status"
-        with urllib.request.urlopen(url, b"{}", timeout=1) as response:
-            status = json.load(response)
-        return bool(status.get("leader") == status["header"]["member_id"])
-    return False
-
-
 @contextmanager
 def etcd(work: Path, keys: int, seconds: float) -> Iterator[Store]:
     """Its leader freezes, and the load goes to the other two members."""
-    clients = [free_address() for _ in range(3)]
-    peers = {f"e{at}": f"http://{free_address()}" for at in range(3)}
-    initial = ",".join(f"{name}={url}" for name, url in peers.items())
-
-    with ExitStack() as stack:
-        servers = []
-        for client, (name, peer) in zip(clients, peers.items()):
-            line = f"""etcd --name {name} --data-dir {work / name} --initial-cluster {initial}
-                --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}
-                --listen-client-urls http://{client} --advertise-client-urls http://{client}"""
-            server = running(line.split(), work / f"{name}.log")
-            servers.append(stack.enter_context(server))
-
-        await_that("etcd has a leader", lambda: any(map(is_leader, clients)))
-        leader = next(filter(is_leader, clients))
+    with etcd_members(work) as members:
+        leader, *followers = members
 
         def freeze() -> None:
-            with frozen(servers[clients.index(leader)]):
+            with frozen(members[leader]):
                 time.sleep(seconds)
 
-        followers = [client for client in clients if client != leader]
         events: dict[str, Callable[[], object]] = {
             "calm": lambda: time.sleep(2 * seconds),
             "freeze": freeze,
         }
-        yield Store(Target(followers, True, keys), servers, events)
-
-
-def await_idle(servers: Servers) -> None:
-    def is_idle() -> bool:
-        before = cpu_seconds(servers)
-        time.sleep(2)
-        return cpu_seconds(servers) - before < 0.3
-
-    await_that("the servers are idle", is_idle)
+        yield Store(Target(followers, True, keys), list(members.values()), events)
 
 
 def figures(samples: list[Sample], began: float, ended: float) -> dict[str, float]:
@@ -181,7 +148,8 @@ def figures(samples: list[Sample], began: float, ended: float) -> dict[str, floa
 
 def measure(store: Store, rest_s: float) -> dict[str, dict[str, float]]:
     fill(store.target)
-    await_idle(store.servers)
+    if await_idle(store.servers, 0.15, 2, PATIENCE_S) is None:
+        raise SystemExit(f"FAILED: the servers are still busy after {PATIENCE_S} s")
 
     own, theirs = multiprocessing.Pipe()
     arguments = (store.target, RATE, theirs)

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from cluster_page import Run
-from defaults_stores import dynamokv
+from stores import await_idle, dynamokv
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
-from harness.processes import Cluster, Servers, cpu_seconds, proc_field
+from harness.processes import Cluster, cpu_seconds, proc_field
 
 
 @dataclass
@@ -40,17 +40,6 @@ def bench(nodes: Cluster, plan: Plan, options: str) -> Run:
     return dict(json.loads(file.read_text())["runs"][0])
 
 
-def await_idle(servers: Servers, plan: Plan) -> float | None:
-    """Returns the seconds for which the servers stayed busy, or `None` if they still are."""
-    begun = time.monotonic()
-    while (busy := time.monotonic() - begun) < plan.compaction_seconds_max:
-        before = cpu_seconds(servers)
-        time.sleep(plan.idle_seconds)
-        if cpu_seconds(servers) - before < plan.idle_cores * plan.idle_seconds:
-            return busy
-    return None
-
-
 def load(nodes: Cluster, plan: Plan) -> dict[str, float | None]:
     before = cpu_seconds(nodes.nodes)
     # A sequential run ends at its last key.
@@ -62,7 +51,9 @@ def load(nodes: Cluster, plan: Plan) -> dict[str, float | None]:
     run = bench(nodes, plan, options)
     seconds = time.monotonic() - begun
 
-    compaction_seconds = await_idle(nodes.nodes, plan)
+    compaction_seconds = await_idle(
+        nodes.nodes, plan.idle_cores, plan.idle_seconds, plan.compaction_seconds_max
+    )
     return {
         "seconds": seconds,
         "failed": run["failed"],

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cluster_page import Run, version
-from defaults_stores import Store, call, dynamokv, free_port, primary_with_replicas, run
+from stores import Store, call, dynamokv, free_port, primary_with_replicas, run
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
 from harness.processes import cpu_seconds
@@ -190,7 +190,7 @@ def measure(program: str, work: Path, quick: bool) -> dict[str, Any]:
         )
         nodes.run("import - --keyspace http", "\n".join(map(json.dumps, rows)).encode())
 
-        url = f"http://{http}/v1/keyspaces/http/keys/"
+        url = f"http://{http}/v1/keyspaces/http/keys/KEY"
         cases = [
             *redis_cases(stores, plan),
             Case("http put", "dynamokv", partial(wrk, url, "PUT", plan)),

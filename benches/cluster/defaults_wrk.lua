@@ -1,4 +1,4 @@
--- Lets wrk append a random key to its URL, and print its result as a last line of JSON.
+-- Lets wrk replace KEY in its URL by a random key, and print its result as a last line of JSON.
 -- The arguments after the URL are the method, the number of keys, and the bytes of a value.
 
 local prepared = {}
@@ -10,7 +10,7 @@ function init(arguments)
   end
 
   for key = 0, tonumber(arguments[2]) - 1 do
-    table.insert(prepared, wrk.format(nil, wrk.path .. key))
+    table.insert(prepared, wrk.format(nil, (wrk.path:gsub("KEY", key))))
   end
   math.randomseed(os.time())
 end

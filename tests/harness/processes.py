@@ -82,9 +82,12 @@ def printed(pattern: str, log: Path) -> str:
 
 def cpu_ms(pids: Sequence[str]) -> float:
     """Returns CPU time with that of ended children, in which Redis compacts its log."""
+    # The clock that `clock_getcpuclockid` returns has nanoseconds, where /proc has ticks of 10 ms.
+    own = sum(time.clock_gettime(~int(pid) << 3 | 2) for pid in pids)
+
     stats = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2] for pid in pids)
-    ticks = sum(int(field) for stat in stats for field in stat.split()[11:15])
-    return ticks * 1_000 / os.sysconf("SC_CLK_TCK")
+    ticks = sum(int(field) for stat in stats for field in stat.split()[13:15])
+    return (own + ticks / os.sysconf("SC_CLK_TCK")) * 1_000
 
 
 def cpu_seconds(servers: Servers) -> float:

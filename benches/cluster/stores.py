@@ -1,10 +1,13 @@
-"""The stores that benches/cluster/defaults.py measures, each as three servers on loopback."""
+"""The stores that the scripts of this folder measure, each as three servers on loopback."""
 
+import json
 import subprocess
 import sys
+import time
+import urllib.request
 import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,6 +19,7 @@ from harness.processes import (
     Servers,
     await_that,
     cluster,
+    cpu_seconds,
     free_address,
     running,
 )
@@ -64,6 +68,22 @@ def replies(port: str, line: str, reply: str) -> bool:
         return False
 
 
+def await_idle(
+    servers: Servers, cores: float, seconds: float, seconds_max: float
+) -> float | None:
+    """Waits until the servers use less than `cores` for `seconds`.
+
+    Returns the seconds for which they stayed busy, or `None` if they still are.
+    """
+    begun = time.monotonic()
+    while (busy := time.monotonic() - begun) < seconds_max:
+        before = cpu_seconds(servers)
+        time.sleep(seconds)
+        if cpu_seconds(servers) - before < cores * seconds:
+            return busy
+    return None
+
+
 @dataclass
 class Store:
     """Servers and their Redis ports. Clients use the first port."""
@@ -72,7 +92,7 @@ class Store:
     ports: Sequence[str]
 
     def await_replicas(self) -> None:
-        """Waits until all servers return a new write, which a replica gets after all earlier ones."""
+        """Waits until all servers return a new write, which a replica gets after earlier ones."""
         mark = uuid.uuid4().hex
         first, *others = self.ports
         await_that("a write succeeds", lambda: replies(first, f"SET mark {mark}", "OK"))
@@ -97,8 +117,10 @@ def dynamokv(
 
 
 @contextmanager
-def primary_with_replicas(program: str, work: Path) -> Iterator[Store]:
-    """Runs a program of `SYNCED` three times."""
+def primary_with_replicas(
+    program: str, work: Path, more: Sequence[str] = ()
+) -> Iterator[Store]:
+    """Runs a program of `SYNCED` three times, with `more` lines of settings."""
     ports = [free_port() for _ in range(3)]
     with ExitStack() as stack:
         servers = []
@@ -110,6 +132,7 @@ def primary_with_replicas(program: str, work: Path) -> Iterator[Store]:
                 f"port {port}",
                 f'dir "{folder}"',
                 *SYNCED[program],
+                *more,
             ]
             if port != ports[0]:
                 settings.append(f"slaveof 127.0.0.1 {ports[0]}")
@@ -121,3 +144,33 @@ def primary_with_replicas(program: str, work: Path) -> Iterator[Store]:
             servers.append(stack.enter_context(server))
 
         yield Store(servers, ports)
+
+
+def is_leader(address: str) -> bool:
+    with suppress(OSError):
+        url = f"http://{address}/v3/maintenance/status"
+        with urllib.request.urlopen(url, b"{}", timeout=1) as response:
+            status = json.load(response)
+        return bool(status.get("leader") == status["header"]["member_id"])
+    return False
+
+
+@contextmanager
+def etcd_members(work: Path) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
+    """Runs three members, and yields each by its address for clients. The leader comes first."""
+    peers = {f"e{at}": f"http://{free_address()}" for at in range(3)}
+    initial = ",".join(f"{name}={url}" for name, url in peers.items())
+
+    with ExitStack() as stack:
+        members = {}
+        for name, peer in peers.items():
+            client = free_address()
+            line = f"""etcd --name {name} --data-dir {work / name} --initial-cluster {initial}
+                --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}
+                --listen-client-urls http://{client} --advertise-client-urls http://{client}"""
+            server = running(line.split(), work / f"{name}.log")
+            members[client] = stack.enter_context(server)
+
+        await_that("etcd has a leader", lambda: any(map(is_leader, members)))
+        leader = next(filter(is_leader, members))
+        yield {leader: members[leader]} | members
