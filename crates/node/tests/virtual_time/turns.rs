@@ -107,12 +107,49 @@ async fn a_reader_sees_all_fields_of_one_hmset() {
 #[tokio::test(start_paused = true)]
 async fn writes_that_cannot_change_each_others_replies_do_not_wait() {
     let sites = Sites::with_slow_reads().await;
-    for form in ["SADD s N", "SET k N EX 900", "EXPIRE k 90N"] {
+    for form in [
+        "SADD s N",
+        "SET k N EX 900",
+        "SET k N XX",
+        "SET k N XX EX 900",
+        "EXPIRE k 90N",
+    ] {
         let lines = Vec::from_iter((0..8).map(|nth| form.replace('N', &nth.to_string())));
 
         let began = Instant::now();
         sites.at_once(&sites.nodes[0], 0, &lines).await;
         assert!(began.elapsed() < READ * 5, "{form}: {:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_logout_ends_the_saves_that_share_a_turn() {
+    let mut sites = Sites::with_slow_reads().await;
+    for saves in [4, 40] {
+        sites.west.check("SET k a EX 900", "+OK").await;
+        let mut lines = vec!["SET k b XX EX 900".to_owned(); 2 * saves];
+        lines.insert(saves, "DEL k".to_owned());
+
+        let began = Instant::now();
+        let mut replies = sites.at_once(&sites.nodes[0], 1, &lines).await;
+        assert_eq!(replies.remove(saves), ":1");
+        assert!(replies.is_sorted_by_key(|it| it != "+OK"), "{replies:?}");
+        assert!(began.elapsed() < READ * 20, "{:?}", began.elapsed());
+        sites.agree("GET k", "$-1").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_save_misses_a_key_that_an_earlier_one_extends_at_its_end() {
+    let mut sites = Sites::with_slow_reads().await;
+    for early_ms in (80..160).step_by(4) {
+        let created = format!("SET {early_ms} a PX 300");
+        sites.west.check(&created, "+OK").await;
+        sleep(Duration::from_millis(400 - early_ms)).await;
+
+        let lines = vec![format!("SET {early_ms} b XX EX 900"); 2];
+        let replies = sites.at_once(&sites.nodes[0], 6, &lines).await;
+        assert_eq!(replies[0], replies[1], "{early_ms} ms");
     }
 }
 

@@ -55,7 +55,13 @@ impl Claim {
                 must_exist: None,
                 expiry,
                 ..
-            } => Self::of_string(*expiry),
+            } => Self::of_string(*expiry, false),
+            // A save neither creates nor deletes the key, unless its end may lie in the past.
+            Action::Set {
+                must_exist: Some(true),
+                expiry,
+                ..
+            } if !matches!(expiry, Some(Expiry::At(_))) => Self::of_string(*expiry, true),
             // The latest of concurrent ends wins.
             Action::Expire(Expiry::After(_) | Expiry::Never) => Self::new(EXPIRY, 0),
 
@@ -67,15 +73,16 @@ impl Claim {
         })
     }
 
-    /// Returns the claim of a plain string. Of two in one millisecond, either may stay, with the
-    /// later of their ends. So only those that ask for the same expiry share a turn.
-    fn of_string(expiry: Option<Expiry>) -> Self {
+    /// Returns the claim of a plain string, or of a save. Of two in one millisecond, either may stay,
+    /// with the later of their ends. So only those of one kind and expiry share a turn.
+    fn of_string(expiry: Option<Expiry>, is_save: bool) -> Self {
         let code = match expiry {
             None => 0,
             Some(Expiry::After(ttl)) => ttl.as_millis() << 2 | 1,
             Some(Expiry::At(end_ms)) => u128::from(end_ms) << 2 | 2,
             Some(_) => 3,
         };
+        let code = code << 1 | u128::from(is_save);
 
         // Each bit of the code takes one of two bits, so no claim is part of another.
         let width = (u64::from(u128::BITS) - FIRST_NAME) / 2;
@@ -206,8 +213,9 @@ mod tests {
             Claim::WHOLE_KEY,
             Claim::new(SCAN, 0),
             Claim::new(EXPIRY, 0),
-            Claim::of_string(None),
-            Claim::of_string(Some(Expiry::Never)),
+            Claim::of_string(None, false),
+            Claim::of_string(None, true),
+            Claim::of_string(Some(Expiry::Never), false),
             Claim::of_elements(Kind::Counter, &[""]),
             Claim::of_elements(Kind::Map, &["a"]),
             Claim::of_elements(Kind::Map, &["b"]),
@@ -226,12 +234,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn strings_share_a_turn_exactly_if_they_ask_for_one_expiry(
-            one in any_expiry(),
-            other in any_expiry(),
+        fn strings_share_a_turn_exactly_if_they_have_one_kind_and_expiry(
+            one in (any_expiry(), any::<bool>()),
+            other in (any_expiry(), any::<bool>()),
         ) {
-            let conflict = Claim::of_string(one).conflicts(Claim::of_string(other));
-            prop_assert_eq!(conflict, one != other);
+            let claim = |(expiry, is_save)| Claim::of_string(expiry, is_save);
+            prop_assert_eq!(claim(one).conflicts(claim(other)), one != other);
         }
 
         #[test]

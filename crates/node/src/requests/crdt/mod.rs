@@ -233,15 +233,6 @@ impl<'a> CrdtRequest<'a> {
             None => None,
         };
 
-        // Out of turn, the reply to a condition could be wrong.
-        let has_condition =
-            matches!(action, Action::Set { must_exist, .. } if must_exist.is_some());
-        if has_condition && lock.as_ref().is_some_and(|lock| !lock.is_granted) {
-            let message = "not applied: earlier writes of the key have taken half of the timeout; \
-                           back off and retry";
-            return Err(self.refusal(ErrorKind::Overloaded, Reason::Overloaded, message));
-        }
-
         match (self.kind, action) {
             (_, Action::Kinds) => self.kinds().await,
             (_, Action::Expire(expiry)) => self.expire(expiry).await,
@@ -252,7 +243,7 @@ impl<'a> CrdtRequest<'a> {
                     expiry,
                     must_exist,
                 },
-            ) => self.set(bytes, expiry, must_exist).await,
+            ) => self.set(bytes, expiry, must_exist, lock).await,
             (Some(kind), Action::Get(names)) => self.get(kind, names).await,
             (Some(kind), Action::List { from, limit }) => self.list(kind, from, limit).await,
             (Some(kind), Action::Size { from }) => self.size(kind, from).await,
@@ -267,6 +258,14 @@ impl<'a> CrdtRequest<'a> {
                 rule: "unknown to this node",
             }),
         }
+    }
+
+    /// Lets a request that has not written yet begin again.
+    fn forget_reads(&mut self) {
+        self.lifetime = lifetime::Known::default();
+        self.has_checked_kind = false;
+        self.evidence = kinds::Evidence::default();
+        self.response = Elements::default();
     }
 
     /// Returns the response so far, with the end of the key.

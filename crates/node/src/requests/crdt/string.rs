@@ -19,6 +19,7 @@ use dynamokv_vclock::HybridTime;
 use tokio::time::sleep;
 
 use super::CrdtRequest;
+use super::locks::{Claim, KeyLock};
 use super::read::{Purpose, Seen};
 use crate::base::keyspaces;
 use crate::base::relayed::reported;
@@ -26,15 +27,17 @@ use crate::base::relayed::reported;
 /// More than a delete adds. A start that is further ahead comes from the clock of another node.
 const START_WAIT_MAX: Duration = Duration::from_millis(2);
 
-impl CrdtRequest<'_> {
-    /// Serves [`Action::Set`](dynamokv_api::crdt::Action::Set).
+impl<'a> CrdtRequest<'a> {
+    /// Serves [`Action::Set`](dynamokv_api::crdt::Action::Set), in its `turn`.
     pub(super) async fn set(
         &mut self,
         bytes: Bytes,
         expiry: Option<Expiry>,
         must_exist: Option<bool>,
+        mut turn: Option<KeyLock<'a>>,
     ) -> Result<(), Error> {
         if must_exist.is_some() {
+            self.require_turn(turn.as_ref())?;
             self.admit_condition()?;
         }
 
@@ -44,7 +47,21 @@ impl CrdtRequest<'_> {
         self.check_room(Kind::Counter, &names, slice::from_ref(&bytes))
             .await?;
 
-        for seen in self.read(Kind::Counter, &names, Purpose::Write).await? {
+        let is_save = must_exist == Some(true);
+        let mut found = self.read(Kind::Counter, &names, Purpose::Write).await?;
+
+        // Another save of this turn may have read the string before it expired, and will extend it.
+        let has_expired = |seen: &Seen| seen.expired.is_some() && !seen.content.is_present();
+        if is_save && found.iter().any(has_expired) {
+            drop(turn);
+            turn = Some(self.lock(Claim::WHOLE_KEY).await);
+            self.require_turn(turn.as_ref())?;
+
+            self.forget_reads();
+            found = self.read(Kind::Counter, &names, Purpose::Write).await?;
+        }
+
+        for seen in found {
             match (must_exist, seen.content.is_present()) {
                 (Some(true), false) => return self.require_full_read("found no string"),
                 (Some(false), true) => return Ok(()),
@@ -52,12 +69,22 @@ impl CrdtRequest<'_> {
             }
 
             self.await_string(&seen);
-            let is_save = must_exist == Some(true);
             self.replace_string(&seen, bytes.clone(), expiry, is_save)
                 .await?;
             self.response.count = 1;
         }
         Ok(())
+    }
+
+    /// Out of turn, the reply to a condition could be wrong.
+    fn require_turn(&self, turn: Option<&KeyLock<'_>>) -> Result<(), Error> {
+        if turn.is_some_and(|turn| turn.is_granted) {
+            return Ok(());
+        }
+
+        let message = "not applied: earlier writes of the key have taken half of the timeout; \
+                       back off and retry";
+        Err(self.refusal(ErrorKind::Overloaded, Reason::Overloaded, message))
     }
 
     fn admit_condition(&self) -> Result<(), Error> {
