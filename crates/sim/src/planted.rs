@@ -226,6 +226,10 @@ bugs! {
     DeadRunKept = "dead-run-kept",
     /// A range returns an item that only some owners list, without a question to the others.
     LoneItemTrusted = "lone-item-trusted",
+    /// A replica goes on using the sum of a span of elements after one of them was written.
+    WrittenSpanKept = "written-span-kept",
+    /// The size of a set is the count of one owner, although the others have other hashes.
+    FirstSumTrusted = "first-sum-trusted",
     /// The cursor of a range delete passes items whose delete has failed.
     FailedDeletePassed = "failed-delete-passed",
     /// A read of records asks only the owners.

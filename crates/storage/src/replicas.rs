@@ -8,6 +8,6 @@ pub use crate::objects::hash::StateHash;
 pub use crate::objects::order::{WriteOrder, join_states};
 pub use crate::objects::part::Part;
 pub use crate::objects::store::{
-    Change, Joined, LockedUpdate, Observer, RecordKind, ScannedRecord, UpdateOutcome,
+    Change, ElementSum, Joined, LockedUpdate, Observer, RecordKind, ScannedRecord, UpdateOutcome,
 };
 pub use crate::objects::value::{decode_state, encode_state, keep_last_write};

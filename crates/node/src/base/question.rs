@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_coordinator::ReplicaError;
+use dynamokv_coordinator::{Fence, ReplicaError};
 use dynamokv_handoff::repair::{Request, Transport};
 use dynamokv_ring::NodeId;
 use prost::{DecodeError, Message};
@@ -26,7 +26,17 @@ pub(crate) trait Question: Message + Default {
         to: NodeId,
         timeout: Duration,
     ) -> Result<Self::Answer, ReplicaError> {
-        let fence = base.cluster.fence();
+        self.ask_with(base, to, base.cluster.fence(), timeout).await
+    }
+
+    /// As [`ask`](Self::ask), with the fence of the view by which the node was chosen.
+    async fn ask_with(
+        self,
+        base: &Base,
+        to: NodeId,
+        fence: Fence,
+        timeout: Duration,
+    ) -> Result<Self::Answer, ReplicaError> {
         let request = Request::Ask(self.encode_to_vec().into());
         let response = base.transport.call(to, fence, request, timeout).await?;
         Self::Answer::decode(Bytes::try_from(response)?).map_err(malformed)

@@ -230,12 +230,7 @@ pub(crate) fn scan(
         return scan_for_repair(&core.store, view, fence, scan, is_recovering);
     }
 
-    let token = scan.key.token();
-    if !view.answers(token) {
-        return Err(Refusal::NotOwner.into());
-    }
-    core.replica
-        .check_complete(view, view.current.partition_of(token))?;
+    check_owner(core, view, &scan.key)?;
 
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
     let mut lister = ItemLister::new(scan);
@@ -289,6 +284,19 @@ pub(crate) fn scan(
     found.more |= found.items.len() > SCAN_ITEMS_MAX;
     found.items.truncate(SCAN_ITEMS_MAX);
     Ok(found)
+}
+
+/// Checks that this node owns a complete copy of the items of a key.
+pub(super) fn check_owner(
+    core: &DataPath,
+    view: &View,
+    key: &ObjectKey,
+) -> Result<(), ReplicaError> {
+    if !view.answers(key.token()) {
+        return Err(Refusal::NotOwner.into());
+    }
+    let partition = view.current.partition_of(key.token());
+    core.replica.check_complete(view, partition)
 }
 
 /// Returns the first live item of this node's own copy, if it is near the beginning of a range.

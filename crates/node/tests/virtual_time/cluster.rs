@@ -71,12 +71,16 @@ pub(crate) struct Network {
     pub(crate) lacks_subscriptions: Arc<AtomicBool>,
     /// Nodes refuse offers of hashes, as those of earlier releases do.
     pub(crate) lacks_offers: Arc<AtomicBool>,
+    /// Nodes refuse to sum elements, as those of earlier releases do.
+    pub(crate) lacks_sums: Arc<AtomicBool>,
     /// Nodes that answer everything but transfers and anti-entropy.
     pub(crate) mute_sources: Arc<Mutex<BTreeSet<NodeId>>>,
     /// The bytes of objects and offers that transfers, hints and repairs carry between sites.
     pub(crate) far_bytes: Arc<AtomicUsize>,
     /// The number of reads of a key at other nodes.
     pub(crate) reads: Arc<AtomicUsize>,
+    /// The bytes of the answers of other nodes about the ranges that clients read or count.
+    pub(crate) range_bytes: Arc<AtomicUsize>,
     /// The bytes of the messages of anti-entropy between sites.
     pub(crate) repair_bytes: Arc<AtomicUsize>,
     /// What owners of registers were asked.

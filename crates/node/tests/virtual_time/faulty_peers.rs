@@ -52,6 +52,9 @@ const SUBSCRIBE: &[u8] = b"\x4a";
 /// The tags with which the questions of anti-entropy begin.
 const COMPARE: [&[u8]; 2] = [b"\xf2\x01", b"\xfa\x01"];
 
+/// The tag with which a question for the sums of elements begins.
+const SUM: &[u8] = b"\x7a";
+
 /// The tag with which an offer begins.
 const OFFER: &[u8] = b"\xa2\x01";
 
@@ -290,6 +293,15 @@ impl FaultyPeers {
                     .await;
                 Ok(answer)
             }
+            Ask(question) if question.starts_with(SUM) => {
+                fail_if(network.lacks_sums.load(Relaxed), "unknown request")?;
+                delay(&network.delays, to).await;
+                self.travel(to, limit).await?;
+
+                let sums = Bytes::try_from(send().await?)?;
+                network.range_bytes.fetch_add(sums.len(), Relaxed);
+                Ok(repair::Response::Answer(sums))
+            }
             Ask(question) => {
                 let is_earlier = network.lacks_subscriptions.load(Relaxed);
                 fail_if(
@@ -317,7 +329,12 @@ impl FaultyPeers {
                 self.reach(to)?;
                 if !scan.repair {
                     self.travel(to, limit).await?;
-                    return send().await;
+                    let answer = send().await.and_then(ItemStates::try_from);
+                    let received = pb::FetchItemsResponse::from(answer.clone());
+                    network
+                        .range_bytes
+                        .fetch_add(received.encoded_len(), Relaxed);
+                    return answer.map(repair::Response::Items);
                 }
 
                 let sent = pb::FetchItemsRequest::from((fence, scan));

@@ -23,6 +23,7 @@ mod sick_nodes;
 mod site_backups;
 mod site_registers;
 mod sites;
+mod sizes;
 mod strings;
 mod survival;
 mod transfers;

@@ -120,7 +120,9 @@ impl Call {
 
     /// Returns whether the call names an element, or has it in its range.
     pub(super) fn concerns(&self, name: &Bytes) -> bool {
-        let (Action::List { from, .. } | Action::Delete { from }) = &self.action else {
+        let (Action::List { from, .. } | Action::Size { from } | Action::Delete { from }) =
+            &self.action
+        else {
             return self.is_string() || self.action.names().contains(&name);
         };
 
@@ -129,7 +131,10 @@ impl Call {
     }
 
     pub(super) fn is_read(&self) -> bool {
-        matches!(self.action, Action::Get(_) | Action::List { .. })
+        matches!(
+            self.action,
+            Action::Get(_) | Action::List { .. } | Action::Size { .. }
+        )
     }
 
     pub(super) fn is_string(&self) -> bool {

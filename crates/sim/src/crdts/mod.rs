@@ -187,6 +187,7 @@ impl Crdts {
         let removes = if object.kind == Kind::Set { 30 } else { 10 };
 
         match dice.below(100) {
+            0..7 if object.kind == Kind::Set => Action::Size { from },
             0..15 => Action::Get(object.names()),
             15..22 => Action::List {
                 from,
@@ -418,12 +419,15 @@ impl Crdts {
         object: Object,
         place: usize,
     ) -> Result<(), Failure> {
+        let size = (object.kind == Kind::Set).then(|| Action::Size { from: Bytes::new() });
         let actions = [
-            list_all(),
-            Action::Delete { from: Bytes::new() },
-            Action::Get(object.names()),
+            Some(list_all()),
+            size.clone(),
+            Some(Action::Delete { from: Bytes::new() }),
+            Some(Action::Get(object.names())),
+            size,
         ];
-        for action in actions {
+        for action in actions.into_iter().flatten() {
             self.make_once(store, place, object, self.call_at_rest(action))
                 .await?;
         }

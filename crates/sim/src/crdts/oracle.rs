@@ -40,16 +40,28 @@ impl Oracle<'_> {
                 continue;
             };
 
-            for name in object.names().iter().filter(|name| read.concerns(name)) {
+            let mut names = object.names();
+            names.retain(|name| read.concerns(name));
+            let case_of = |name: &Bytes| {
                 let writes = calls
                     .iter()
                     .filter(|call| !call.is_read() && call.concerns(name));
-                let case = Case {
+                Case {
                     oracle: self,
                     read,
                     writes: writes.collect(),
-                };
+                }
+            };
 
+            if let Action::Size { .. } = read.action {
+                let members = Vec::from_iter(names.iter().map(case_of));
+                check_size(response.count, &members)
+                    .map_err(|wrong| format!("{object} has {wrong} in [{read}]"))?;
+                continue;
+            }
+
+            for name in &names {
+                let case = case_of(name);
                 let shown = response.elements.iter().find(|shown| shown.name == name);
                 let parts = shown.filter(|_| object.has_strings()).map(strings::split);
                 let shown = parts.as_ref().or(shown);
@@ -124,6 +136,25 @@ pub(super) fn counted_in<'a>(
         return Err("no additions have that sum".to_owned());
     }
     Ok(counted)
+}
+
+/// Checks that a size counts each member of a set that must be there, and none that cannot.
+fn check_size(size: u64, members: &[Case<'_>]) -> Result<(), String> {
+    let may_exist = |member: &&Case<'_>| {
+        [None, Some(0)].into_iter().any(|expires_ms| {
+            let mut shown = Element::default();
+            shown.expires_ms = expires_ms;
+            member.check_bytes(Kind::Set, Some(&shown)).is_ok()
+        })
+    };
+    let must_exist = |member: &&Case<'_>| member.check_bytes(Kind::Set, None).is_err();
+
+    let least = members.iter().filter(must_exist).count() as u64;
+    let most = members.iter().filter(may_exist).count() as u64;
+    match (least..=most).contains(&size) {
+        true => Ok(()),
+        false => Err(format!("{size} members instead of {least} to {most}")),
+    }
 }
 
 /// One read of one element, with all writes of that element.

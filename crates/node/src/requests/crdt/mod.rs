@@ -12,6 +12,7 @@ mod kinds;
 mod lifetime;
 pub(super) mod locks;
 mod read;
+pub(crate) mod size;
 mod string;
 pub(crate) mod sweep;
 pub(super) mod witnesses;

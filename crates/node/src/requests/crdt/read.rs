@@ -156,22 +156,6 @@ impl CrdtRequest<'_> {
         Ok(())
     }
 
-    pub(super) async fn size(&mut self, kind: Kind, from: Bytes) -> Result<(), Error> {
-        let mut range = range_of(kind, &from);
-        loop {
-            let page = self.page(range, ELEMENTS_MAX, Purpose::Answer).await?;
-            self.response.count += count_present(&page.seen);
-
-            match page.rest {
-                Some(rest) if !self.time.is_half_over() => range = rest,
-                rest => {
-                    self.leave(rest);
-                    return Ok(());
-                }
-            }
-        }
-    }
-
     /// Tells the client where its next request begins.
     pub(super) fn leave(&mut self, rest: Option<ItemRange>) {
         let next = rest.and_then(|rest| element_of(&rest.from));
@@ -324,7 +308,7 @@ impl CrdtRequest<'_> {
         Ok(seen)
     }
 
-    fn interpret(
+    pub(super) fn interpret(
         &mut self,
         key: ObjectKey,
         reply: Result<GetReply, Error>,

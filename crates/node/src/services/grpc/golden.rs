@@ -13,6 +13,7 @@ use crate::cluster::quotas::reports::ReportUsage;
 use crate::cluster::settings::Creations;
 use crate::membership::keyspace_creation::ReportCreations;
 use crate::membership::verdict::joiners::ReportStage;
+use crate::requests::crdt::size::SumElements;
 use crate::requests::records::scan::ScanRecords;
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
@@ -28,6 +29,10 @@ fn each_question_and_its_answer_are_stable() {
     check::<CountKeys>("2a 00", "0a030a0161 12021001");
     check::<CountKeys>("2a 05 1001 1a01ff", "");
     check::<ScanRecords>("32 04 0a00 4801", "0a030a01ff 3001");
+    check::<SumElements>(
+        "7a 0d 0a0161 120162 1a0163 2001 2801",
+        "0a 19 0a0163 1001 190100000000000000 210200000000000000 2801",
+    );
     check::<RaiseFloor>("38 00", "");
     check::<RaiseFloor>("38 8080808010", "");
     check::<ProbeHealth>("42 00", "");

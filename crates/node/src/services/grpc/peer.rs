@@ -302,7 +302,7 @@ impl Services {
 
     /// Refuses a coordinator that does not know yet that the keyspace is linearizable, or has another
     /// incarnation.
-    fn check_ordinary(&self, key: &ObjectKey) -> Result<(), ReplicaError> {
+    pub(super) fn check_ordinary(&self, key: &ObjectKey) -> Result<(), ReplicaError> {
         let reason = match self.core.keyspaces.find(key.keyspace()) {
             (age, _) if age.is_lt() => keyspaces::OTHER_INCARNATION,
             (_, settings) if settings.linearizable => "the keyspace is linearizable",

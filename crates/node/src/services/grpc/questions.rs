@@ -17,6 +17,7 @@ use crate::cluster::quotas::reports::ReportUsage;
 use crate::membership::keyspace_creation::ReportCreations;
 use crate::membership::verdict::joiners::{self, ReportStage};
 use crate::registers::restore::raise_floor;
+use crate::requests::crdt::size::SumElements;
 use crate::requests::records::scan::{self, ScanRecords};
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
@@ -80,6 +81,12 @@ impl Services {
                 let ScanRecords(scan) = decode_request(request)?;
                 let view = self.admit(&fence)?;
                 ScanRecords::answer(&scan::own(core, &view, &scan)?)
+            }
+            SumElements::NUMBER => {
+                let SumElements(range) = decode_request(request)?;
+                let view = self.admit(&fence)?;
+                self.check_ordinary(&range.key()?)?;
+                SumElements::answer(&range.answer(core, &view)?)
             }
             RaiseFloor::NUMBER => {
                 let RaiseFloor(floor) = decode_request(request)?;

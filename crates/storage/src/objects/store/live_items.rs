@@ -81,7 +81,8 @@ impl ObjectStore {
         Ok(damaged)
     }
 
-    /// Updates the runs after the record of an item was written. The key must still be locked.
+    /// Updates the runs and the sums after the record of an item was written. The key must still be
+    /// locked.
     pub(super) fn note_item(&self, item: &ObjectKey, engine_key: &Bytes, is_deleted: bool) {
         if !is_deleted {
             if !planted::is("dead-run-kept") {
@@ -91,6 +92,9 @@ impl ObjectStore {
         } else if let Ok(Some(run)) = self.run_up_to(item, engine_key) {
             self.dead_runs.with(item.token(), |runs| runs.add(run));
         }
+
+        // A sum that is read before the runs are updated may skip the item, so this comes last.
+        self.element_sums.forget_record(engine_key);
     }
 
     /// Returns the run from the record before a deleted item to that item; `None` if the item is

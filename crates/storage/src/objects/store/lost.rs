@@ -60,7 +60,9 @@ impl ObjectStore {
         let mut batch = Batch::new();
         batch.delete(&Family::TOMBSTONES, engine_key.clone());
         batch.delete(&Family::OBJECTS, engine_key);
-        self.write(batch).map(|_| true)
+        self.write(batch)?;
+        self.element_sums.forget_token(key.token());
+        Ok(true)
     }
 
     /// Replaces the lost confirmations of tombstones by none, so that they are confirmed again.

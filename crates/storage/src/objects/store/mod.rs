@@ -6,6 +6,7 @@ mod cache;
 mod check;
 mod counters;
 mod dead_runs;
+mod element_sums;
 mod epochs;
 mod expiry;
 mod fingerprints;
@@ -44,6 +45,7 @@ use bytes::Bytes;
 pub use bounds::Cursor;
 pub use check::{DamagedRecord, Scrubbed, VerifyReport};
 pub use counters::Counters;
+pub use element_sums::ElementSum;
 pub use expiry::Expired;
 pub use identity::Opened;
 pub use items::ItemRange;
@@ -63,6 +65,7 @@ pub use write::{Applied, LockedUpdate, UpdateOutcome};
 use cache::RecordCache;
 use counters::Meters;
 use dead_runs::DeadRuns;
+use element_sums::ElementSums;
 use epochs::Epochs;
 use meta::Owner;
 use replaced_damage::ReplacedDamage;
@@ -130,6 +133,7 @@ pub struct ObjectStore {
     stripes: Stripes,
     cache: RecordCache,
     dead_runs: DeadRuns,
+    element_sums: ElementSums,
     tombstone_count: TombstoneCount,
     epochs: Epochs,
     observer: Option<Box<dyn Observer>>,
@@ -214,6 +218,7 @@ impl ObjectStore {
         Ok(Arc::new(Self {
             cache: RecordCache::new(options.cache_bytes),
             dead_runs,
+            element_sums: ElementSums::default(),
             tombstone_count: TombstoneCount::default(),
             options,
             sync,
@@ -559,6 +564,9 @@ impl ObjectStore {
 
     /// Tells the observer about a visible change. The key must still be locked.
     fn notify_observer(&self, change: Change) {
+        if change.new.is_none() {
+            self.element_sums.forget_token(change.token);
+        }
         if let Some(observer) = &self.observer
             && change.old != change.new
         {

@@ -194,6 +194,7 @@ impl ObjectStore {
         self.sync.admit(&batch)?;
         self.sync
             .write(batch)
+            .inspect(|_| self.element_sums.forget_all())
             .inspect_err(|_| self.drops_in_doubt.store(true, Ordering::Release))
     }
 }

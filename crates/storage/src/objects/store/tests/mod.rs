@@ -3,6 +3,7 @@ mod bounds;
 mod cache;
 mod check;
 mod counters;
+mod element_sums;
 mod expiry;
 mod faults;
 mod full_disk;
