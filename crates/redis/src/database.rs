@@ -84,9 +84,9 @@ impl Database {
         self.keeps_siblings.load(Relaxed)
     }
 
-    /// Returns whether the keyspace is known to run programs for this database.
-    pub(crate) fn runs_programs(&self) -> bool {
-        self.is_confirmed.load(Relaxed) && !self.may_keep_siblings()
+    /// Returns whether the keyspace is known to serve this database.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_confirmed.load(Relaxed)
     }
 
     fn confirm(&self, keeps_siblings: bool) {

@@ -38,6 +38,7 @@ mod window;
 
 pub use about::stopwatch;
 pub use config::{Config, DEFAULT_KEYSPACE, Error, database_keyspace, database_number};
+pub use crdt::reads_string;
 pub use parsed_command::command_table;
 pub use reply_size::reply_bounds;
 pub use server::{FrontEnd, Server};

@@ -15,6 +15,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout};
 
 use crate::client::Client;
+use crate::crdt::reads_string;
 use crate::fault::Fault;
 use crate::link::Link;
 use crate::parsed_command::{ParsedCommand, Verb};
@@ -158,7 +159,8 @@ impl<S: Connection> Pipeline<'_, S> {
         }
     }
 
-    async fn run(&mut self, parsed: Result<ParsedCommand, Reply>) {
+    /// Runs and answers a request. Returns the length of its reply, unless it has failed.
+    async fn run(&mut self, parsed: Result<ParsedCommand, Reply>) -> Option<usize> {
         let parsed = match parsed {
             // A transaction must still begin and end, or its rest could run outside of one.
             Ok(ParsedCommand::Own(Verb::Multi | Verb::Discard | Verb::Quit | Verb::Reset, _)) => {
@@ -177,6 +179,7 @@ impl<S: Connection> Pipeline<'_, S> {
             self.link.send_during(taken, !self.is_in_doubt).await
         };
         self.reply(result.as_ref());
+        result.ok().map(|reply| reply.len())
     }
 
     fn can_share(&self, command: &Command) -> bool {
@@ -184,7 +187,7 @@ impl<S: Connection> Pipeline<'_, S> {
         command.spec().group != Group::Scripts
             && self.client.transaction.is_none()
             && !self.is_in_doubt
-            && !self.client.database.may_keep_siblings()
+            && (!self.client.database.may_keep_siblings() || reads_string(command))
             && matches!(Named::of(command.keys()), Named::One(_))
     }
 
@@ -234,7 +237,7 @@ impl<S: Connection> Pipeline<'_, S> {
     /// Returns whether a round has run.
     async fn run_round(&mut self) -> bool {
         let client = &self.client;
-        if self.is_in_doubt || client.arrival.is_late() || !client.database.runs_programs() {
+        if self.is_in_doubt || client.arrival.is_late() || !client.database.is_confirmed() {
             return false;
         }
         let Some(access) = client.granted_access() else {
@@ -278,7 +281,12 @@ impl<S: Connection> Pipeline<'_, S> {
 
     async fn run_each(&mut self, commands: Vec<Command>) {
         for command in commands {
-            Box::pin(self.run(Ok(ParsedCommand::Keys(command)))).await;
+            let length = Box::pin(self.run(Ok(ParsedCommand::Keys(command)))).await;
+
+            // With siblings no step that runs alone is a program, so only this tells its size.
+            if let Some(bytes) = length.filter(|_| self.client.database.may_keep_siblings()) {
+                self.window.width.record_success(1, bytes);
+            }
         }
     }
 

@@ -1,10 +1,13 @@
 //! Serves the requests that arrive together: the gets as one batch of the coordinator, the puts as
-//! another, and each request that needs further steps in a future of its own.
+//! another, the reads of Redis strings with siblings as a third, and each request that needs further
+//! steps in a future of its own.
 
 use std::sync::Arc;
 
 use dynamokv_api::announcement::Announcement;
-use dynamokv_api::{Caller, Creation, Outcome, Outcomes, Probe, Request, concurrently};
+use dynamokv_api::{
+    Caller, Creation, KeyspaceSettings, Outcome, Outcomes, Probe, Request, concurrently,
+};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_redis::inquiry::Inquiry;
@@ -12,11 +15,12 @@ use dynamokv_storage::ObjectKey;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use tokio::time::Instant;
 
+use super::crdt::string_reads;
 use super::gate::Admitted;
 use super::group::RequestGroup;
 use super::ordinary::terms;
 use super::{Arrival, Gate, programs};
-use crate::objects::{Call, Reply, Responder, parse};
+use crate::objects::{Call, ProgramCall, Reply, Responder, parse};
 
 pub(super) fn serve<'a>(
     gate: &'a Gate,
@@ -38,6 +42,7 @@ pub(super) fn serve<'a>(
         view: core.cluster.view(),
         gets: RequestGroup::new(),
         puts: RequestGroup::new(),
+        string_reads: Vec::new(),
         others: Vec::new(),
     };
     let count = requests.len();
@@ -45,14 +50,30 @@ pub(super) fn serve<'a>(
         dispatcher.dispatch(index, request, count - index - 1);
     }
 
-    let batched = match (dispatcher.gets.start(gate), dispatcher.puts.start(gate)) {
+    let mut batched = match (dispatcher.gets.start(gate), dispatcher.puts.start(gate)) {
         (Some(gets), Some(puts)) => stream::select(puts, gets).boxed(),
         (gets, puts) => gets.or(puts).unwrap_or_else(|| stream::empty().boxed()),
     };
+    if !dispatcher.string_reads.is_empty() {
+        let strings = read_strings(gate, dispatcher.string_reads).flatten_stream();
+        batched = stream::select(batched, strings).boxed();
+    }
     if dispatcher.others.is_empty() {
         return batched;
     }
     complete(dispatcher.others, batched.map(Progress::Done)).boxed()
+}
+
+/// A program with the settings of its keyspace.
+type StringRead = ((KeyspaceSettings, ProgramCall), PendingReply);
+
+async fn read_strings(gate: &Gate, reads: Vec<StringRead>) -> Outcomes<'_> {
+    let (calls, pending): (Vec<_>, Vec<_>) = reads.into_iter().unzip();
+    let replies = string_reads::run(&gate.core, &calls).await;
+
+    let answered = pending.into_iter().zip(replies);
+    let outcomes = answered.map(|(pending, reply)| pending.close(gate, reply.map(Reply::Program)));
+    stream::iter(outcomes).boxed()
 }
 
 /// Admits requests, and sorts them by the way in which they are served.
@@ -64,6 +85,7 @@ struct Dispatcher<'a> {
     view: Arc<View>,
     gets: RequestGroup<GetRequest>,
     puts: RequestGroup<(PutRequest, Terms)>,
+    string_reads: Vec<StringRead>,
     others: Vec<Progress<'a, (usize, Outcome)>>,
 }
 
@@ -155,6 +177,9 @@ impl<'a> Dispatcher<'a> {
                 let terms = terms(&keyspace, write.repeated, write.deadline_ms);
                 let put = (write.request, terms);
                 return self.puts.push(put, (pending, keyspace), further);
+            }
+            Call::Program(program) if programs::is_string_read(core, &keyspace, &program) => {
+                return self.string_reads.push(((keyspace, program), pending));
             }
 
             // The future of a program is far smaller than that for any request.

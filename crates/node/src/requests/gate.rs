@@ -175,6 +175,7 @@ impl Gate {
         }
 
         match call {
+            Call::Program(run) if programs::is_string_read(&self.core, keyspace, run) => Ok(()),
             Call::Program(run) => programs::admit(&self.core, keyspace, run.key.keyspace()),
             Call::Crdt(call) => crdt::admit(&self.core, keyspace, call.key.keyspace()),
             Call::Write(write) => self.check_write(keyspace, write),

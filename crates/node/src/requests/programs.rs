@@ -13,6 +13,7 @@ use dynamokv_storage::{Keyspace, State, visible_values};
 use dynamokv_vclock::CausalContext;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::crdt::string_reads;
 use super::time_left::TimeLeft;
 use super::{amend, ordinary, room};
 use crate::base::relayed::reported;
@@ -31,13 +32,30 @@ pub(super) fn admit(
     if keyspace.linearizable || keyspace.last_writer || first_use::is_due(&core.keyspaces, name) {
         Ok(())
     } else {
-        let name = name.as_str();
-        let message = format!(
-            "keyspace {name} keeps siblings; this use of Redis needs one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--kind last-writer`"
-        );
-        let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
-        Err(reported(core.me, failure))
+        Err(keeps_siblings(core, name))
     }
+}
+
+/// Returns the refusal of a program that a keyspace with siblings cannot run.
+pub(super) fn keeps_siblings(core: &DataPath, name: &Keyspace) -> Error {
+    let name = name.as_str();
+    let message = format!(
+        "keyspace {name} keeps siblings; this use of Redis needs one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--kind last-writer`"
+    );
+    let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
+    reported(core.me, failure)
+}
+
+/// Returns whether a call is a read of a pipeline, in a keyspace with siblings.
+pub(super) fn is_string_read(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    run: &ProgramCall,
+) -> bool {
+    keyspace.keeps_siblings()
+        && run.write.is_none()
+        && Outline::of(&run.program).is_pipeline()
+        && !first_use::is_due(&core.keyspaces, run.key.keyspace())
 }
 
 pub(super) async fn run(
@@ -47,6 +65,10 @@ pub(super) async fn run(
 ) -> Result<ProgramReply, Error> {
     if keyspace.last_writer {
         return Box::pin(by_last_writer(core, &keyspace, run)).await;
+    }
+    if is_string_read(core, &keyspace, &run) {
+        let mut replies = Box::pin(string_reads::run(core, &[(keyspace, run)])).await;
+        return replies.swap_remove(0);
     }
 
     match (keyspace.linearizable, run.write.is_some()) {
@@ -86,7 +108,7 @@ pub(super) async fn write_register(
     programs::write(&core.registers, &run.key, run.program, attempt, options).await
 }
 
-async fn decode(core: &DataPath, run: &ProgramCall) -> Result<Program, Error> {
+pub(super) async fn decode(core: &DataPath, run: &ProgramCall) -> Result<Program, Error> {
     let encoded = run.program.clone();
     let decoded = if Outline::of(&encoded).check(heavy::TRIVIAL).is_ok() {
         Program::decode(encoded)
@@ -249,7 +271,7 @@ async fn read(
 }
 
 /// Returns a stamp whose version is a hash of the writes in a state, the deletes too.
-fn stamp(core: &DataPath, run: &ProgramCall, state: &State) -> Stamp {
+pub(super) fn stamp(core: &DataPath, run: &ProgramCall, state: &State) -> Stamp {
     let mut stamp = Stamp::default();
     stamp.incarnation = run.key.keyspace().incarnation();
     stamp.at_ms = core.clock.now_ms();

@@ -24,6 +24,7 @@ mod site_backups;
 mod site_registers;
 mod sites;
 mod sizes;
+mod string_pipelines;
 mod strings;
 mod survival;
 mod transfers;

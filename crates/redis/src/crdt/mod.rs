@@ -1,8 +1,8 @@
 //! Commands in a keyspace with siblings, where keys are strings, counters, sets and maps.
 //!
-//! No node runs a program there. Each command becomes requests for [elements](Elements), which
-//! follow each other. So each has its own outcome, and every layer can tell an addition, which it
-//! must not repeat, from the writes that it may.
+//! Each command becomes requests for [elements](Elements), which follow each other. So each has its
+//! own outcome, and every layer can tell an addition, which it must not repeat, from the writes that
+//! it may. Only a pipeline sends programs there, and only to [read strings](reads_string).
 
 mod cursors;
 mod expiry;
@@ -44,6 +44,16 @@ const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) fn is_served(name: &str) -> bool {
     COMMANDS.contains(&name)
+}
+
+/// Returns whether a command only reads a string. A node runs the programs of such commands for a
+/// pipeline, in any keyspace.
+#[must_use]
+pub fn reads_string(command: &Command) -> bool {
+    matches!(
+        command.spec().name,
+        "get" | "strlen" | "getrange" | "substr"
+    )
 }
 
 /// One command on one key.
@@ -205,7 +215,7 @@ impl CrdtCommand<'_> {
             ("sscan" | "hscan", [cursor, options @ ..]) => return self.scan(cursor, options).await,
 
             ("set" | "setex" | "psetex" | "setnx" | "mset", _) => self.set(command).await?,
-            ("get" | "strlen" | "getrange" | "substr", _) => self.read_string(command).await?,
+            _ if reads_string(command) => self.read_string(command).await?,
             ("getex", _) => self.read_and_expire(command).await?,
             ("mget", _) => return self.strings(1 + arguments.len()).await,
             ("type", _) => Reply::status(self.type_name().await?.unwrap_or("none")),

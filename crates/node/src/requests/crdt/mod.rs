@@ -14,6 +14,7 @@ pub(super) mod locks;
 mod read;
 pub(crate) mod size;
 mod string;
+pub(super) mod string_reads;
 pub(crate) mod sweep;
 pub(super) mod witnesses;
 mod write;
