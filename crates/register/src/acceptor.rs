@@ -469,12 +469,9 @@ impl Acceptor {
         if let Some(partition) = stripe.get_mut(&id) {
             partition.summary = None;
         }
-        if let Some(key) = key
-            && let Ok(Some(record)) = self.store.register(key)
-        {
-            let append = |stored: &mut Vec<u8>| stored.extend_from_slice(&record);
+        if let Some(key) = key {
             // After a failure, the outline finds the damage.
-            let _ = self.store.write_register(key, record.len(), append);
+            let _ = self.store.rewrite_register(key);
         }
     }
 

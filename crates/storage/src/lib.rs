@@ -13,6 +13,7 @@ pub mod planted;
 pub mod replicas;
 #[cfg(feature = "serde")]
 mod serde_forms;
+mod splices;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
@@ -43,7 +44,7 @@ pub use objects::store::{
 };
 pub use objects::value::{State, Value, visible_values};
 #[doc(hidden)]
-pub use {engine::DiskSpace, objects::store::Loan};
+pub use {engine::DiskSpace, objects::store::Loan, splices::Splices};
 
 // A glob that is not inlined takes one line of the front page, and keeps its names at the root.
 #[doc(no_inline)]

@@ -10,7 +10,7 @@ use dynamokv_ring::TokenRange;
 use super::bounds::{BEYOND_ALL, Bounds, Cursor};
 use super::{ObjectStore, identity, meta, registers};
 use crate::Result;
-use crate::engine::{EVERYTHING, Engine, Family, Loss};
+use crate::engine::{EVERYTHING, Engine, Family, Loss, Snapshot};
 use crate::error::Damage;
 use crate::objects::hash::StateHash;
 use crate::objects::key::ObjectKey;
@@ -140,7 +140,7 @@ impl ObjectStore {
         for family in engine.families() {
             for entry in snapshot.range(&family, EVERYTHING)? {
                 match entry {
-                    Ok((key, value)) => report.take(&family, &key, &value),
+                    Ok((key, value)) => report.take(snapshot.as_ref(), &family, &key, &value),
                     Err(error) => {
                         let words = error.to_string().into();
                         report.cut_short.push((family.clone(), words));
@@ -171,12 +171,12 @@ impl VerifyReport {
         self.losses = losses;
     }
 
-    fn take(&mut self, family: &Family, key: &Bytes, value: &Bytes) {
+    fn take(&mut self, snapshot: &dyn Snapshot, family: &Family, key: &Bytes, value: &Bytes) {
         if *family == Family::OBJECTS {
             self.records += 1;
             self.bytes += (key.len() + value.len()) as u64;
             let damaged = if key.starts_with(&BEYOND_ALL) {
-                registers::read(key, value)
+                registers::check(snapshot, key, value)
                     .err()
                     .map(|reason| DamagedRecord {
                         key: None,

@@ -12,7 +12,7 @@ impl ObjectStore {
     #[must_use]
     pub fn is_readable(engine_key: &Bytes, stored: &Bytes) -> bool {
         if engine_key.starts_with(&BEYOND_ALL) {
-            registers::read(engine_key, stored).is_ok()
+            registers::is_readable(engine_key, stored)
         } else {
             check::read(engine_key, stored).is_ok()
         }

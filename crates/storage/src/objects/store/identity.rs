@@ -21,6 +21,8 @@ const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
 pub(super) const MARKS_FORMAT: u64 = 6;
 /// Format of a store whose registers may have receipts.
 pub(super) const RECEIPTS_FORMAT: u64 = 7;
+/// Format of a store whose registers may be spliced.
+pub(super) const SPLICES_FORMAT: u64 = 11;
 /// The newest format that this release can read.
 const NEWEST_FORMAT: u64 = 11;
 

@@ -5,8 +5,8 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 
-use super::ObjectStore;
 use super::bounds::BEYOND_ALL;
+use super::{ObjectStore, registers};
 use crate::engine::{Batch, Entries, Family, KeyRange, Loss, Snapshot};
 use crate::objects::key::ObjectKey;
 use crate::{Error, Result};
@@ -32,8 +32,10 @@ impl LostRecord {
 
     pub(super) fn at(engine_key: &Bytes) -> Option<Self> {
         let is_register = engine_key.starts_with(&BEYOND_ALL);
-        let start = if is_register { BEYOND_ALL.len() } else { 0 };
-        let key = ObjectKey::decode(&engine_key.slice(start..)).ok()?;
+        let key = match is_register {
+            true => registers::key_of(engine_key).ok()?,
+            false => ObjectKey::decode(engine_key).ok()?,
+        };
         Some(Self { key, is_register })
     }
 }

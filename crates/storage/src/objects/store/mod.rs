@@ -28,6 +28,7 @@ mod registers;
 mod removal;
 mod replaced_damage;
 mod scan;
+mod spliced;
 mod stripes;
 #[cfg(test)]
 mod tests;

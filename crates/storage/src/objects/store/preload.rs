@@ -7,8 +7,8 @@ use std::task::Poll;
 
 use bytes::Bytes;
 
-use super::cache::Cached;
-use super::{ObjectStore, meta, registers};
+use super::cache::{Cached, Entry};
+use super::{ObjectStore, registers};
 use crate::engine::Family;
 use crate::objects::record;
 use crate::{ObjectKey, Result};
@@ -23,23 +23,20 @@ pub enum RecordKind {
     Register,
 }
 
+/// Why a record is not loaded.
+enum Unread {
+    /// That needs a wait for the disk.
+    Pending,
+    /// It is damaged, or the engine has failed.
+    Failed,
+}
+
 impl RecordKind {
     pub(super) fn with_engine_key<R>(self, key: &ObjectKey, read: impl FnOnce(&[u8]) -> R) -> R {
         key.with_encoded(|encoded| match self {
             Self::Object => read(encoded),
             Self::Register => read(&registers::short_engine_key(encoded)),
         })
-    }
-
-    /// Returns a stored record as the cache has it; `None` if it is damaged.
-    fn check(self, key: &ObjectKey, engine_key: &[u8], record: Bytes) -> Option<Cached> {
-        match self {
-            Self::Object => {
-                let (_, hash) = record::decode_hashed(key, engine_key, &record).ok()?;
-                Some(Cached { record, hash })
-            }
-            Self::Register => meta::open(engine_key, &record).map(Cached::of_register),
-        }
     }
 }
 
@@ -69,20 +66,18 @@ impl ObjectStore {
         &self,
         kind: RecordKind,
         key: &ObjectKey,
-        read: impl FnOnce(&[u8]) -> Poll<Result<Option<Bytes>>>,
+        read: impl Fn(&[u8]) -> Poll<Result<Option<Bytes>>>,
     ) -> bool {
         kind.with_engine_key(key, |engine_key| {
             let writers_before = self.stripes.try_lock(key.token()).map(|lock| *lock);
-            let cached = match read(engine_key) {
-                Poll::Pending => return false,
-                Poll::Ready(Ok(None)) => None,
-                Poll::Ready(Ok(Some(record))) if self.cache.is_on() => {
-                    let Some(intact) = kind.check(key, engine_key, record) else {
-                        return true;
-                    };
-                    Some(intact)
-                }
-                Poll::Ready(_) => return true,
+            let get = |at: &[u8]| match read(at) {
+                Poll::Ready(read) => read.map_err(|_| Unread::Failed),
+                Poll::Pending => Err(Unread::Pending),
+            };
+            let cached = match self.entry(kind, key, engine_key, get) {
+                Ok(cached) => cached,
+                Err(Unread::Failed) => return true,
+                Err(Unread::Pending) => return false,
             };
 
             if let Some(lock) = self.stripes.try_lock(key.token())
@@ -92,5 +87,25 @@ impl ObjectStore {
             }
             true
         })
+    }
+
+    /// Returns a record as the cache has it. `get` returns an entry of the family `objects`.
+    fn entry(
+        &self,
+        kind: RecordKind,
+        key: &ObjectKey,
+        engine_key: &[u8],
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, Unread>,
+    ) -> Result<Entry, Unread> {
+        if kind == RecordKind::Register {
+            let record = self.load_register(engine_key, get)?;
+            return Ok(record.or(Err(Unread::Failed))?.map(Cached::of_register));
+        }
+
+        let Some(record) = get(engine_key)?.filter(|_| self.cache.is_on()) else {
+            return Ok(None);
+        };
+        let (_, hash) = record::decode_hashed(key, engine_key, &record).or(Err(Unread::Failed))?;
+        Ok(Some(Cached { record, hash }))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! They are in the family `objects`, behind all objects, so that no hash tree, hint or transfer
 //! meets them. Their content and their order are those of the caller. A write takes the lock of
-//! its key only against a [preload](super::preload).
+//! its key only against a [preload](super::preload). Large records are [spliced](super::spliced).
 
 use std::ops::{Bound, ControlFlow};
 use std::task::Poll;
@@ -12,9 +12,10 @@ use dynamokv_ring::TokenRange;
 
 use super::bounds::{BEYOND_ALL, Bounds};
 use super::cache::{Cached, EngineKey};
+use super::spliced::{Head, Stored, base_key, record_of_base};
 use super::{ObjectStore, identity, meta};
-use crate::engine::{Batch, Claim, Family};
-use crate::{Damage, Error, ObjectKey, Result, WriteSeq};
+use crate::engine::{Batch, Claim, Family, Snapshot};
+use crate::{Damage, Error, ObjectKey, Result, Splices, WriteSeq};
 
 /// Registers that are to be deleted together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,11 +45,9 @@ impl ObjectStore {
         }
 
         let engine_key = key.with_encoded(short_engine_key);
-        let record = match self.engine().get(&Family::OBJECTS, &engine_key) {
-            Ok(None) => return Ok(None),
-            Ok(Some(stored)) => meta::open(&engine_key, &stored).ok_or(Damage::Checksum),
-            Err(Error::Corrupted { .. }) => Err(Damage::Disk),
-            Err(error) => return Err(error),
+        let get = |at: &[u8]| self.engine().get(&Family::OBJECTS, at);
+        let Some(record) = as_damage(self.load_register(&engine_key, get))?.transpose() else {
+            return Ok(None);
         };
         let record = record.map_err(|reason| {
             self.meters.count_damaged();
@@ -68,7 +67,9 @@ impl ObjectStore {
         }
     }
 
-    /// Writes the record of a register: `len` bytes that `append` adds to the buffer.
+    /// Writes the record of a register: `len` bytes that `append` adds to the buffer. No other
+    /// write of it may be in progress. From format 11 on, only the changes to a large record reach
+    /// the disk.
     ///
     /// # Errors
     /// As those of [`write`](Self::write).
@@ -93,22 +94,23 @@ impl ObjectStore {
         len: usize,
         append: impl FnOnce(&mut Vec<u8>),
     ) -> Result<WriteSeq> {
-        self.refuse_if_closed()?;
-        self.format.raise(identity::REGISTERS_FORMAT, &self.sync)?;
-        let engine_key = key.with_encoded(short_engine_key);
-        let stored = meta::seal(&engine_key, len, append);
-        let mut batch = Batch::new();
-        batch.put(
-            &Family::OBJECTS,
-            Bytes::copy_from_slice(&engine_key),
-            stored.clone(),
-        );
-        batch.set_claim(self.claim_with_loans(key.token(), claim));
+        // A failed write may replace the base at the next opening, so no splices can rely on that.
+        let may_splice = self.is_spliced(len) && !self.has_failed_writes();
+        let old = may_splice.then(|| self.register(key).ok()?).flatten();
+        self.store_register(key, claim, old, len, append)
+    }
 
-        let _lock = self.stripes.lock(key.token());
-        let seq = self.write(batch)?;
-        self.cache_register(&engine_key, stored.slice(meta::SUM_BYTES..));
-        Ok(seq)
+    /// Writes all of the record of a register again. That mends the disk if the record cache has
+    /// the record. No other write of it may be in progress.
+    ///
+    /// # Errors
+    /// As those of [`register`](Self::register) and [`write`](Self::write).
+    pub fn rewrite_register(&self, key: &ObjectKey) -> Result<()> {
+        if let Some(record) = self.register(key)? {
+            let append = |stored: &mut Vec<u8>| stored.extend_from_slice(&record);
+            self.store_register(key, Claim::Write, None, record.len(), append)?;
+        }
+        Ok(())
     }
 
     /// Makes releases that know no receipts of registers refuse the store. Must precede the first
@@ -128,6 +130,7 @@ impl ObjectStore {
     pub fn delete_register(&self, key: &ObjectKey, mut batch: Batch) -> Result<WriteSeq> {
         let engine_key = key.with_encoded(engine_key);
         let _lock = self.stripes.lock(key.token());
+        self.stage_base_removal(&mut batch, &engine_key);
         self.cache.remove(&engine_key);
         batch.delete(&Family::OBJECTS, engine_key);
         self.write(batch)
@@ -138,6 +141,9 @@ impl ObjectStore {
     /// # Errors
     /// As those of [`write`](Self::write).
     pub fn purge_registers(&self, span: RegisterSpan, mut batch: Batch) -> Result<WriteSeq> {
+        if self.has_splices() {
+            batch.delete_range(&Family::OBJECTS, base_key(&span.first), base_key(&span.end));
+        }
         batch.delete_range(&Family::OBJECTS, span.first, span.end);
         let _all = self.stripes.lock_all();
         self.cache.clear();
@@ -167,7 +173,10 @@ impl ObjectStore {
             let mut is_damaged = false;
             for entry in snapshot.range(&Family::OBJECTS, bounds)? {
                 let intact = match entry {
-                    Ok((at, stored)) => read(&at, &stored).ok().map(|read| (at, read)),
+                    Ok((at, stored)) => {
+                        let read = read(snapshot.as_ref(), &at, &stored)?;
+                        read.ok().map(|read| (at, read))
+                    }
                     Err(Error::Corrupted { .. }) => None,
                     Err(error) => return Err(error),
                 };
@@ -214,7 +223,7 @@ impl ObjectStore {
             let bounds = (Bound::Included(&*first), Bound::Excluded(&*end));
             for entry in self.records(snapshot.as_ref(), bounds)? {
                 let (at, stored) = entry?;
-                let Ok((key, record)) = read(&at, &stored) else {
+                let Ok((key, record)) = read(snapshot.as_ref(), &at, &stored)? else {
                     self.meters.count_damaged();
                     continue;
                 };
@@ -239,17 +248,156 @@ impl ObjectStore {
         Ok(found || damaged.is_some())
     }
 
+    /// Returns whether registers may be stored and sent as splices: the format is at least 11.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_splices(&self) -> bool {
+        self.format.has_reached(identity::SPLICES_FORMAT)
+    }
+
+    /// Reads a record by `get`, which returns an entry of the family `objects`.
+    pub(super) fn load_register<E>(
+        &self,
+        engine_key: &[u8],
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, E>,
+    ) -> Result<Result<Option<Bytes>, Damage>, E> {
+        Ok(match get(engine_key)? {
+            Some(stored) => open(engine_key, &stored, get)?.map(Some),
+            None if self.has_splices() && get(&base_key(engine_key))?.is_some() => {
+                Err(Damage::Short)
+            }
+            None => Ok(None),
+        })
+    }
+
+    /// Writes a record of `len` bytes. A large one is spliced into `old`, the present one, if given.
+    fn store_register(
+        &self,
+        key: &ObjectKey,
+        claim: Claim,
+        old: Option<Bytes>,
+        len: usize,
+        append: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<WriteSeq> {
+        self.refuse_if_closed()?;
+        self.format.raise(identity::REGISTERS_FORMAT, &self.sync)?;
+        let engine_key = key.with_encoded(engine_key);
+
+        let mut batch = Batch::new();
+        let (stored, record) = if self.is_spliced(len) {
+            let mut record = Vec::with_capacity(len);
+            append(&mut record);
+            let head = old.and_then(|old| self.head(&engine_key)?.next(&old, &record));
+            let head = head.unwrap_or_else(|| Head::of_new_base(&mut batch, &engine_key, &record));
+            (head.seal(&engine_key), record.into())
+        } else {
+            self.stage_base_removal(&mut batch, &engine_key);
+            let stored = meta::seal(&engine_key, len, append);
+            (stored.clone(), stored.slice(meta::SUM_BYTES..))
+        };
+        batch.put(&Family::OBJECTS, engine_key.clone(), stored);
+        batch.set_claim(self.claim_with_loans(key.token(), claim));
+
+        let _lock = self.stripes.lock(key.token());
+        let seq = self.write(batch)?;
+        self.cache_register(&engine_key, record);
+        Ok(seq)
+    }
+
+    fn is_spliced(&self, record_len: usize) -> bool {
+        record_len >= Splices::RESULT_BYTES_MIN && self.has_splices()
+    }
+
+    /// Returns `None` if a record has no head, or that is unreadable.
+    fn head(&self, engine_key: &[u8]) -> Option<Head> {
+        let stored = self.engine().get(&Family::OBJECTS, engine_key).ok()??;
+        match Stored::open(engine_key, &stored).ok()? {
+            Stored::Head(head) => Some(head),
+            Stored::Whole(_) => None,
+        }
+    }
+
+    /// Adds the deletion of the base of a record to `batch`, unless it is known to have none.
+    fn stage_base_removal(&self, batch: &mut Batch, engine_key: &[u8]) {
+        if !self.has_splices() {
+            return;
+        }
+
+        let has_base = || match self.cache.get(engine_key) {
+            Some(cached) => cached.is_some_and(|it| self.is_spliced(it.record.len())),
+            None => {
+                let base = self.engine().get(&Family::OBJECTS, &base_key(engine_key));
+                !matches!(base, Ok(None))
+            }
+        };
+        // A failed write may have made one, which appears at the next opening.
+        if self.has_failed_writes() || has_base() {
+            batch.delete(&Family::OBJECTS, base_key(engine_key));
+        }
+    }
+
     fn cache_register(&self, engine_key: &[u8], record: Bytes) {
         self.cache
             .put(engine_key, Some(Cached::of_register(record)));
     }
 }
 
+/// Checks an entry that lies behind all objects, without the other entry of its record.
+pub(super) fn is_readable(engine_key: &Bytes, stored: &Bytes) -> bool {
+    key_of(engine_key).is_ok() && Stored::open(engine_key, stored).is_ok()
+}
+
+/// Checks an entry that lies behind all objects, and that the other entry of its record fits.
+pub(super) fn check(snapshot: &dyn Snapshot, at: &Bytes, stored: &Bytes) -> Result<(), Damage> {
+    let Some(engine_key) = record_of_base(at) else {
+        let read = read(snapshot, at, stored).unwrap_or(Err(Damage::Disk));
+        return read.map(drop);
+    };
+
+    // The check of a head covers its base.
+    match snapshot.get(&Family::OBJECTS, &engine_key) {
+        Ok(None) => Err(Damage::Short),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the key of the register that an entry behind all objects belongs to.
+pub(super) fn key_of(at: &Bytes) -> Result<ObjectKey, Damage> {
+    let of_base = record_of_base(at);
+    let engine_key = of_base.as_ref().unwrap_or(at);
+    ObjectKey::decode(&engine_key.slice(BEYOND_ALL.len()..)).map_err(|_| Damage::Key)
+}
+
 /// Checks a stored record, and returns its key and content.
-pub(super) fn read(engine_key: &Bytes, stored: &Bytes) -> Result<(ObjectKey, Bytes), Damage> {
-    let record = meta::open(engine_key, stored).ok_or(Damage::Checksum)?;
-    let key = ObjectKey::decode(&engine_key.slice(BEYOND_ALL.len()..));
-    Ok((key.map_err(|_| Damage::Key)?, record))
+fn read(
+    snapshot: &dyn Snapshot,
+    engine_key: &Bytes,
+    stored: &Bytes,
+) -> Result<Result<(ObjectKey, Bytes), Damage>> {
+    let get = |at: &[u8]| snapshot.get(&Family::OBJECTS, at);
+    let record = as_damage(open(engine_key, stored, get))?;
+    Ok(record.and_then(|record| Ok((key_of(engine_key)?, record))))
+}
+
+/// Returns the content of a stored record. `get` reads its base, if it has one.
+fn open<E>(
+    engine_key: &[u8],
+    stored: &Bytes,
+    get: impl FnOnce(&[u8]) -> Result<Option<Bytes>, E>,
+) -> Result<Result<Bytes, Damage>, E> {
+    Ok(match Stored::open(engine_key, stored) {
+        Ok(Stored::Whole(record)) => Ok(record),
+        Ok(Stored::Head(head)) => head.record(engine_key, get(&base_key(engine_key))?),
+        Err(damage) => Err(damage),
+    })
+}
+
+/// Takes an entry that the engine cannot read for damage of the record.
+fn as_damage<T>(read: Result<Result<T, Damage>>) -> Result<Result<T, Damage>> {
+    match read {
+        Err(Error::Corrupted { .. }) => Ok(Err(Damage::Disk)),
+        read => read,
+    }
 }
 
 fn engine_key(encoded: &[u8]) -> Bytes {

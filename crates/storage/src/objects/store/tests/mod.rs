@@ -15,6 +15,7 @@ mod preload;
 mod ranges;
 mod rules;
 mod scan;
+mod spliced;
 mod tombstone_count;
 
 use std::pin::Pin;

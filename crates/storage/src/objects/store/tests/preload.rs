@@ -71,7 +71,7 @@ fn a_damaged_record_is_not_cached() {
     let store = cached(&disk(), 1 << 20);
     for kind in KINDS {
         let damaged = Poll::Ready(Ok(Some("no record".into())));
-        assert!(store.preload_by(kind, &key("a"), |_| damaged));
+        assert!(store.preload_by(kind, &key("a"), |_| damaged.clone()));
         assert!(!store.is_cached(kind, &key("a")));
     }
 }
