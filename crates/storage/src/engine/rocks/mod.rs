@@ -105,6 +105,7 @@ impl RocksEngine {
         families: impl IntoIterator<Item = Family>,
         options: &RocksOptions,
     ) -> Result<Self> {
+        setup::check_processor()?;
         let mut families: Vec<Family> = families.into_iter().collect();
         families.sort();
         families.dedup();
@@ -147,6 +148,7 @@ impl RocksEngine {
     /// # Errors
     /// [`Error::NoStore`] if there is none, or [`Error::Engine`].
     pub fn open_read_only(path: impl AsRef<Path>, options: &RocksOptions) -> Result<Self> {
+        setup::check_processor()?;
         let path = path.as_ref();
         if !path.join("CURRENT").exists() {
             return Err(Error::NoStore { path: path.into() });

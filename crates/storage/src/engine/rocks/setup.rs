@@ -8,6 +8,21 @@ use rocksdb::{
 
 use crate::engine::Family;
 
+/// Refuses a processor on which RocksDB would crash: `.cargo/config.toml` compiles it for SSE 4.2.
+pub(super) fn check_processor() -> crate::Result<()> {
+    #[cfg(target_arch = "x86_64")]
+    if !is_x86_feature_detected!("sse4.2") {
+        return Err(crate::Error::Engine {
+            engine: "rocksdb",
+            reason:
+                "the processor lacks SSE 4.2; give a virtual machine the processor type of its \
+                     host, or use the engine `log`"
+                    .into(),
+        });
+    }
+    Ok(())
+}
+
 /// Memory and disk settings of a [`RocksEngine`](super::RocksEngine).
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
