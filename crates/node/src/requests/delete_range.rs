@@ -1,11 +1,9 @@
 //! Deletes a range of items: reads it page by page, and deletes each item with the context read.
 
-use std::future::ready;
-
 use dynamokv_api::{Deleted, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, ErrorKind, Options, PutRequest};
 use dynamokv_storage::{ObjectKey, State, planted};
-use futures_util::stream::{self, StreamExt};
+use futures_util::StreamExt;
 
 use super::items::{self, OnLoss, Scope};
 use super::time_left::{TimeLeft, check_after_read};
@@ -13,8 +11,8 @@ use crate::base::{keyspaces, lost};
 use crate::objects::ItemsRequest;
 use crate::requests::data_path::DataPath;
 
-/// Deletes in progress at the same time. They share messages and syncs.
-const AT_ONCE: usize = 64;
+/// Deletes in one batch. They share messages and syncs.
+const AT_ONCE: usize = 256;
 
 /// Deletes until the range ends, half of the time has passed, or a read or a delete fails. The other
 /// half is for the deletes in progress.
@@ -91,13 +89,12 @@ impl Deletion<'_> {
         let mut done = Done::default();
         let mut items = items.into_iter();
         while done.first_left.is_none() && items.len() > 0 {
-            let deletes: Vec<_> = items.by_ref().take(AT_ONCE).collect();
-            let deletes = stream::iter(deletes).map(|(key, state)| self.delete(key, state));
-            let noted = deletes.buffered(AT_ONCE).for_each(|(key, outcome)| {
+            let some = Vec::from_iter(items.by_ref().take(AT_ONCE));
+            let outcomes = self.delete(&some).await;
+            for ((key, _), outcome) in some.into_iter().zip(outcomes) {
                 done.note(key, outcome);
-                ready(())
-            });
-            noted.await;
+            }
+
             if self.time.is_half_over() {
                 done.first_left = done.first_left.or(items.next().map(|(key, _)| key));
             }
@@ -105,8 +102,14 @@ impl Deletion<'_> {
         done
     }
 
-    async fn delete(&self, key: ObjectKey, state: State) -> (ObjectKey, Result<(), Error>) {
-        let deleted = async {
+    /// Deletes items as one batch, and returns their outcomes in their order.
+    async fn delete(&self, items: &[(ObjectKey, State)]) -> Vec<Result<(), Error>> {
+        let options = match self.admit().await {
+            Ok(options) => options,
+            Err(late) => return vec![Err(late); items.len()],
+        };
+
+        let deletes = items.iter().map(|(key, state)| {
             let request = PutRequest {
                 key: key.clone(),
                 value: None,
@@ -117,13 +120,25 @@ impl Deletion<'_> {
                 },
                 return_values: false,
                 idempotency_key: None,
-                options: self.time.limit(self.options)?,
+                options,
             };
-            let terms = keyspaces::in_place(&state, &request.context);
-            self.core.write(request, terms).await.map(drop)
-        };
-        let outcome = deleted.await;
-        (key, outcome)
+            let terms = keyspaces::in_place(state, &request.context);
+            (request, terms)
+        });
+
+        let mut outcomes = vec![Err(Error::Interrupted); items.len()];
+        let mut replies = self.core.coordinator.write_all(deletes);
+        while let Some((at, reply)) = replies.next().await {
+            outcomes[at] = reply.map(drop);
+        }
+        outcomes
+    }
+
+    /// Waits until the disk takes writes, and returns the options for the time that is left.
+    async fn admit(&self) -> Result<Options, Error> {
+        let mut options = self.time.limit(self.options)?;
+        self.core.admit_write(&mut options).await?;
+        Ok(options)
     }
 }
 

@@ -219,7 +219,7 @@ async fn a_page_is_not_empty_behind_more_expired_items_than_an_owner_reads_at_on
 async fn a_range_delete_whose_time_ends_says_where_to_continue() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
-    for number in 0..100 {
+    for number in 0..300 {
         put(&nodes[0], &item(number), "v").await;
     }
     // The read takes more than half of the time.
@@ -230,5 +230,5 @@ async fn a_range_delete_whose_time_ends_says_where_to_continue() {
     rest.from = first.next.unwrap();
     assert_eq!(Some(&rest.from), item(first.count as usize).sort());
     let second = delete_range(&nodes[0], rest, 1_000).await;
-    assert_eq!(second, Deleted::new(100 - first.count, None));
+    assert_eq!(second, Deleted::new(300 - first.count, None));
 }
