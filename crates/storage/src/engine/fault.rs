@@ -97,6 +97,12 @@ impl FaultEngine {
         self.disk.lock().syncs
     }
 
+    /// Number of ranges that were begun since the disk was opened.
+    #[cfg(test)]
+    pub(crate) fn seeks(&self) -> u64 {
+        self.disk.lock().seeks
+    }
+
     /// Power loss: unsynced writes are lost. Returns the disk afterwards, without faults. All older
     /// handles fail from now on.
     #[must_use]
@@ -160,6 +166,7 @@ impl FaultEngine {
                 gave_up: false,
                 unplugged: false,
                 syncs: 0,
+                seeks: 0,
                 lost_synced: false,
             })),
         }
@@ -182,11 +189,17 @@ struct Disk {
     gave_up: bool,
     unplugged: bool,
     syncs: u64,
+    seeks: u64,
     /// Synced writes were missing when the disk was opened.
     lost_synced: bool,
 }
 
 impl Disk {
+    fn seek(&mut self) -> Result<()> {
+        self.seeks += 1;
+        self.attempt(FaultPoint::Read)
+    }
+
     fn attempt(&mut self, point: FaultPoint) -> Result<()> {
         if self.unplugged {
             return Err(failure("the disk was lost in a crash"));
@@ -382,6 +395,7 @@ impl fmt::Debug for FaultEngine {
         f.debug_struct("FaultEngine")
             .field("unsynced", &disk.unsynced.len())
             .field("syncs", &disk.syncs)
+            .field("seeks", &disk.seeks)
             .field("unplugged", &disk.unplugged)
             .finish_non_exhaustive()
     }
@@ -401,12 +415,12 @@ impl Snapshot for FaultSnapshot<'_> {
     }
 
     fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
-        self.engine.disk.lock().attempt(FaultPoint::Read)?;
+        self.engine.disk.lock().seek()?;
         Ok(self.checked(family, self.content.range(family, range)?))
     }
 
     fn range_reversed(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
-        self.engine.disk.lock().attempt(FaultPoint::Read)?;
+        self.engine.disk.lock().seek()?;
         Ok(self.checked(family, self.content.range_reversed(family, range)?))
     }
 }

@@ -10,7 +10,7 @@
 //! An index of live items on disk would not do: RocksDB steps over each deleted entry of an index
 //! until it has compacted them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
@@ -209,6 +209,29 @@ pub(super) struct Runs {
     by_start: BTreeMap<Bytes, Kept>,
     bytes: usize,
     watches: Vec<Weak<Mutex<Vec<Bytes>>>>,
+    pub(super) streak: Streak,
+}
+
+/// Deletes of adjacent items in ascending order, as those of a range or a queue are.
+#[derive(Default)]
+pub(super) struct Streak {
+    /// The first key after the item that was deleted last.
+    pub(super) end: Bytes,
+    /// The keys of the next records. No other live item lies between `end` and the last of them.
+    pub(super) ahead: VecDeque<Bytes>,
+    /// The number of deletes so far.
+    pub(super) length: usize,
+}
+
+impl Streak {
+    /// Returns the run up to a deleted item if that is the next one ahead.
+    pub(super) fn advance(&mut self, engine_key: &Bytes) -> Option<Run> {
+        let next = self.ahead.pop_front_if(|next| next == engine_key)?;
+        let mut run = Run::of_record(next, 0);
+        run.start = std::mem::replace(&mut self.end, run.end.clone());
+        self.length += 1;
+        Some(run)
+    }
 }
 
 impl Runs {
@@ -232,6 +255,11 @@ impl Runs {
             watch.lock().push(engine_key.clone());
         }
         self.split(engine_key);
+
+        let Streak { end, ahead, .. } = &mut self.streak;
+        if *end <= *engine_key {
+            ahead.truncate(ahead.partition_point(|key| key <= engine_key));
+        }
     }
 
     /// Returns the last run that starts at or before a key.

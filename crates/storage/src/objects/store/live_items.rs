@@ -1,10 +1,11 @@
 //! Reads the items of a partition key without the [runs](super::dead_runs) of dead ones.
 
+use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use super::dead_runs::{RECORDS_MIN, Run, Runs, after};
+use super::dead_runs::{RECORDS_MIN, Run, Runs, Streak, after};
 use super::{ItemRange, ObjectStore, ScannedRecord};
 use crate::Result;
 use crate::engine::Family;
@@ -15,6 +16,9 @@ use crate::planted;
 /// Age at which an expired value joins a run. Concurrent walks read the clock at slightly different
 /// times, and the earlier one would forget the run of the later one.
 const EXPIRED_MS_MIN: u64 = 1_000;
+/// Limits of what a streak of deletes reads ahead.
+const AHEAD_KEYS_MAX: usize = 64;
+const AHEAD_BYTES_MAX: usize = 32 << 10;
 
 impl ObjectStore {
     /// As [`walk_items`](super::StoreSnapshot::walk_items), but skips most items whose values are
@@ -89,12 +93,70 @@ impl ObjectStore {
                 self.dead_runs
                     .with(item.token(), |runs| runs.written(engine_key));
             }
-        } else if let Ok(Some(run)) = self.run_up_to(item, engine_key) {
-            self.dead_runs.with(item.token(), |runs| runs.add(run));
+        } else {
+            // Without the run, the next walk reads the record once.
+            let _ = self.note_deleted(item, engine_key);
         }
 
         // A sum that is read before the runs are updated may skip the item, so this comes last.
         self.element_sums.forget_record(engine_key);
+    }
+
+    /// Adds the run up to a deleted item. Finding its start takes a seek, so a streak of deletes
+    /// reads as many keys ahead as it has deleted, up to a limit.
+    fn note_deleted(&self, item: &ObjectKey, engine_key: &Bytes) -> Result<()> {
+        let token = item.token();
+        let advance = |runs: &mut Runs| runs.streak.advance(engine_key).map(|run| runs.add(run));
+        if self.dead_runs.with(token, advance).is_some() {
+            return Ok(());
+        }
+        let Some(run) = self.run_up_to(item, engine_key)? else {
+            return Ok(());
+        };
+
+        let end = run.end.clone();
+        let length = self.dead_runs.with(token, |runs| {
+            let before = std::mem::take(&mut runs.streak);
+            let length = if before.end == run.start {
+                before.length
+            } else {
+                0
+            };
+            runs.add(run);
+            length
+        });
+
+        // The lock of the key keeps out all other writes of this stripe meanwhile.
+        let streak = Streak {
+            ahead: self.keys_from(item, &end, length.min(AHEAD_KEYS_MAX))?,
+            length: length + 1,
+            end,
+        };
+        self.dead_runs.with(token, |runs| runs.streak = streak);
+        Ok(())
+    }
+
+    /// Returns the engine keys of up to `count` items of a partition key, from `start` on.
+    fn keys_from(&self, of: &ObjectKey, start: &Bytes, count: usize) -> Result<VecDeque<Bytes>> {
+        let mut keys = VecDeque::new();
+        if count == 0 {
+            return Ok(keys);
+        }
+
+        let (_, end) = ItemRange::default().engine_keys(of);
+        let between = (Bound::Included(&**start), Bound::Excluded(&*end));
+        let snapshot = self.engine().snapshot();
+        let mut bytes = 0;
+        for entry in snapshot.range(&Family::OBJECTS, between)?.take(count) {
+            let (key, record) = entry?;
+            bytes += key.len() + record.len();
+            // A copy, since the engine's key may share the memory of its record.
+            keys.push_back(Bytes::copy_from_slice(&key));
+            if bytes >= AHEAD_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(keys)
     }
 
     /// Returns the run from the record before a deleted item to that item; `None` if the item is

@@ -74,6 +74,35 @@ fn deleted_items_are_skipped_at_once_and_after_a_clean_stop() {
 }
 
 #[test]
+fn deletes_in_order_share_their_seeks() {
+    for count in [200, 2_000] {
+        let disk = disk();
+        let store = open(&disk);
+        replace(&store, 0..=count, &value("x"));
+
+        let before = disk.seeks();
+        replace(&store, 0..count, &tombstone());
+        let seeks = disk.seeks() - before;
+        assert!(seeks < 16 + u64::from(count) / 30, "{seeks} for {count}");
+        assert_eq!(walked(&store, false, NOW_MS), [item(count)]);
+    }
+}
+
+#[test]
+fn an_item_that_is_written_ahead_of_deletes_in_order_stays_in_the_walk() {
+    let even = |numbers: Range<u16>| numbers.map(|number| 2 * number);
+    for written in [39, 41, 45] {
+        let store = open(&disk());
+        replace(&store, even(0..30), &value("x"));
+        replace(&store, even(0..20), &tombstone());
+        replace(&store, [written], &value("x"));
+        replace(&store, even(20..30), &tombstone());
+
+        assert_eq!(walked(&store, false, NOW_MS), [item(written)]);
+    }
+}
+
+#[test]
 fn after_a_crash_deleted_items_are_read_once() {
     let disk = disk();
     drop(trimmed(&disk));
