@@ -397,6 +397,14 @@ struct Merged {
 
 impl Merged {
     fn of(range: &ItemRange, owners: Vec<ItemStates>, stand_ins: Vec<ItemStates>) -> Self {
+        if stand_ins.is_empty()
+            && owners
+                .windows(2)
+                .all(|pair| list_the_same(&pair[0], &pair[1]))
+        {
+            return Self::of_equal(range, owners);
+        }
+
         let mut page: MergedPage<Bytes, Copies> = match range.reverse {
             true => MergedPage::descending(),
             false => MergedPage::default(),
@@ -430,6 +438,24 @@ impl Merged {
         Self { items, rest }
     }
 
+    /// Takes each state from the first owner that has sent it. Nothing is sorted, joined or cloned.
+    fn of_equal(range: &ItemRange, owners: Vec<ItemStates>) -> Self {
+        let mut owners = owners.into_iter();
+        let first = owners.next().unwrap_or_default();
+        let last = first.items.last().filter(|_| first.more);
+        let rest = last.map(|last| range.behind(&last.sort));
+
+        let mut items = Vec::from_iter(first.items.into_iter().map(|it| (it.sort, it.state)));
+        for other in owners {
+            for ((_, state), copy) in items.iter_mut().zip(other.items) {
+                if state.is_none() {
+                    *state = copy.state;
+                }
+            }
+        }
+        Self { items, rest }
+    }
+
     /// Leaves out the elements of counters, sets and maps, and lets the rest begin beyond them.
     fn skip_elements(&mut self) {
         self.items
@@ -445,6 +471,11 @@ impl Merged {
             _ => {}
         }
     }
+}
+
+fn list_the_same(one: &ItemStates, other: &ItemStates) -> bool {
+    let [ours, theirs] = [one, other].map(|it| it.items.iter().map(|item| (item.hash, &item.sort)));
+    one.more == other.more && ours.eq(theirs)
 }
 
 /// The copies of one item.
@@ -505,10 +536,14 @@ mod tests {
         /// of the items that every owner lists, and no state of the others.
         #[test]
         fn pages_have_each_item_once_with_all_values(
-            copies in vec(btree_map(0_u8..16, 1_u8.., 0..12), 1..4),
+            mut copies in vec(btree_map(0_u8..16, 1_u8.., 0..12), 1..4),
             limits in vec(1_usize..5, 1..40),
             reverse in any::<bool>(),
+            are_equal in any::<bool>(),
         ) {
+            if are_equal {
+                copies = vec![copies[0].clone(); copies.len()];
+            }
             let mut expected: BTreeMap<Bytes, u8> = BTreeMap::new();
             for (sort, writers) in copies.iter().flatten() {
                 *expected.entry(vec![*sort].into()).or_default() |= writers;
