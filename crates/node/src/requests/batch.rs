@@ -1,6 +1,6 @@
 //! Serves the requests that arrive together: the gets as one batch of the coordinator, the puts as
-//! another, the reads of Redis strings with siblings as a third, and each request that needs further
-//! steps in a future of its own.
+//! another, the reads of Redis strings with siblings as a third, and each request that needs
+//! further steps in a future of its own.
 
 use std::sync::Arc;
 

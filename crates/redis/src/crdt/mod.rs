@@ -1,8 +1,8 @@
 //! Commands in a keyspace with siblings, where keys are strings, counters, sets and maps.
 //!
 //! Each command becomes requests for [elements](Elements), which follow each other. So each has its
-//! own outcome, and every layer can tell an addition, which it must not repeat, from the writes that
-//! it may. Only a pipeline sends programs there, and only to [read strings](reads_string).
+//! own outcome, and every layer can tell an addition, which it must not repeat, from the writes
+//! that it may. Only a pipeline sends programs there, and only to [read strings](reads_string).
 
 mod cursors;
 mod expiry;

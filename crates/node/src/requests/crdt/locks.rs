@@ -73,8 +73,8 @@ impl Claim {
         })
     }
 
-    /// Returns the claim of a plain string, or of a save. Of two in one millisecond, either may stay,
-    /// with the later of their ends. So only those of one kind and expiry share a turn.
+    /// Returns the claim of a plain string, or of a save. Of two in one millisecond, either may
+    /// stay, with the later of their ends. So only those of one kind and expiry share a turn.
     fn of_string(expiry: Option<Expiry>, is_save: bool) -> Self {
         let code = match expiry {
             None => 0,

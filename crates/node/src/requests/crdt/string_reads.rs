@@ -1,7 +1,7 @@
 //! Runs the programs by which a pipeline of Redis reads strings, as one batch.
 //!
-//! A program finds what a `GET` by itself would: the counter of its key, or else the plain value. Its
-//! answer has a stamp of both, by which the pipeline keeps its reads in order.
+//! A program finds what a `GET` by itself would: the counter of its key, or else the plain value.
+//! Its answer has a stamp of both, by which the pipeline keeps its reads in order.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! Counts and hashes the elements of a set or map, and remembers the results.
 //!
-//! The live elements are cut into *spans*. The hash of an element decides whether a span ends behind
-//! it, as in content-defined chunking. So replicas cut at the same places wherever their elements
-//! are equal, and a difference moves no other cut. The sum of a span is kept until a record in it is
-//! written or deleted, or a value in it expires.
+//! The live elements are cut into *spans*. The hash of an element decides whether a span ends
+//! behind it, as in content-defined chunking. So replicas cut at the same places wherever their
+//! elements are equal, and a difference moves no other cut. The sum of a span is kept until a
+//! record in it is written or deleted, or a value in it expires.
 //!
 //! Invariant: once a write has returned, no sum that lacks it is kept, or will be.
 
