@@ -518,7 +518,7 @@ pub(crate) const GAUGING: Duration = Duration::from_millis(250);
 /// Gaugings between two looks at all disks.
 const GAUGINGS: usize = 2;
 /// The longest deadline of background work, also of that which a crashed node has left.
-const ENDING_MAX: Duration = Duration::from_secs(30);
+pub(crate) const ENDING_MAX: Duration = Duration::from_secs(30);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(7);
 /// The number of the client that reads everything in the end.
 pub(crate) const READER: u32 = 999;

@@ -36,7 +36,7 @@ use crate::plan::{Fault, Plan};
 use crate::record::Record;
 use crate::registers::Registers;
 use crate::rest::{at_rest, end_state};
-use crate::run::{self, READER, Report, SETTLING_MAX};
+use crate::run::{self, ENDING_MAX, READER, Report, SETTLING_MAX};
 use crate::workload::Client;
 
 /// Runs a plan to its end over gRPC, in this thread and in virtual time. See [`run`](crate::run()).
@@ -179,6 +179,8 @@ impl Stage {
             registers.end(kv.clone(), places.clone()).await;
             run::probe(&record, Client::new(&record, READER, kv), &places).await
         })?;
+        self.operations_ended()?;
+
         let mut end = self.with_nodes(|nodes| end_state(&self.record, nodes));
         match rested {
             Ok(()) => end.settled_after = Some(settled_after),
@@ -187,6 +189,17 @@ impl Stage {
         end.failed_probes = failed_probes;
         end.high_water = run::high_water(&self.record);
         Ok(end)
+    }
+
+    /// Waits for a moment at which no node coordinates an operation. The last read may still repair
+    /// a replica, and even idle nodes confirm tombstones now and then.
+    fn operations_ended(&mut self) -> Result<(), Broken> {
+        let deadline = self.record.now() + ENDING_MAX;
+        let is_busy = |nodes: &[(usize, &Parts)]| nodes.iter().any(|(_, it)| it.operations() > 0);
+        while self.with_nodes(is_busy) && self.record.now() < deadline {
+            self.step()?;
+        }
+        Ok(())
     }
 
     /// Runs a client on a further host until it is done.
