@@ -296,6 +296,12 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         self.shared.general.order_by_health(view, owners, is_local);
     }
 
+    /// See [`replication::Coordinator::first_check`].
+    #[doc(hidden)]
+    pub fn first_check(&self, now: Instant) -> Instant {
+        self.shared.general.first_check(now)
+    }
+
     /// See [`replication::Coordinator::until_quiet`].
     #[doc(hidden)]
     pub fn until_quiet(

@@ -21,6 +21,7 @@ mod read;
 mod rebalance;
 mod repairs;
 mod scan;
+mod standing_timer;
 mod timed_read;
 mod verdicts;
 mod write;
@@ -37,6 +38,7 @@ use tokio::time::Instant;
 use self::latencies::Latencies;
 use self::repairs::Repairs;
 pub use self::scan::Scan;
+use self::standing_timer::StandingTimer;
 pub use self::write::Writes;
 use crate::config::Config;
 use crate::{
@@ -82,6 +84,7 @@ struct Shared<S, M, T> {
     repairs: Repairs,
     latencies: Latencies,
     silences: Silences,
+    standing_timer: StandingTimer,
     /// Limits the work that goes on after its caller was answered.
     background: Arc<Semaphore>,
     /// Limits the requests whose callers wait.
@@ -198,6 +201,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 background: Arc::new(Semaphore::new(config.background_max.get())),
                 foreground: Arc::new(Semaphore::new(config.in_flight_max.get())),
                 silences: Silences::new(config.slow_after, Instant::now().into_std()),
+                standing_timer: StandingTimer::default(),
                 config,
                 membership,
                 transport,

@@ -8,6 +8,7 @@ mod envelope;
 mod framing;
 mod gossiped_addresses;
 mod keys;
+mod linger;
 #[doc(hidden)]
 pub mod operator;
 pub mod pb;
@@ -26,6 +27,8 @@ pub use connection::{Connector, channel_over};
 pub use deadline::less_response_time;
 pub use envelope::{Envelope, WrongNode};
 pub use keys::{KeyScan, KeyState, KeyStates};
+#[doc(hidden)]
+pub use linger::Linger;
 pub use peer_request::{PeerRequest, PeerResponse};
 pub use peers::{AddressBook, Peers, PeersConfig};
 pub use replica_service::ReplicaService;

@@ -1,7 +1,7 @@
 //! Lists of reads or accepts for another owner, which answers each entry by the digest of its vote.
 //!
-//! Requests of all connections add their entries to the open list. It is sent once no other task is
-//! ready, so that they share one call, one timer and one wait for a sync.
+//! Requests of all connections add their entries to the open list. While requests overlap, it is
+//! sent once no other task is ready, so that they share one call, one timer and one wait for a sync.
 //!
 //! Invariant: an entry joins only a list that has not been sent, and that has the same view. So its
 //! vote is cast after its request began, and in the epoch in which that chose the owners.
@@ -13,9 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dynamokv_coordinator::quorum::{Silences, Wait};
+use dynamokv_coordinator::quorum::Wait;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_ring::NodeId;
+use dynamokv_rpc::Linger;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::SetOnce;
@@ -48,10 +49,13 @@ struct Recipient {
     paused_until: Option<Instant>,
     /// Room for the next entries, which so share an allocation.
     buffer: BytesMut,
+    linger: Linger,
 }
 
 struct List {
     view: Arc<View>,
+    /// Whether it waits for the entries of other tasks.
+    lingers: bool,
     /// `None` once it is sent.
     unsent: Mutex<Option<Unsent>>,
     /// One for each entry; none if the owner has failed.
@@ -119,6 +123,11 @@ impl Recipient {
         self.buffer.extend_from_slice(entry);
         let entry = self.buffer.split().freeze();
 
+        let is_unanswered = |list: &Arc<List>| !list.digests.initialized();
+        if self.latest.as_ref().is_some_and(is_unanswered) {
+            self.linger.note_overlap();
+        }
+
         if let Some(list) = &self.latest
             && Arc::ptr_eq(&list.view, view)
             && let Some(unsent) = &mut *list.unsent.lock()
@@ -138,6 +147,7 @@ impl Recipient {
         };
         let list = Arc::new(List {
             view: Arc::clone(view),
+            lingers: self.linger.next_message(),
             unsent: Mutex::new(Some(unsent)),
             digests: SetOnce::new(),
         });
@@ -147,7 +157,9 @@ impl Recipient {
 }
 
 async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>) {
-    tokio::task::yield_now().await;
+    if list.lingers {
+        tokio::task::yield_now().await;
+    }
     let unsent = list.unsent.lock().take();
     let entries = unsent.map(|unsent| unsent.entries).unwrap_or_default();
     let subject = match kind {
@@ -161,7 +173,7 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
     let electorate = Electorate::without_owners(&registers, Arc::clone(&list.view));
     let mut asked = pin!(electorate.question::<Digests>(to, subject, slow_at + PAUSE));
 
-    let check_at = slow_at.min(now + Silences::PATIENCE_MIN);
+    let check_at = slow_at.min(registers.coordinator.first_check(now));
     let mut answered = timeout_at(check_at, &mut asked).await;
     if answered.is_err() {
         answered = tokio::select! {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dynamokv_quorum::{Silences, Wait};
+use dynamokv_quorum::Wait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
@@ -167,7 +167,8 @@ where
             slot.alarm = slot.alarm.min(slow_at);
             alarm = alarm.min(slot.alarm);
         }
-        let mut timer = pin!(sleep_until(alarm.min(now + Silences::PATIENCE_MIN)));
+        let first_check = self.shared.standing_timer.first_check(now);
+        let mut timer = pin!(sleep_until(alarm.min(first_check)));
 
         let mut driver = Driver {
             unfinished: self.slots.len(),

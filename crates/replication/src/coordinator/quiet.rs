@@ -86,6 +86,11 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         &self.shared.silences
     }
 
+    /// Returns when a request that is sent `now` first checks for quiet peers.
+    pub fn first_check(&self, now: Instant) -> Instant {
+        self.shared.standing_timer.first_check(now)
+    }
+
     /// Moves avoided owners to the end, and quiet ones before those.
     pub fn order_by_health(&self, view: &View, owners: &mut [NodeId], is_local: bool) {
         self.shared.order_by_health(view, owners, is_local);

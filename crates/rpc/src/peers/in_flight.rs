@@ -31,6 +31,10 @@ impl<T> InFlight<T> {
         self.first + self.items.len() as u64
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
     pub(super) fn contains(&self, number: u64) -> bool {
         let at = self.index_of(number);
         at.is_some_and(|at| matches!(self.items.get(at), Some(Some(_))))

@@ -23,7 +23,7 @@ use super::failure::{cause, lost, replica_error, unreachable};
 use super::in_flight::InFlight;
 use crate::pb::dynamo_rpc_client::DynamoRpcClient;
 use crate::pb::replica_result;
-use crate::{Envelope, pb};
+use crate::{Envelope, Linger, pb};
 
 pub(super) type Outcome = Result<Option<replica_result::Outcome>, ReplicaError>;
 
@@ -140,6 +140,7 @@ impl Default for Shared {
             unsent_bytes: 0,
             waiting: InFlight::default(),
             alarm: None,
+            linger: Linger::default(),
         };
         Self {
             requests: Mutex::new(requests),
@@ -159,6 +160,7 @@ struct Requests {
     waiting: InFlight<Waiting>,
     /// When the one timer of all requests ends; no request has an earlier deadline.
     alarm: Option<Instant>,
+    linger: Linger,
 }
 
 /// A request that waits for its outcome.
@@ -250,6 +252,10 @@ impl SendQueue {
         let mailbox = Arc::new(mailbox);
         let mut deadline = now + TIMEOUT_MAX;
         let mut requests = self.shared.requests.lock();
+        if !requests.waiting.is_empty() {
+            requests.linger.note_overlap();
+        }
+
         let first = requests.waiting.next_id();
         for (index, (fence, mut request, timeout)) in list.enumerate() {
             if let Some(id) = &request_id {
@@ -298,8 +304,9 @@ impl SendQueue {
     async fn message(&self) -> pb::ReplicateRequest {
         loop {
             poll_fn(|context| self.poll_unsent(context)).await;
-            // Requests that other tasks are about to queue join the message; this takes no time.
-            tokio::task::yield_now().await;
+            if self.shared.requests.lock().linger.next_message() {
+                tokio::task::yield_now().await;
+            }
             if let Some(message) = self.shared.requests.lock().take_message() {
                 return message;
             }
@@ -562,6 +569,26 @@ mod tests {
         assert_eq!(send(50).await, (950, false));
         queue.end(&lost("over".to_owned()));
         timer.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_waits_for_other_tasks_only_while_requests_overlap() {
+        let queue = SendQueue::default();
+        let waits = async |requests: usize| {
+            let request = |_| send(&queue, 0, Default::default(), 5);
+            let _in_flight: Vec<_> = (0..requests).map(request).collect();
+            let mut message = std::pin::pin!(queue.message());
+            let waits = message.as_mut().now_or_never().is_none();
+            if waits {
+                assert_eq!(message.await.requests.len(), requests);
+            }
+            waits
+        };
+
+        // The first request of a burst is alone, and must wait for the rest.
+        for (requests, expected) in [(1, false), (1, false), (5, true), (1, true), (1, false)] {
+            assert_eq!(waits(requests).await, expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -195,6 +195,30 @@ impl<S: PeerService, I> Replication<S, I> {
     }
 }
 
+impl<S, I> Replication<S, I>
+where
+    S: PeerService,
+    I: Stream<Item = Result<pb::ReplicateRequest, Status>> + Unpin,
+{
+    /// Starts the requests of the next message. Returns whether there was one.
+    fn start_next(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
+        let Some(requests) = &mut self.requests else {
+            return Ok(false);
+        };
+
+        match requests.poll_next_unpin(context) {
+            Poll::Ready(Some(message)) => {
+                self.start(message?)
+                    .map_err(|error| status::of_message(&error))?;
+                return Ok(true);
+            }
+            Poll::Ready(None) => self.requests = None,
+            Poll::Pending => {}
+        }
+        Ok(false)
+    }
+}
+
 impl<S, I> Stream for Replication<S, I>
 where
     S: PeerService,
@@ -205,23 +229,20 @@ where
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         // Earlier reads come first, or large values of new messages could keep them waiting for ever.
         self.continue_reads(context);
+
         // One message, then the results: a busy sender must not delay them.
         let mut has_read = false;
-        if let Some(requests) = &mut self.requests {
-            match requests.poll_next_unpin(context) {
-                Poll::Ready(Some(message)) => {
-                    self.start(message?)
-                        .map_err(|error| status::of_message(&error))?;
-                    has_read = true;
-                }
-                Poll::Ready(None) => self.requests = None,
-                Poll::Pending => {}
+        for _ in 0..MESSAGES_PER_POLL {
+            has_read = self.start_next(context)?;
+            let results = self.finished(context);
+            if !results.is_empty() {
+                return Poll::Ready(Some(Ok(pb::ReplicateResponse { results })));
+            }
+            if !has_read {
+                break;
             }
         }
-        let results = self.finished(context);
-        if !results.is_empty() {
-            return Poll::Ready(Some(Ok(pb::ReplicateResponse { results })));
-        }
+
         let is_idle = self.writes.is_empty() && self.prefetches.is_empty() && self.reads.is_empty();
         if self.requests.is_none() && is_idle {
             return Poll::Ready(None);
@@ -297,5 +318,8 @@ fn failure(id: u64, error: ReplicaError) -> pb::ReplicaResult {
     pb::ReplicaResult { id, outcome }
 }
 
+/// After so many messages other tasks get a turn. A task that wakes itself also wakes an idle
+/// thread, so it first looks whether a second message is there.
+const MESSAGES_PER_POLL: usize = 2;
 /// Size in bytes of copies at which a message is full.
 const MESSAGE_BYTES: usize = 64 << 10;
