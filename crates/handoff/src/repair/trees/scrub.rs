@@ -2,6 +2,11 @@
 //!
 //! The scrub only reports them. A damaged object leaves its hash tree, so that anti-entropy repairs
 //! it. A damaged register changes the digest of its partition, so that the register sweep does.
+//!
+//! A pass begins slowly, so that an idle node with little data does next to nothing. It hurries
+//! once it has taken [`SLOW_FOR`], so that no amount of data stays unread for much longer than it
+//! must. The first pass over an existing store hurries too, or a node that restarts often would
+//! never reach its end.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -10,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_antientropy::HashTrees;
 use dynamokv_ring::{PartitionId, Placement, TokenRange};
-use dynamokv_storage::{Family, LostRecord, ObjectStore, Result, ScrubPage};
+use dynamokv_storage::{Family, LostRecord, ObjectStore, Opened, Result, ScrubPage};
 use tokio::time::Instant;
 
 use super::{OnDamagedRegister, STEP_BYTES, STEP_RECORDS, fitting, recount, within_count};
@@ -18,6 +23,9 @@ use super::{OnDamagedRegister, STEP_BYTES, STEP_RECORDS, fitting, recount, withi
 /// Read rates in the order of the files, and in that of the keys, which costs more for each byte.
 const FILE_BYTES_PER_SECOND: u64 = 2 << 20;
 const KEY_BYTES_PER_SECOND: u64 = 1 << 20;
+/// What a slow pass reads in an exchange interval, and for how long a pass is slow.
+const SLOW_BYTES_PER_INTERVAL: u64 = 32 << 10;
+const SLOW_FOR: Duration = Duration::from_hours(6);
 /// Shortest duration of a pass, in exchange intervals.
 const PASS_INTERVALS: u32 = 16;
 
@@ -31,6 +39,8 @@ pub(super) struct Scrub<'a> {
     interval: Duration,
     /// When the next step is due.
     due: Instant,
+    /// From when the present pass hurries.
+    hurries_from: Instant,
     /// The pass in the order of the files; `None` between two.
     pass: Option<Pass>,
     /// In the order of the keys: the next bucket, and the number of buckets in a step.
@@ -54,17 +64,22 @@ impl<'a> Scrub<'a> {
         on_damaged_register: OnDamagedRegister<'a>,
         interval: Duration,
     ) -> Self {
+        let now = Instant::now();
         Self {
             store,
             trees,
             on_damaged_register,
             interval,
-            due: Instant::now(),
+            due: now,
+            hurries_from: match store.opened() {
+                Opened::Fresh => now + SLOW_FOR,
+                Opened::Clean | Opened::Unclean => now,
+            },
             pass: None,
             bucket: 0,
             buckets: 64,
             losses: BTreeSet::new(),
-            losses_due: Instant::now(),
+            losses_due: now,
         }
     }
 
@@ -127,7 +142,7 @@ impl<'a> Scrub<'a> {
         let before = self.pass.take();
         let (began, bytes) = before.map_or((now, 0), |pass| (pass.began, pass.bytes));
         let bytes = bytes + page.bytes;
-        self.due = now + reading_time(page.bytes, FILE_BYTES_PER_SECOND);
+        self.due = now + self.pause_after(page.bytes, FILE_BYTES_PER_SECOND, now);
         self.pass = page.next.map(|position| Pass {
             began,
             position,
@@ -136,6 +151,7 @@ impl<'a> Scrub<'a> {
         let mut total = bytes;
         if self.pass.is_none() {
             self.due = self.due.max(began + self.interval * PASS_INTERVALS);
+            self.hurries_from = now + SLOW_FOR;
         } else if let Some(statistics) = self.store.engine().statistics()? {
             total = total.max(statistics.table_bytes);
         }
@@ -158,8 +174,19 @@ impl<'a> Scrub<'a> {
         let bytes = bytes + self.check_registers(ring, range)?;
         self.buckets = fitting(count, bytes);
         let share = self.interval * PASS_INTERVALS * count as u32 / all as u32;
-        self.due = now + share.max(reading_time(bytes, KEY_BYTES_PER_SECOND));
+        self.due = now + share.max(self.pause_after(bytes, KEY_BYTES_PER_SECOND, now));
+        if self.bucket == all {
+            self.hurries_from = now + SLOW_FOR;
+        }
         Ok((self.bucket, all, "buckets scrubbed"))
+    }
+
+    /// Returns the pause after a step that has read `bytes`. A pass that hurries has this rate.
+    fn pause_after(&self, bytes: u64, bytes_per_second: u64, now: Instant) -> Duration {
+        let shortest = Duration::from_millis(bytes.saturating_mul(1_000) / bytes_per_second);
+        let intervals = bytes as f64 / SLOW_BYTES_PER_INTERVAL as f64;
+        let slow = self.interval.mul_f64(intervals);
+        shortest.max(slow.min(self.hurries_from.saturating_duration_since(now)))
     }
 
     /// Returns the bytes read. Small records count for more, so that a step has few enough.
@@ -194,8 +221,4 @@ impl<'a> Scrub<'a> {
             self.trees.mark_suspect(TokenRange { first, last });
         }
     }
-}
-
-fn reading_time(bytes: u64, bytes_per_second: u64) -> Duration {
-    Duration::from_millis(bytes.saturating_mul(1_000) / bytes_per_second)
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use dynamokv_antientropy::SubtreeHash;
-use dynamokv_ring::Token;
+use dynamokv_ring::{Member, NodeId, PartitionRing, Token};
 use dynamokv_storage::{
     Engine, Failing, Family, FaultEngine, FaultPoint, Keyspace, ObjectKey, State, StateHash,
     StoreOptions, SyncMode, Value,
@@ -15,6 +15,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::tier::by_tier;
+
+const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -250,6 +252,46 @@ fn a_scrub_finds_data_damaged_on_disk() {
     let (recounted, _) = recount(&world.store, &world.trees, all).unwrap();
     assert_eq!(recounted.corrected, 1);
     assert_eq!(world.trees.hash_of(Prefix::ROOT), SubtreeHash::Sum(0));
+}
+
+/// Returns the steps that a scrub takes in a minute, after it has run for `age`.
+fn steps_in_a_minute(world: &World, age: Duration) -> usize {
+    let ring = PartitionRing::new(8, 1, [Member::new(NodeId(1))]).unwrap();
+    let mut scrub = Scrub::new(&world.store, &world.trees, &|_, _| {}, SECOND);
+
+    let began = scrub.due() + age;
+    let mut now = began;
+    let mut steps = 0;
+    while now < began + 60 * SECOND {
+        scrub.advance(&ring, now, now).unwrap();
+        now = scrub.due();
+        steps += 1;
+    }
+    steps
+}
+
+#[test]
+fn a_scrub_hurries_only_after_a_restart_and_in_a_long_pass() {
+    for mib in [10, 30] {
+        let mut world = World::open(FaultEngine::new(Family::CLUSTER));
+        for number in 0..mib * 16 {
+            let key = ObjectKey::new("default", format!("{number}")).unwrap();
+            let value = Value::new(HybridTime(1), vec![0; 64 << 10]);
+            let nothing = CausalContext::new();
+            world.store.put(&key, value, &nothing, |_| {}).unwrap();
+        }
+        world.store.close().unwrap();
+        recount(&world.store, &world.trees, 0..world.trees.buckets()).unwrap();
+
+        let slow = steps_in_a_minute(&world, Duration::ZERO);
+        let late = steps_in_a_minute(&world, Duration::from_hours(6));
+        world = World::open(world.disk.crash());
+        recount(&world.store, &world.trees, 0..world.trees.buckets()).unwrap();
+        let restarted = steps_in_a_minute(&world, Duration::ZERO);
+
+        assert!(slow <= 6, "{mib} MiB: {slow} steps");
+        assert!(late.min(restarted) >= mib, "{late}, {restarted} steps");
+    }
 }
 
 #[test]
