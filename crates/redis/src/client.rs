@@ -8,6 +8,7 @@ use dynamokv_api::{Caller, ErrorKind, Failure, Store};
 use dynamokv_redis_core::{Protocol, Reply, integer};
 use dynamokv_security::{Access, Need, TlsMode};
 use dynamokv_serve::{Session, TOKEN_HEADER};
+use parking_lot::Mutex;
 
 use crate::connections::{Listed, Profile};
 use crate::database::Database;
@@ -18,6 +19,7 @@ use crate::listing::check_flush;
 use crate::parsed_command::{ParsedCommand, Verb, lower};
 use crate::stall::Arrival;
 use crate::transaction::{Transaction, Watch};
+use crate::width::Width;
 use crate::{FrontEnd, about};
 
 /// Greatest memory of a request, and of a transaction. It is above that of any value.
@@ -37,6 +39,7 @@ pub(crate) struct Client<'a> {
     /// `Bearer` and the token.
     bearer: Option<String>,
     is_failing: AtomicBool,
+    snapshot_width: Mutex<Width>,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watch: Option<Watch>,
 }
@@ -53,6 +56,7 @@ impl<'a> Client<'a> {
             database: Database::first(front),
             bearer: None,
             is_failing: AtomicBool::new(false),
+            snapshot_width: Mutex::new(Width::new()),
             transaction: None,
             watch: None,
         }
@@ -117,6 +121,7 @@ impl<'a> Client<'a> {
             arrival: &self.arrival,
             protocol: self.protocol,
             is_failing: &self.is_failing,
+            snapshot_width: &self.snapshot_width,
         }
     }
 

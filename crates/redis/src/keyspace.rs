@@ -14,6 +14,7 @@ use dynamokv_redis_core::{Answer, Command, Program, Protocol};
 use dynamokv_security::Access;
 use dynamokv_serve::Account;
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
@@ -22,6 +23,7 @@ use crate::database::Database;
 use crate::fault::Fault;
 use crate::older_peers::is_our_refusal;
 use crate::stall::Arrival;
+use crate::width::Width;
 
 /// The pauses between attempts.
 const PAUSES: Backoff = Backoff {
@@ -46,6 +48,8 @@ pub(crate) struct Keyspace<'a> {
     /// Whether the last request was repeated in vain. The next ones are then refused sooner, or a
     /// pipeline would take minutes to fail.
     pub(crate) is_failing: &'a AtomicBool,
+    /// How many keys of a snapshot are read together.
+    pub(crate) snapshot_width: &'a Mutex<Width>,
 }
 
 impl<'a> Keyspace<'a> {

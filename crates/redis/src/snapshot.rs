@@ -6,16 +6,19 @@
 //! transaction.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 
 use bytes::Bytes;
 use dynamokv_api::Failure;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol, Reply};
 use futures_util::future::try_join_all;
 
+use crate::batch::KeyProgram;
 use crate::fault::Fault;
 use crate::gathered::Gathered;
 use crate::keyspace::Keyspace;
 use crate::several::{FIRST_READS, Named, concatenate, decode, sum};
+use crate::step::length;
 
 const ATTEMPTS_MAX: usize = 6;
 
@@ -62,30 +65,92 @@ impl Keyspace<'_> {
     }
 
     /// Makes each part depend on the present state of its key.
-    async fn stamp(&self, parts: &mut [Part]) -> Result<(), Fault> {
-        for some in parts.chunks_mut(FIRST_READS) {
-            let answers = try_join_all(some.iter().map(|(key, _)| self.look(key))).await?;
-            for ((_, program), answer) in some.iter_mut().zip(answers) {
+    async fn stamp(&self, mut parts: &mut [Part]) -> Result<(), Fault> {
+        let look = Program::default();
+        while !parts.is_empty() {
+            let answers = self.run_first(parts, Some(&look)).await?;
+            let (stamped, rest) = parts.split_at_mut(answers.len());
+            for ((_, program), answer) in stamped.iter_mut().zip(answers) {
                 program.watched = Some(answer.stamp.ok_or_else(Failure::mismatch)?);
             }
-            tokio::task::yield_now().await;
+            parts = rest;
         }
         Ok(())
     }
 
     /// Runs the parts, and appends their answers.
-    async fn read(&self, parts: &[Part], answers: &mut Vec<Answer>) -> Result<(), Fault> {
+    async fn read(&self, mut parts: &[Part], answers: &mut Vec<Answer>) -> Result<(), Fault> {
         let mut gathered = Gathered::new(self.account);
-        for some in parts.chunks(FIRST_READS) {
-            let reads = some.iter().map(|(key, program)| self.run(key, program));
-            for answer in try_join_all(reads).await? {
-                gathered.add_answer(answer.replies.iter().map(Bytes::len).sum());
-                answers.push(answer);
-            }
+        while !parts.is_empty() {
+            let read = self.run_first(parts, None).await?;
+            parts = &parts[read.len()..];
+
+            let lengths = read.iter().map(|answer| length(&answer.replies));
+            let bytes = lengths.inspect(|bytes| gathered.add_answer(*bytes)).sum();
+            self.snapshot_width.lock().record_success(read.len(), bytes);
+            answers.extend(read);
             gathered.reserve().await?;
-            tokio::task::yield_now().await;
         }
         Ok(())
+    }
+
+    /// Returns the answers of the first parts, at least one, to their programs or to one `instead`.
+    /// Many go in one batch while the values of this connection have been small.
+    async fn run_first(
+        &self,
+        parts: &[Part],
+        instead: Option<&Program>,
+    ) -> Result<Vec<Answer>, Fault> {
+        let width = self.snapshot_width.lock().steps().max(FIRST_READS);
+        let calls = parts.iter().take(width);
+        let mut calls: Vec<_> = calls
+            .map(|(key, own)| (key, instead.unwrap_or(own)))
+            .collect();
+
+        let is_plain =
+            |(key, program): &(&Bytes, &Program)| !key.is_empty() && !program.has_script();
+        let mut answers = Vec::new();
+        if calls.len() > FIRST_READS && calls.iter().all(is_plain) {
+            answers = self.run_batch(&calls).await?;
+            if answers.len() < calls.len() {
+                self.snapshot_width.lock().record_setback(calls.len());
+            }
+        }
+
+        if answers.is_empty() {
+            calls.truncate(FIRST_READS);
+            let alone = calls.iter().map(|(key, program)| self.run(key, program));
+            answers = try_join_all(alone).await?;
+        }
+
+        // A node that has all replicas itself answers reads without waiting.
+        if answers.len() < parts.len() {
+            tokio::task::yield_now().await;
+        }
+        Ok(answers)
+    }
+
+    /// Returns the answers up to the first call that was refused, or had no room.
+    async fn run_batch(&self, calls: &[(&Bytes, &Program)]) -> Result<Vec<Answer>, Fault> {
+        let Ok(_permit) = self.front.overlapping.admit(calls.len() - 1) else {
+            return Ok(Vec::new());
+        };
+        self.confirm().await?;
+
+        let commands = calls.iter().flat_map(|(_, program)| &program.commands);
+        let words = commands.map(|command| command.words().len()).sum();
+        let encode = || {
+            let encoded = calls.iter().map(|(key, program)| KeyProgram {
+                key,
+                program: program.encode(),
+                commands: program.commands.len(),
+                ticket: None,
+            });
+            encoded.collect()
+        };
+
+        let results = self.run_all(self.by_size(words, encode).await?).await;
+        results.into_iter().map_while(identity).collect()
     }
 }
 

@@ -1,4 +1,5 @@
-//! How many steps of a pipeline run together. It adapts like the congestion window of TCP.
+//! How many steps of a pipeline, or keys of a snapshot, run together. It adapts like the congestion
+//! window of TCP.
 
 const STEPS_MAX: usize = 128;
 /// The width after a step that has run alone.

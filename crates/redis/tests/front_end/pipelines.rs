@@ -67,6 +67,47 @@ async fn a_pipeline_takes_few_round_trips() {
     }
 }
 
+/// Returns a connection that has read a snapshot of so many keys with `value`, and that `MGET`.
+async fn with_snapshots(keys: usize, value: &str) -> (Redis<DuplexStream>, Arc<Memory>, String) {
+    let (mut redis, store) = connect_with(Config::default());
+    *store.is_atomic.lock() = true;
+    redis.say(&for_keys(&format!("SET # {value}"), keys)).await;
+
+    let mget = format!("MGET {}", for_keys("#", keys).replace(';', " "));
+    redis.say(&mget).await;
+    (redis, store, mget)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_takes_two_round_trips_unless_its_values_are_large() {
+    let large = "x".repeat(40_000);
+    for (keys, value, round_trips) in [(10, "1", 2), (100, "1", 2), (24, large.as_str(), 6)] {
+        let (mut redis, store, mget) = with_snapshots(keys, value).await;
+        *store.delay.lock() = ROUND_TRIP / 2;
+
+        let began = Instant::now();
+        redis.say(&mget).await;
+        assert_eq!(began.elapsed(), ROUND_TRIP * round_trips, "{keys} keys");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wide_snapshot_sees_one_moment_also_if_its_batch_is_cut() {
+    for moment in 0..40 {
+        let (mut redis, store, mget) = with_snapshots(20, "1").await;
+        let mut rival = vec![vec![]; 40];
+        rival[moment] = vec!["k0", "k9"];
+        *store.rival.lock() = rival.into();
+        let mut plan = [None; 3];
+        plan[moment % 2] = Some(ErrorKind::Overloaded);
+        store.plan("k3", &plan);
+
+        let reply = redis.say(&mget).await.remove(0);
+        let values = Vec::from_iter(reply.split(" $1 ").skip(1));
+        assert_eq!((values.len(), values[0]), (20, values[9]), "{reply}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn no_read_sees_an_earlier_state_than_the_one_before_it() {
     // The rival keeps a <= b <= c. Its keys are absent at first.
