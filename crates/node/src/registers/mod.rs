@@ -15,7 +15,7 @@
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
 //! - [`lost_votes`]: the report and the wait if most owners have lost their disks.
 //! - [`salvage`]: the copies of former owners, if all owners are removed.
-//! - [`restore`]: values and versions for a backup, and from one.
+//! - [`restore`]: values and versions for a backup, and from one. [`votes`]: reads by a walk.
 //!
 //! Invariant: only a round writes a voter's register. Hints, anti-entropy and transfers never copy
 //! one, since a copy would count as a vote that its owner has never given.
@@ -47,6 +47,7 @@ pub(crate) mod restore;
 mod salvage;
 mod survey;
 pub(crate) mod sweep;
+pub(crate) mod votes;
 
 use std::sync::Arc;
 use std::time::Duration;

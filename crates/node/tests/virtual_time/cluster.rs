@@ -81,6 +81,8 @@ pub(crate) struct Network {
     pub(crate) reads: Arc<AtomicUsize>,
     /// The bytes of the answers of other nodes about the ranges that clients read or count.
     pub(crate) range_bytes: Arc<AtomicUsize>,
+    /// The number of reads of a register in lists to other nodes.
+    pub(crate) listed_reads: Arc<AtomicUsize>,
     /// The bytes of the messages of anti-entropy between sites.
     pub(crate) repair_bytes: Arc<AtomicUsize>,
     /// What owners of registers were asked.

@@ -31,13 +31,21 @@ pub(crate) struct FaultyPeers {
 
 type Answer<T> = Result<T, ReplicaError>;
 
-/// The part of a request to an owner that has a list of accepts, or a forwarded command.
+/// The part of a request to an owner that has a list of reads or accepts, or a forwarded command.
 #[derive(prost::Message)]
 struct Question {
+    #[prost(message, required, tag = "13")]
+    reads: Reads,
     #[prost(message, required, tag = "14")]
     accepts: Accepts,
     #[prost(bytes = "bytes", optional, tag = "7")]
     submit: Option<Bytes>,
+}
+
+#[derive(prost::Message)]
+struct Reads {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    keys: Vec<Bytes>,
 }
 
 #[derive(prost::Message)]
@@ -196,6 +204,9 @@ impl ReplicaTransport for FaultyPeers {
             sleep(limit).await;
             return Err(ReplicaError::Lost("timed out".to_owned()));
         }
+
+        let reads = question.reads.keys.len();
+        self.network.listed_reads.fetch_add(reads, Relaxed);
 
         let listed = question.accepts.entries;
         let accepts = listed.into_iter().map(Action::Accept);

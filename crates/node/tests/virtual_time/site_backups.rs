@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
 use dynamokv::rpc::pb::{ReadRecordsRequest, Record, RestoreBatchRequest, RestoreMode};
 use dynamokv_api::{Failure, Get, Request, Store, Trusted, Values, Write};
 use dynamokv_proto::gaps::Gap;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Network, Node, ROUND_TRIP, order, until};
+use super::cluster::{Network, Node, ROUND_TRIP, members, order, set_keyspace, until};
 use super::site_registers::cluster;
 
 const KEYS: usize = 24;
@@ -67,11 +68,15 @@ pub(crate) async fn restore(
 }
 
 async fn put_all(through: &Node, keyspace: &str, value: &'static str) {
+    put_first(through, keyspace, KEYS, value).await;
+}
+
+async fn put_first(through: &Node, keyspace: &str, keys: usize, value: &'static str) {
     let put = async |key: usize| {
         let request = Request::new(keyspace, key.to_string(), Write::put(value));
         let _: Values = through.service().send(&Trusted, request).await.unwrap();
     };
-    join_all((0..KEYS).map(put)).await;
+    join_all((0..keys).map(put)).await;
 }
 
 async fn check_all(through: &Node, keyspace: &str, value: &str) {
@@ -89,6 +94,51 @@ async fn check_all(through: &Node, keyspace: &str, value: &str) {
 async fn leave_only(network: &Network, left: &[&Node]) {
     *network.apart.lock() = left.iter().map(|node| node.id()).collect();
     until(async || left.iter().all(|node| node.view().live.len() == left.len())).await;
+}
+
+/// Returns the values of a backup of `locks`, and the number of keys that it has read one by one.
+async fn values_and_reads(network: &Network, through: &Node) -> (Vec<Bytes>, usize) {
+    network.listed_reads.store(0, Relaxed);
+    let backup = back_up(through, "locks", None).await.unwrap();
+    let values = backup.records.into_iter().flat_map(|record| record.values);
+    let values = values.map(|value| value.value).collect();
+    (values, network.listed_reads.load(Relaxed))
+}
+
+/// Returns nodes with three replicas of the linearizable keyspace `locks`.
+async fn with_locks<const COUNT: usize>(network: &Network) -> [Node; COUNT] {
+    let nodes = members(3, network).await;
+    set_keyspace(&nodes, "locks", "linearizable").await;
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_reads_no_register_alone_on_which_its_owners_agree() {
+    let network = Network::with_required_catch_up();
+    let nodes: [Node; 4] = with_locks(&network).await;
+
+    for keys in [10, 200] {
+        put_first(&nodes[0], "locks", keys, "value").await;
+        sleep(ROUND_TRIP).await;
+
+        let (values, reads) = values_and_reads(&network, &nodes[1]).await;
+        assert_eq!((values, reads), (vec![Bytes::from("value"); keys], 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_takes_no_value_of_a_register_that_only_its_own_node_has() {
+    let network = Network::with_required_catch_up();
+    let nodes: [Node; 3] = with_locks(&network).await;
+    put_all(&nodes[0], "locks", "old").await;
+
+    *network.apart.lock() = [nodes[2].id()].into();
+    put_all(&nodes[0], "locks", "new").await;
+
+    // Only one other owner answers, so no two votes are equal.
+    *network.apart.lock() = [nodes[1].id()].into();
+    let (values, _) = values_and_reads(&network, &nodes[2]).await;
+    assert_eq!(values, ["new"; KEYS]);
 }
 
 #[tokio::test(start_paused = true)]

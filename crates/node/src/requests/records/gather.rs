@@ -3,8 +3,10 @@
 //! Data only moves towards its owners, and is deleted where it was when they have it. So the members
 //! that may hand something over are asked before the owners: a hint that is delivered meanwhile is
 //! seen in one of the two places. Then one owner of each partition sends its copies, and the others
-//! only those that differ.
+//! only those that differ. The copy of a register is a vote, so those also name the ones that they
+//! share.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -15,6 +17,7 @@ use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_storage::{ObjectKey, planted};
 use futures_util::future::join_all;
+use smallvec::SmallVec;
 
 use super::TIMEOUT;
 use super::quorums::ScanQuorums;
@@ -26,8 +29,10 @@ use crate::requests::data_path::DataPath;
 /// What the members have, as far as all of them have read.
 #[derive(Default)]
 pub(super) struct Gathered {
-    /// The different encoded states of each key; none if all its records are damaged.
-    pub(super) page: MergedPage<ObjectKey, Vec<Bytes>>,
+    /// The different copies of each key; none if all its records are damaged.
+    pub(super) page: MergedPage<ObjectKey, Copies>,
+    /// For each [number](GatheredCopy::number), how many members have said that they have the copy.
+    pub(super) holders: Vec<usize>,
     /// The members that are down or have failed.
     pub(super) absent: BTreeMap<NodeId, AnswerKind>,
     /// The partitions of which too few owners have answered to have every acknowledged write.
@@ -35,10 +40,21 @@ pub(super) struct Gathered {
     /// The size of one copy of what was scanned.
     pub(super) bytes: u64,
     pub(super) version_floor: u64,
-    /// The hashes of the copies so far, which later phases leave out.
-    hashes: BTreeSet<[u8; 16]>,
+    /// The number of each copy so far, by its hash. Later phases leave these out.
+    numbers: BTreeMap<u128, usize>,
+    /// The hashes in the order of their numbers, 16 bytes each.
+    hashes: Vec<u8>,
     /// The owners that count towards the quorum of a partition.
     whole: BTreeSet<(PartitionId, NodeId)>,
+}
+
+pub(super) type Copies = SmallVec<GatheredCopy, 1>;
+
+pub(super) struct GatheredCopy {
+    /// Its place in the order of arrival.
+    pub(super) number: usize,
+    /// As in [`OwnCopy`](scan::OwnCopy).
+    pub(super) state: Bytes,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,7 +111,7 @@ pub(super) async fn gather(
             scan.bytes_max *= 2;
         }
         scan.until = gathered.page.end().map(ObjectKey::encode);
-        scan.known = gathered.hashes.iter().flatten().copied().collect();
+        scan.known = Bytes::copy_from_slice(&gathered.hashes);
 
         let scans = asked.into_iter().map(|(node, partitions)| {
             let scan = Scan {
@@ -148,7 +164,7 @@ async fn ask(
 
     // The scan blocks this task, so the requests to the others are sent first.
     tokio::task::yield_now().await;
-    let own = |current: &View| scan::own(core, current, &scan);
+    let own = |current: &View| scan::own(core, current, view.fence, &scan);
     core.scan_own(view, own).await
 }
 
@@ -195,15 +211,30 @@ impl Gathered {
     fn add(&mut self, node: NodeId, phase: Phase, scanned: Scanned) -> Result<(), ReplicaError> {
         for copy in scanned.copies {
             let key = ObjectKey::decode(&copy.key)?;
-            if self.hashes.insert(copy.hash())
-                && let Some(states) = self.page.entry(key)
-            {
-                states.or_default().push(copy.state);
+            let number = self.holders.len();
+            match self.numbers.entry(copy.hash()) {
+                Entry::Occupied(known) => self.holders[*known.get()] += 1,
+                Entry::Vacant(new) => {
+                    self.hashes.extend(new.key().to_le_bytes());
+                    self.holders.push(1);
+                    new.insert(number);
+
+                    let state = copy.state;
+                    if let Some(copies) = self.page.entry(key) {
+                        copies.or_default().push(GatheredCopy { number, state });
+                    }
+                }
             }
         }
+        for number in scanned.shared {
+            if let Some(holders) = self.holders.get_mut(number as usize) {
+                *holders += 1;
+            }
+        }
+
         for key in &scanned.lost {
-            if let Some(states) = self.page.entry(ObjectKey::decode(key)?) {
-                states.or_default();
+            if let Some(copies) = self.page.entry(ObjectKey::decode(key)?) {
+                copies.or_default();
             }
         }
         if let Some(end) = &scanned.end {

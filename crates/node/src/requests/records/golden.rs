@@ -32,7 +32,8 @@ fn the_fields_in_scan_are_stable() {
            32 01ff             = after: Some(b"\xff")
            3a 01ff             = until: Some(b"\xff")
            42 01ff             = known: b"\xff"
-           48 8080808010       = bytes_max: 4294967296"#,
+           48 8080808010       = bytes_max: 4294967296
+           50 8080808010       = readers_epoch: Some(4294967296)"#,
     );
 
     check_fields::<Scanned>(
@@ -41,7 +42,8 @@ fn the_fields_in_scan_are_stable() {
            1a 02ac02     = whole: [300]
            22 01ff       = lost: [b"\xff"]
            28 8080808010 = bytes: 4294967296
-           30 8080808010 = version_floor: 4294967296"#,
+           30 8080808010 = version_floor: 4294967296
+           3a 02ac02     = shared: [300]"#,
     );
 
     check_fields::<OwnCopy>(

@@ -1,7 +1,7 @@
 //! Reads and writes of records in bulk, for export, import, backup and restore.
 //!
 //! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members, of which
-//!   [`quorums`] must answer. The values of [`registers`] are read after their keys.
+//!   [`quorums`] must answer. [`registers`] on which they do not agree are read one by one.
 //! - [`write`] [`join`]s stored states, or [`overwrite`]s keys by ordinary writes.
 //! - [`lifetimes`] and [`span`]s are what a record says of its whole counter, set or map.
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{Caller, Failure, KeyspaceSettings, ListKeys, Reason, Request};
+use dynamokv_coordinator::quorum::zones::majority;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ErrorKind, Options};
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Token, TokenRange};
@@ -17,15 +18,16 @@ use futures_util::stream::{self, StreamExt};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::gather::gather;
+use super::gather::{Copies, GatheredCopy, gather};
 use super::lifetimes::{Dated, end_of};
 use super::quorums::ScanQuorums;
 use super::registers::{Found, RegisterReader};
-use super::scan::{Filter, Scan};
+use super::scan::{Filter, Scan, register_record};
 use super::{REGISTERS_AT_ONCE, TIMEOUT, authorize_all};
 use crate::base::keyspaces;
 use crate::cluster::settings::names::LATE_KEYS;
-use crate::objects::{Versioned, resume_after};
+use crate::objects::resume_after;
+use crate::registers::votes::readers_epoch;
 use crate::repair::expiry;
 use crate::requests::Gate;
 use crate::requests::data_path::DataPath;
@@ -247,6 +249,7 @@ impl Reading<'_> {
             last_token: self.tokens.last.0,
             after: at.after.clone(),
             bytes_max,
+            readers_epoch: readers_epoch(&view).filter(|_| at.is_linearizable),
             ..Scan::default()
         };
 
@@ -262,17 +265,28 @@ impl Reading<'_> {
 
         let end = gathered.page.end().cloned();
         let copies = gathered.page.into_entries();
-        let present = copies.into_iter().filter_map(|(key, states)| {
+        let present = copies.into_iter().filter_map(|(key, copies)| {
             let (age, settings) = self.core.keyspaces.find(key.keyspace());
             let is_wanted = match &self.late {
                 Some(late) => key.keyspace() == late,
                 None => age.is_eq() && settings.linearizable == at.is_linearizable,
             };
-            is_wanted.then_some((key, settings, states))
+            is_wanted.then_some((key, settings, copies))
         });
         let present: Vec<_> = present.collect();
         let end = if at.is_linearizable {
-            let keys = present.into_iter().map(|(key, ..)| key);
+            let decide = |(key, _, copies): (ObjectKey, _, Copies)| {
+                let majority = majority(view.current.owners(key.token()).len());
+                let is_chosen = |copy: &GatheredCopy| {
+                    !copy.state.is_empty() && gathered.holders[copy.number] >= majority
+                };
+                let chosen = copies.into_iter().find(is_chosen);
+                (
+                    key,
+                    chosen.and_then(|copy| pb::Record::decode(copy.state).ok()),
+                )
+            };
+            let scanned = present.into_iter().map(decide).collect();
             let reader = RegisterReader {
                 core: self.core,
                 view: &view,
@@ -281,12 +295,12 @@ impl Reading<'_> {
                 accepts_minority: quorums.needed < quorums.covering,
                 has_failed: false.into(),
             };
-            self.add_registers(&reader, keys.collect(), bytes_max)
+            self.add_registers(&reader, scanned, bytes_max)
                 .await?
                 .or(end)
         } else {
-            for (key, settings, states) in present {
-                self.add_object(key, &settings, states)?;
+            for (key, settings, copies) in present {
+                self.add_object(key, &settings, &copies)?;
             }
             end
         };
@@ -355,7 +369,7 @@ impl Reading<'_> {
         &mut self,
         key: ObjectKey,
         settings: &KeyspaceSettings,
-        states: Vec<Bytes>,
+        copies: &[GatheredCopy],
     ) -> Result<(), Error> {
         let mut record = named(&key);
         let key = &*self.given.insert(key);
@@ -370,19 +384,19 @@ impl Reading<'_> {
 
         let joined = || {
             let mut whole = State::new();
-            for state in &states {
-                join_states(&mut whole, &decode_state(state)?);
+            for copy in copies {
+                join_states(&mut whole, &decode_state(&copy.state)?);
             }
             Ok::<_, Error>(whole)
         };
 
-        match states.as_slice() {
+        match copies {
             [] => {
                 self.page.lost.push(record);
                 return Ok(());
             }
             _ if crdt::is_lifetime(key) => return self.add_lifetime(record, &joined()?),
-            [only] if self.with_states => record.state = only.clone(),
+            [only] if self.with_states => record.state = only.state.clone(),
             _ if self.with_states => record.state = encode_state(&joined()?).into(),
             _ => {
                 let noted = Dated::take(&mut record.values).unwrap_or_default().lifetime;
@@ -415,31 +429,27 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Reads registers up to `bytes_max` bytes. Returns the last key if others are left.
+    /// Adds registers, each with its record if the scan has decided that. The others are read, up to
+    /// `bytes_max` bytes. Returns the last key if some are left.
     async fn add_registers(
         &mut self,
         reader: &RegisterReader<'_>,
-        keys: Vec<ObjectKey>,
+        scanned: Vec<(ObjectKey, Option<pb::Record>)>,
         bytes_max: u64,
     ) -> Result<Option<ObjectKey>, Error> {
-        let read = |key: ObjectKey| async move { (reader.read(&key).await, key) };
+        let undecided = scanned.iter().filter(|(_, chosen)| chosen.is_none());
+        let undecided: Vec<_> = undecided.map(|(key, _)| key.clone()).collect();
+        let read = |key: ObjectKey| async move { reader.read(&key).await };
         let pace = self.core.coordinator.pace();
         let at_once = pace.step_bytes(REGISTERS_AT_ONCE * READ_BYTES) / READ_BYTES;
-        let mut reads = stream::iter(keys).map(read).buffered(at_once);
+        let mut reads = stream::iter(undecided).map(read).buffered(at_once);
         let full_at = self.page.scanned_bytes + bytes_max;
 
-        while let Some((found, key)) = reads.next().await {
-            match found? {
-                Found::Decided(content) => self.add_register(&key, &content),
-                Found::Unconfirmed(content) => {
-                    self.add_register(&key, &content);
-                    self.gaps
-                        .insert((reader.partition_of(&key), Gap::Unconfirmed));
-                }
-                Found::Missing => {
-                    self.gaps.insert((reader.partition_of(&key), Gap::Missing));
-                }
-                Found::Damaged => self.page.lost.push(named(&key)),
+        for (key, chosen) in scanned {
+            if let Some(record) = chosen {
+                self.add_register(&key, record);
+            } else if let Some(found) = reads.next().await {
+                self.add_found(&key, reader.partition_of(&key), found?);
             }
 
             self.given = Some(key);
@@ -450,14 +460,31 @@ impl Reading<'_> {
         Ok(None)
     }
 
-    fn add_register(&mut self, key: &ObjectKey, content: &Versioned) {
-        self.page.version_floor = self.page.version_floor.max(content.version);
+    fn add_found(&mut self, key: &ObjectKey, partition: PartitionId, found: Found) {
+        let content = match found {
+            Found::Decided(content) => content,
+            Found::Unconfirmed(content) => {
+                self.gaps.insert((partition, Gap::Unconfirmed));
+                content
+            }
+            Found::Missing => {
+                self.gaps.insert((partition, Gap::Missing));
+                return;
+            }
+            Found::Damaged => return self.page.lost.push(named(key)),
+        };
 
-        if let Some(value) = record_value(&content.value) {
-            self.page.scanned_bytes += value.value.len() as u64;
+        self.page.scanned_bytes += content.value.body.as_ref().map_or(0, Bytes::len) as u64;
+        self.add_register(key, register_record(&content));
+    }
+
+    fn add_register(&mut self, key: &ObjectKey, record: pb::Record) {
+        self.page.version_floor = self.page.version_floor.max(record.version);
+
+        if !record.values.is_empty() {
             self.page.records.push(pb::Record {
-                version: content.version,
-                values: vec![value],
+                version: record.version,
+                values: record.values,
                 ..named(key)
             });
         }
@@ -493,7 +520,7 @@ pub(super) fn shown(
 }
 
 /// Returns `None` for a tombstone.
-fn record_value(value: &Value) -> Option<pb::RecordValue> {
+pub(super) fn record_value(value: &Value) -> Option<pb::RecordValue> {
     Some(pb::RecordValue {
         value: value.body.clone()?,
         content_type: value.content_type.as_deref().map(str::to_owned),

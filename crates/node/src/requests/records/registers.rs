@@ -1,4 +1,4 @@
-//! Reads the values of the registers that a scan has listed.
+//! Reads the registers that a scan has listed without equal votes of a majority.
 //!
 //! A majority decides each value. Where there is none and the caller accepts fewer owners, the
 //! value is the latest that those have accepted, and its partition is a gap.

@@ -1,18 +1,23 @@
 //! What one member has of some partitions, as an owner or as hints.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dynamokv_antientropy::Ranges;
-use dynamokv_coordinator::{ReplicaError, View};
+use dynamokv_coordinator::{Fence, ReplicaError, View};
 use dynamokv_ring::{PartitionId, Token, TokenRange};
+use dynamokv_rpc::pb;
 use dynamokv_storage::{ObjectKey, encode_state};
 use prost::Message;
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use super::read::record_value;
 use crate::base::question::question;
+use crate::objects::Versioned;
 use crate::registers::restore;
+use crate::registers::votes::Walk;
 use crate::requests::data_path::DataPath;
 
 question! {
@@ -44,7 +49,7 @@ impl Filter {
 pub(crate) struct Scan {
     #[prost(message, required, tag = "1")]
     pub(super) filter: Filter,
-    /// Whether the keys of registers are listed, instead of objects.
+    /// Whether registers are read, instead of objects.
     #[prost(bool, tag = "2")]
     pub(super) is_linearizable: bool,
     /// Ascending.
@@ -64,6 +69,9 @@ pub(crate) struct Scan {
     pub(super) known: Bytes,
     #[prost(uint64, tag = "9")]
     pub(super) bytes_max: u64,
+    /// The epoch of a sender that wants [votes](crate::registers::votes) on registers.
+    #[prost(uint64, optional, tag = "10")]
+    pub(super) readers_epoch: Option<u64>,
 }
 
 /// The answer of a member.
@@ -84,6 +92,9 @@ pub(crate) struct Scanned {
     pub(super) bytes: u64,
     #[prost(uint64, tag = "6")]
     pub(super) version_floor: u64,
+    /// The indexes of the known hashes on which this member casts the same vote.
+    #[prost(uint32, repeated, tag = "7")]
+    pub(super) shared: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -94,14 +105,14 @@ pub(super) struct OwnCopy {
     hash_high: u64,
     #[prost(fixed64, tag = "3")]
     hash_low: u64,
-    /// Empty for a register.
+    /// For a register its [`register_record`], or nothing if this is no vote.
     #[prost(bytes = "bytes", tag = "4")]
     pub(super) state: Bytes,
 }
 
 impl OwnCopy {
-    pub(super) fn hash(&self) -> [u8; 16] {
-        (u128::from(self.hash_high) << 64 | u128::from(self.hash_low)).to_le_bytes()
+    pub(super) fn hash(&self) -> u128 {
+        u128::from(self.hash_high) << 64 | u128::from(self.hash_low)
     }
 }
 
@@ -112,7 +123,12 @@ const OVERHEAD_BYTES: u64 = 128;
 ///
 /// # Errors
 /// A malformed key, or the failure of the store.
-pub(crate) fn own(core: &DataPath, view: &View, scan: &Scan) -> Result<Scanned, ReplicaError> {
+pub(crate) fn own(
+    core: &DataPath,
+    view: &View,
+    fence: Fence,
+    scan: &Scan,
+) -> Result<Scanned, ReplicaError> {
     let ring = view.current.as_ref();
     let partitions = scan.partitions.iter().filter(|id| **id < ring.partitions());
     let partitions: Vec<PartitionId> = partitions.map(|id| PartitionId(*id)).collect();
@@ -121,13 +137,18 @@ pub(crate) fn own(core: &DataPath, view: &View, scan: &Scan) -> Result<Scanned, 
         scan,
         after: scan.after.as_ref().map(ObjectKey::decode).transpose()?,
         until: scan.until.as_ref().map(ObjectKey::decode).transpose()?,
-        known: known.iter().copied().map(u128::from_le_bytes).collect(),
+        known: known
+            .iter()
+            .copied()
+            .map(u128::from_le_bytes)
+            .zip(0..)
+            .collect(),
         scanned: Scanned::default(),
     };
 
     let damaged_before = core.store.counters().damaged_records;
     if scan.is_linearizable {
-        page.list_registers(core, view, &partitions)?;
+        page.read_registers(core, view, fence, &partitions)?;
     } else {
         page.read_objects(core, view, &partitions)?;
     }
@@ -158,7 +179,8 @@ struct Page<'a> {
     scan: &'a Scan,
     after: Option<ObjectKey>,
     until: Option<ObjectKey>,
-    known: BTreeSet<u128>,
+    /// Each with its index in the request.
+    known: BTreeMap<u128, u32>,
     scanned: Scanned,
 }
 
@@ -187,31 +209,42 @@ impl Page<'_> {
         Ok(())
     }
 
-    fn list_registers(
+    fn read_registers(
         &mut self,
         core: &DataPath,
         view: &View,
+        fence: Fence,
         partitions: &[PartitionId],
     ) -> Result<(), ReplicaError> {
         self.scanned.version_floor = restore::floor(&core.registers, partitions)?;
-        let acceptor = &core.registers.acceptor;
+        let ring = view.current.as_ref();
+        let epoch = self.scan.readers_epoch;
+        let walk = Walk::begin(&core.registers, ring, partitions, fence, epoch)?;
+
         let mut after = self.after.clone();
         loop {
-            let page = acceptor.list(view.current.as_ref(), partitions, after.as_ref())?;
-            for listed in page.listed {
-                let key = after.insert(ObjectKey::decode(&listed.key)?);
+            let room = self.scan.bytes_max.saturating_sub(self.scanned.bytes);
+            let page = walk.page(after.as_ref(), room as usize)?;
+            if page.is_empty() {
+                return Ok(());
+            }
+
+            for walked in page {
+                let key = after.insert(walked.key);
                 let floor = &mut self.scanned.version_floor;
-                *floor = listed.accepted.max(*floor);
-                let hash = xxh3_128(&listed.key);
-                let bytes = listed.key.len();
+                *floor = walked.accepted.max(*floor);
+
+                let digest = walked.digest.map_or(0, NonZeroU64::get);
+                let hash = key.with_encoded(|key| xxh3_128_with_seed(key, digest));
+                let state = || match walked.digest {
+                    Some(_) => register_record(&walked.content).encode_to_vec().into(),
+                    None => Bytes::new(),
+                };
                 let is_full =
-                    self.has_reached(key) && self.add(key, hash, bytes, Bytes::new).is_break();
+                    self.has_reached(key) && self.add(key, hash, walked.bytes, state).is_break();
                 if is_full || key.token().0 > self.scan.last_token {
                     return Ok(());
                 }
-            }
-            if !page.more {
-                return Ok(());
             }
         }
     }
@@ -233,7 +266,11 @@ impl Page<'_> {
         if self.until.as_ref().is_some_and(|until| key > until) {
             return ControlFlow::Break(());
         }
-        if self.scan.filter.accepts(key) && !self.known.contains(&hash) {
+
+        if let Some(index) = self.known.get(&hash) {
+            let is_counted = self.scan.readers_epoch.is_some();
+            self.scanned.shared.extend(is_counted.then_some(*index));
+        } else if self.scan.filter.accepts(key) {
             self.scanned.copies.push(OwnCopy {
                 key: key.encode(),
                 hash_high: (hash >> 64) as u64,
@@ -241,11 +278,21 @@ impl Page<'_> {
                 state: state(),
             });
         }
+
         self.scanned.bytes += bytes as u64 + OVERHEAD_BYTES;
         if self.scanned.bytes < self.scan.bytes_max {
             return ControlFlow::Continue(());
         }
         self.scanned.end = Some(key.encode());
         ControlFlow::Break(())
+    }
+}
+
+/// Returns the record of a register without its names. That of a deleted one has no value.
+pub(super) fn register_record(content: &Versioned) -> pb::Record {
+    pb::Record {
+        version: content.version,
+        values: Vec::from_iter(record_value(&content.value)),
+        ..pb::Record::default()
     }
 }

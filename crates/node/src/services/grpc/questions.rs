@@ -80,7 +80,7 @@ impl Services {
             ScanRecords::NUMBER => {
                 let ScanRecords(scan) = decode_request(request)?;
                 let view = self.admit(&fence)?;
-                ScanRecords::answer(&scan::own(core, &view, &scan)?)
+                ScanRecords::answer(&scan::own(core, &view, fence, &scan)?)
             }
             SumElements::NUMBER => {
                 let SumElements(range) = decode_request(request)?;
