@@ -104,12 +104,28 @@ impl<T: Transport> Client<T> {
 
         let now = Instant::now();
         let mut jobs = Vec::from_iter(all.into_iter().map(|prepared| self.job(prepared, now)));
+        let mut replies = self.first_attempts(&mut jobs).await;
+
+        let finish = jobs.into_iter().enumerate().map(|(index, job)| {
+            let reply = replies.remove(&index);
+            async move {
+                match reply {
+                    Some(reply) => self.done(job, reply).await,
+                    None => self.finish(job).await,
+                }
+            }
+        });
+        join_all(finish).await
+    }
+
+    /// Makes the first attempts in shared messages. Returns the replies by the indexes of their jobs.
+    pub(crate) async fn first_attempts(&self, jobs: &mut [Job]) -> BTreeMap<usize, Received> {
         // One random number for all reads, so that they need few nodes.
         let random = self.shared.state.lock().random.u64(..);
         let mut replies = BTreeMap::new();
         // Operations that are sent again, such as with a later deadline, share messages too.
         loop {
-            let messages = self.messages(&mut jobs, random, Instant::now());
+            let messages = self.messages(jobs, random, Instant::now());
             if messages.is_empty() {
                 break;
             }
@@ -129,17 +145,7 @@ impl<T: Transport> Client<T> {
                 }
             }
         }
-
-        let finish = jobs.into_iter().enumerate().map(|(index, job)| {
-            let reply = replies.remove(&index);
-            async move {
-                match reply {
-                    Some(reply) => self.done(job, reply).await,
-                    None => self.finish(job).await,
-                }
-            }
-        });
-        join_all(finish).await
+        replies
     }
 
     pub(crate) fn prepare(&self, operation: Operation) -> Prepared {

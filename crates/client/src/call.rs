@@ -28,6 +28,11 @@ use crate::{Error, Options, QuorumMode, Result, Topology, crdt, quiet, route};
 /// Time after a degraded read for which the cluster may be partitioned.
 const DEGRADED_LASTS: Duration = Duration::from_secs(60);
 
+/// Returns whether the last degraded read is recent.
+pub(crate) fn may_be_partitioned(degraded_at: Option<Instant>, now: Instant) -> bool {
+    degraded_at.is_some_and(|at| now < at + DEGRADED_LASTS)
+}
+
 /// A request in progress.
 pub(crate) struct Started {
     pub(crate) operation: RetryState,
@@ -135,9 +140,7 @@ impl<T: Transport> Shared<T> {
         let mut state = self.state.lock();
         state.retries.earn();
         // This client may reach both sides of a partition. Its reads then go where its writes do.
-        let follows_writes = state
-            .degraded_at
-            .is_some_and(|at| now < at + DEGRADED_LASTS)
+        let follows_writes = may_be_partitioned(state.degraded_at, now)
             || matches!(&prepared.request, Request::Crdt(read) if crdt::takes_turn(read));
         let mut hedge_after = None;
         if kind == Kind::Read {

@@ -40,8 +40,12 @@ impl Sharing {
     /// A call by itself is faster on a stream that it [has alone](crate::lone). A large response
     /// would delay the other operations, and its progress cannot be observed there.
     pub(crate) fn suits(&self, call: &pb::Call) -> bool {
-        let is_large = is_get(call) && self.reads_are_large.load(Relaxed);
+        let is_large = is_get(call) && self.reads_are_large();
         self.calls.load(Relaxed) >= CALLS_MIN && !is_large && fits_a_stream(call)
+    }
+
+    pub(crate) fn reads_are_large(&self) -> bool {
+        self.reads_are_large.load(Relaxed)
     }
 
     /// Records the size of a response.

@@ -1,18 +1,27 @@
 //! The client as a [`Store`], for proxies that speak a protocol themselves.
 
+use std::collections::BTreeMap;
+
 use dynamokv_api::{
     Caller, Failure, Items, Operation, Outcome, Outcomes, Store, Values, concurrently,
 };
 use dynamokv_proto::KvRequest;
 use dynamokv_ring::Token;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use tokio::time::{Instant, timeout};
 
+use crate::batch::Job;
+use crate::call::may_be_partitioned;
 use crate::prepare::Prepared;
+use crate::probe::SLOW;
 use crate::retry::Kind;
 use crate::security::on_behalf_of;
 use crate::transport::Transport;
 use crate::wire::{Completed, Reply, Request};
 use crate::{Client, Options, crdt, whole_key};
+
+/// Fewer reads share streams, on which each can leave a quiet node at once.
+const TOGETHER_MIN: usize = 9;
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
 /// if that is safe. The keyspace and options of this handle do not apply: the requests have their
@@ -55,16 +64,77 @@ impl<T: Transport> Store for Client<T> {
 }
 
 impl<T: Transport> Client<T> {
+    /// Tries many programs that read in one message for each node, and returns the responses by
+    /// their indexes. The caller sends all other requests alone: those that were refused, all if a
+    /// node was slow, and all if one is no such read.
+    #[doc(hidden)]
+    pub async fn try_together(
+        &self,
+        caller: &dyn Caller,
+        requests: &[dynamokv_api::Request],
+    ) -> BTreeMap<usize, Outcome> {
+        let mut outcomes = BTreeMap::new();
+        let Some(mut jobs) = self.read_jobs(caller, requests) else {
+            return outcomes;
+        };
+
+        let asked = on_behalf_of(caller, self.first_attempts(&mut jobs).map(Ok));
+        let Ok(Ok(replies)) = timeout(SLOW, asked).await else {
+            return outcomes;
+        };
+
+        for (index, received) in replies {
+            let Job { prepared, started } = &jobs[index];
+            self.shared.sharing.received(&received.reply);
+            let completed = self.shared.complete(started, prepared, received).await;
+            outcomes.insert(index, response(completed));
+        }
+        outcomes
+    }
+
+    /// Returns `None` unless all requests can be read together.
+    fn read_jobs(
+        &self,
+        caller: &dyn Caller,
+        requests: &[dynamokv_api::Request],
+    ) -> Option<Vec<Job>> {
+        let now = Instant::now();
+        let is_program_read = |request: &dynamokv_api::Request| {
+            matches!(&request.operation, Operation::Get(get) if !get.program.is_empty())
+                && !request.key.is_empty()
+        };
+        if requests.len() < TOGETHER_MIN
+            || !requests.iter().all(is_program_read)
+            || self.shared.sharing.reads_are_large()
+            || may_be_partitioned(self.shared.state.lock().degraded_at, now)
+        {
+            return None;
+        }
+
+        let job = |request: &dynamokv_api::Request| {
+            caller.authorize(request).ok()?;
+            let mut request = request.clone();
+            request.timeout = request.method().timeout(request.timeout).ok()?;
+
+            let mut options = options_of(&request);
+            options.hedge = false;
+            let mut prepared = Prepared {
+                token: Token::of(request.keyspace().as_bytes(), &request.key),
+                kind: Kind::Read,
+                request: encode(request).ok()?,
+            };
+            let started = self.shared.begin(&mut prepared, &options, now);
+            Some(Job { prepared, started })
+        };
+        requests.iter().map(job).collect()
+    }
+
     fn forward_watch(&self, request: dynamokv_api::Request) -> impl Future<Output = Outcome> {
         self.shared.call_watch(request).ok_into().err_into()
     }
 
     async fn forward(&self, mut request: dynamokv_api::Request) -> Outcome {
-        let mut options = Options {
-            timeout: request.timeout,
-            mode: request.mode,
-            ..Options::default()
-        };
+        let mut options = options_of(&request);
         let deadline_ms = match &mut request.operation {
             Operation::Mutation(mutation) => mutation.attempt.deadline_ms,
             Operation::Write(write) => write.deadline_ms,
@@ -97,6 +167,14 @@ impl<T: Transport> Client<T> {
             completed.marks.clock_ms = None;
         }
         response(completed)
+    }
+}
+
+fn options_of(request: &dynamokv_api::Request) -> Options {
+    Options {
+        timeout: request.timeout,
+        mode: request.mode,
+        ..Options::default()
     }
 }
 

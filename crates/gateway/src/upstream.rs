@@ -1,5 +1,6 @@
 //! The cluster behind the gateway: a client, once a seed has answered.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +12,10 @@ use dynamokv_api::{
 };
 use dynamokv_client::{Client, ClientSecurity, Stats};
 use dynamokv_http::MethodRequests;
+use dynamokv_redis::inquiry::is_validation;
 use dynamokv_rpc::{Topology, pb};
 use dynamokv_serve::{Freshness, PauseDetector};
+use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -81,6 +84,64 @@ impl Upstream {
         began.unless_paused(write).await.unwrap_or_else(|| {
             let message = "the gateway was paused during the request";
             Err(Failure::new(ErrorKind::Unknown, Reason::Other, message))
+        })
+    }
+
+    /// Tries the requests in shared messages, and then sends each that is left.
+    async fn call_together<'a>(
+        &'a self,
+        caller: &'a dyn Caller,
+        requests: Vec<Request>,
+    ) -> Outcomes<'a> {
+        let began = Instant::now();
+        let answered = match self.client() {
+            Ok(connected) => connected.client.try_together(caller, &requests).await,
+            Err(_) => BTreeMap::new(),
+        };
+        let took = began.elapsed();
+
+        let mut indexes = Vec::new();
+        let mut left = Vec::new();
+        for (index, request) in requests.into_iter().enumerate() {
+            match answered.get(&index) {
+                Some(_) if is_validation(&request) => {}
+                Some(outcome) => self.requests.note(request.method(), outcome, took),
+                None => {
+                    indexes.push(index);
+                    left.push(request);
+                }
+            }
+        }
+
+        let alone = self.call_each(caller, left);
+        let alone = alone.map(move |(at, outcome)| (indexes[at], outcome));
+        stream::iter(answered).chain(alone).boxed()
+    }
+
+    fn call_each<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        concurrently(requests, |request| async move {
+            let method = request.method();
+            let began = Instant::now();
+            let is_probe = Probe::of(&request).is_some();
+            let waiter = self.waiters.admit(&request)?;
+            let is_validation = is_validation(&request);
+            let outcome = match self.client() {
+                Ok(connected) if method.is_write() => {
+                    self.write_unless_paused(connected.client.send(caller, request))
+                        .await
+                }
+                Ok(connected) => connected.client.send(caller, request).await,
+                Err(failure) => Err(request.unsent(failure)),
+            };
+
+            // Each client learns the clock by such a refusal. The attempt that follows is counted.
+            let tells_clock = matches!(&outcome, Err(failure) if failure.clock_ms.is_some());
+            let is_counted = is_validation && outcome.is_ok();
+            // The wait of a watch is no latency.
+            if !is_probe && waiter.is_none() && !tells_clock && !is_counted {
+                self.requests.note(method, &outcome, began.elapsed());
+            }
+            outcome
         })
     }
 
@@ -195,30 +256,13 @@ async fn follow(
 
 impl Store for Upstream {
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
-        concurrently(requests, |request| async move {
-            let method = request.method();
-            let began = Instant::now();
-            let is_probe = Probe::of(&request).is_some();
-            let waiter = self.waiters.admit(&request)?;
-            let is_validation = dynamokv_redis::inquiry::is_validation(&request);
-            let outcome = match self.client() {
-                Ok(connected) if method.is_write() => {
-                    self.write_unless_paused(connected.client.send(caller, request))
-                        .await
-                }
-                Ok(connected) => connected.client.send(caller, request).await,
-                Err(failure) => Err(request.unsent(failure)),
-            };
-
-            // Each client learns the clock by such a refusal. The attempt that follows is counted.
-            let tells_clock = matches!(&outcome, Err(failure) if failure.clock_ms.is_some());
-            let is_counted = is_validation && outcome.is_ok();
-            // The wait of a watch is no latency.
-            if !is_probe && waiter.is_none() && !tells_clock && !is_counted {
-                self.requests.note(method, &outcome, began.elapsed());
-            }
-            outcome
-        })
+        match requests.len() {
+            1 => self.call_each(caller, requests),
+            _ => self
+                .call_together(caller, requests)
+                .flatten_stream()
+                .boxed(),
+        }
     }
 
     fn cluster_id(&self) -> Option<u64> {

@@ -6,3 +6,4 @@ mod deadlines;
 mod direct;
 mod grpc;
 mod keyspace;
+mod together;

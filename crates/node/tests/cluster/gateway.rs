@@ -10,7 +10,7 @@ use futures_util::TryStreamExt;
 
 use dynamokv_testkit::http::{self, Answer, sample};
 use dynamokv_testkit::{
-    TestNode, bodies, cluster, config, eventually, gateway_config, grow, network, reserved_address,
+    Redis, TestNode, bodies, cluster, config, eventually, gateway_config, grow, network, reserved_address,
     set_keyspace, start_gateway,
 };
 
@@ -245,6 +245,28 @@ async fn a_gateway_hides_the_failure_of_a_node() {
         let read = get(address, &format!("key-{n}")).await;
         assert_eq!((read.status, read.body.as_str()), (200, "w"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_reads_many_keys_at_once_also_without_a_node() {
+    let mut nodes = cluster(4).await;
+    let gateway = gateway(&nodes).await;
+    let mut redis = Redis::connect(gateway.redis_address()).await;
+
+    let mut sent = "MGET".to_owned();
+    let mut expected = "*30".to_owned();
+    for n in 10..40 {
+        redis.check(&format!("SET key-{n} {n}"), "+OK").await;
+        sent += &format!(" key-{n}");
+        expected += &format!(" $2 {n}");
+    }
+
+    // The first reply tells that the values are small.
+    for _ in 0..2 {
+        redis.check(&sent, &expected).await;
+    }
+    nodes[1].kill().await;
+    redis.check(&sent, &expected).await;
 }
 
 #[tokio::test(start_paused = true)]
