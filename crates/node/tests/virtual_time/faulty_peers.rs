@@ -31,11 +31,9 @@ pub(crate) struct FaultyPeers {
 
 type Answer<T> = Result<T, ReplicaError>;
 
-/// The part of a request to an owner that has a list of reads or accepts, or a forwarded command.
+/// The part of a request to an owner that has a list of accepts, or a forwarded command.
 #[derive(prost::Message)]
 struct Question {
-    #[prost(message, required, tag = "13")]
-    reads: Reads,
     #[prost(message, required, tag = "14")]
     accepts: Accepts,
     #[prost(bytes = "bytes", optional, tag = "7")]
@@ -43,15 +41,22 @@ struct Question {
 }
 
 #[derive(prost::Message)]
-struct Reads {
-    #[prost(bytes = "bytes", repeated, tag = "1")]
-    keys: Vec<Bytes>,
-}
-
-#[derive(prost::Message)]
 struct Accepts {
     #[prost(message, repeated, tag = "1")]
     entries: Vec<dynamokv_register::Proposal>,
+}
+
+/// The part of a request to an owner that has a list of reads.
+#[derive(prost::Message)]
+struct ListOfReads {
+    #[prost(message, required, tag = "13")]
+    reads: Keys,
+}
+
+#[derive(prost::Message)]
+struct Keys {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    keys: Vec<Bytes>,
 }
 
 /// The tag with which a subscription begins.
@@ -199,14 +204,16 @@ impl ReplicaTransport for FaultyPeers {
         let surveys_fail = self.network.failing_surveys.lock().contains(&self.sender);
         fail_if(is_survey && surveys_fail, "not now")?;
 
+        let reads = ListOfReads::decode(request.clone()).unwrap().reads;
+        self.network
+            .listed_reads
+            .fetch_add(reads.keys.len(), Relaxed);
+
         let question = Question::decode(request.clone()).unwrap();
         if question.submit.is_some() && self.network.has_long_queues.load(Relaxed) {
             sleep(limit).await;
             return Err(ReplicaError::Lost("timed out".to_owned()));
         }
-
-        let reads = question.reads.keys.len();
-        self.network.listed_reads.fetch_add(reads, Relaxed);
 
         let listed = question.accepts.entries;
         let accepts = listed.into_iter().map(Action::Accept);
