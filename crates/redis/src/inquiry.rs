@@ -32,6 +32,10 @@ pub struct Inquiry {
     /// Whether the sender can use a keyspace with siblings, which runs no programs.
     #[prost(bool, tag = "14")]
     pub accepts_siblings: bool,
+    /// Asks for an exact [`Count`] of the keys after this cursor of a listing. That needs the role
+    /// of such a listing.
+    #[prost(bytes = "bytes", optional, tag = "15")]
+    pub count_after: Option<Bytes>,
 }
 
 impl Inquiry {
@@ -90,6 +94,20 @@ pub struct Facts {
     /// Whether it keeps siblings, and lacks the setting that lets Redis clients write.
     #[prost(bool, tag = "19")]
     pub refuses_writes: bool,
+    /// `None` if no count was asked for, or before the switch `format-11`.
+    #[prost(message, optional, tag = "20")]
+    pub count: Option<Count>,
+}
+
+/// The number of keys in a part of a keyspace, without those that have only plain items.
+#[derive(Clone, PartialEq, Message)]
+pub struct Count {
+    /// Their number.
+    #[prost(uint64, tag = "1")]
+    pub keys: u64,
+    /// The cursor of the next part; `None` at the end.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub next: Option<Bytes>,
 }
 
 /// A keyspace that exists.

@@ -7,6 +7,7 @@ use dynamokv_ring::Token;
 
 use crate::fault::Fault;
 use crate::gathered::Gathered;
+use crate::inquiry::Inquiry;
 use crate::keyspace::Keyspace;
 use crate::pages::Pages;
 use crate::parsed_command::lower;
@@ -69,8 +70,28 @@ impl Keyspace<'_> {
     }
 
     pub(crate) async fn size(self) -> Result<Reply, Fault> {
-        let mut pages = Pages::new(self, &Bytes::new(), ListKeys::default()).await?;
+        self.confirm().await?;
+
         let mut count = 0;
+        let mut rest = ListKeys::default();
+        loop {
+            let inquiry = Inquiry {
+                count_after: Some(rest.cursor.clone()),
+                ..Inquiry::default()
+            };
+            let Some(part) = self.ask(inquiry).await?.count else {
+                break;
+            };
+
+            count += part.keys as i64;
+            match part.next {
+                Some(next) => rest.cursor = next,
+                None => return Ok(Reply::Integer(count)),
+            }
+        }
+
+        // Nodes count only once none of them is of 0.1.1.
+        let mut pages = Pages::new(self, &Bytes::new(), rest).await?;
         while let Some(page) = pages.next().await? {
             count += page.len() as i64;
         }

@@ -16,6 +16,7 @@
 //! exception is [`Acceptor::delete_damaged`], for records that no other owner could restore.
 
 mod copies;
+mod listing;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -29,16 +30,15 @@ use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
 use dynamokv_storage::planted;
 use dynamokv_storage::waiting;
 use dynamokv_storage::{
-    Batch, Claim, Error, ObjectKey, ObjectStore, RegisterSpan, Result, WriteSeq,
+    Batch, Claim, Error, ObjectKey, ObjectStore, Presence, RegisterSpan, Result, WriteSeq,
 };
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
 pub use self::copies::ExpectedCopy;
 use crate::digest::{GenerationsHash, StoredVote};
-use crate::message::{PAGE_ITEMS, PAGE_KEY_BYTES};
 use crate::summary::Summary;
-use crate::{Listed, Outline, ReadVote, Response, Slot, Standing, Survey};
+use crate::{Listed, ReadVote, Response, Slot, Standing, Survey};
 
 /// The meta entry with the *era*, a random number. A promotion is valid only in the era in which it
 /// was saved, so deleting this one entry demotes the node in all partitions.
@@ -49,8 +49,6 @@ const ERA_OF_NEWCOMER: u64 = 2;
 const ERA_AFTER_LOSS: u64 = 1;
 /// Number of locks that the partitions share.
 const STRIPES: usize = 256;
-/// Limit of the bytes that are read for a page.
-const PAGE_READ_BYTES: usize = 4 << 20;
 
 /// The acceptor of one node. Calls block for reads and writes of the engine, not for syncs: the
 /// caller waits for the returned write before it answers.
@@ -373,94 +371,6 @@ impl Acceptor {
         Ok((response, written))
     }
 
-    /// Lists a page of ascending partitions. Damaged records are deleted, and demote the node,
-    /// unless it [keeps](Self::keep_damaged) them.
-    pub fn list(
-        &self,
-        ring: &dyn Placement,
-        ids: &[PartitionId],
-        after: Option<&ObjectKey>,
-    ) -> Result<Response> {
-        let (records, more) = self.records(ring, ids, after, PAGE_READ_BYTES)?;
-        let listed = records
-            .into_iter()
-            .map(|(key, record)| Ok(decode::<Slot>(record)?.listed(key.encode())));
-
-        Ok(Response {
-            listed: listed.collect::<Result<_>>()?,
-            more,
-            ..Response::default()
-        })
-    }
-
-    /// Reads the records of a [page](Self::list), and returns whether more may follow.
-    fn records(
-        &self,
-        ring: &dyn Placement,
-        ids: &[PartitionId],
-        after: Option<&ObjectKey>,
-        bytes_max: usize,
-    ) -> Result<(Vec<(ObjectKey, Bytes)>, bool)> {
-        loop {
-            let mut records = Vec::new();
-            let mut more = false;
-            let mut key_bytes = 0;
-            let mut read_bytes = 0;
-            let ranges = ids.iter().map(|id| ring.range_of(*id));
-            let damaged = self.walk(ranges, after, |key, record| {
-                key_bytes += key.key().len();
-                read_bytes += record.len();
-                records.push((key, record));
-                more = records.len() >= PAGE_ITEMS
-                    || key_bytes >= PAGE_KEY_BYTES
-                    || read_bytes >= bytes_max;
-                if more {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
-            })?;
-
-            // Delete damaged records, and list the page again.
-            if let Some((index, span)) = damaged {
-                tracing::warn!(partition = %ids[index], "damaged linearizable key");
-                self.demote(ids[index], Some(span))?;
-                continue;
-            }
-
-            return Ok((records, more));
-        }
-    }
-
-    /// Returns the digest of a partition; `None` if it has a damaged record. With `due_ms`, also the
-    /// registers that have expired by the first time or were deleted by the second. Only the first
-    /// call after the opening, a loss or reported damage reads the registers.
-    pub fn outline(
-        &self,
-        ring: &dyn Placement,
-        id: PartitionId,
-        due_ms: Option<(u64, u64)>,
-    ) -> Result<Option<Outline>> {
-        self.locked(id, |partition| {
-            if partition.summary.is_none() {
-                let mut summary = Summary::default();
-                let mut is_intact = true;
-                let ranges = [ring.range_of(id)];
-                let damaged = self.walk(ranges, None, |key, record| {
-                    match decode::<Slot>(record) {
-                        Ok(slot) => summary.insert(&slot.listed(key.encode())),
-                        Err(_) => is_intact = false,
-                    }
-                    ControlFlow::Continue(())
-                })?;
-                partition.summary = (is_intact && damaged.is_none()).then_some(summary);
-            }
-
-            let summary = partition.summary.as_ref();
-            Ok(summary.map(|summary| summary.outline(&partition.saved.standing, due_ms)))
-        })
-    }
-
     /// Reports that the disk may have damaged a record of a partition, so that its next
     /// [`outline`](Self::outline) reads the disk. If the key is known and the record cache still
     /// has the record, it is written again from there. Not synced.
@@ -528,20 +438,6 @@ impl Acceptor {
         self.stripes.iter().for_each(|stripe| drop(stripe.lock()));
     }
 
-    /// Visits registers, and returns the first damaged ones that are not kept.
-    fn walk(
-        &self,
-        ranges: impl IntoIterator<Item = TokenRange>,
-        after: Option<&ObjectKey>,
-        visit: impl FnMut(ObjectKey, Bytes) -> ControlFlow<()>,
-    ) -> Result<Option<(usize, RegisterSpan)>> {
-        if self.keeps_damaged.load(SeqCst) {
-            self.store.walk_intact_registers(ranges, after, visit)?;
-            return Ok(None);
-        }
-        self.store.walk_registers(ranges, after, visit)
-    }
-
     /// Returns the slot, and whether it has a record.
     fn slot(&self, partition: &mut Partition, key: &ObjectKey) -> Result<(Slot, bool)> {
         match self.store.register(key) {
@@ -596,9 +492,13 @@ impl Acceptor {
         let encode = |record: &mut Vec<u8>| slot.encode(record).unwrap_or_default();
         let len = slot.encoded_len();
         let claim = claim(key, replaced.as_ref(), slot, len);
+        let presence = Presence {
+            had_value: (replaced.as_ref()).is_some_and(|it| it.listed.deleted_ms.is_none()),
+            has_value: slot.register.value().is_some(),
+        };
         let seq = self
             .store
-            .write_register_claiming(key, claim, len, encode)?;
+            .write_register_claiming(key, claim, presence, len, encode)?;
 
         partition.written = Some(seq);
         partition.summary = summary.map(|mut summary| {

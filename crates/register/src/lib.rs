@@ -32,4 +32,4 @@ pub use receipts::NAMED_RECEIPTS_MAX;
 pub use round::Round;
 pub use slot::{RecentWrite, Register, Slot};
 pub use standing::Standing;
-pub use summary::Outline;
+pub use summary::{Outline, Present};

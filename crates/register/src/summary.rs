@@ -1,11 +1,13 @@
 //! What an owner knows of the registers of a partition without reading them.
 //!
 //! The digest is the XOR of a hash of each key with its ballots, so a write updates it in constant
-//! time. Two indexes by time have the registers that expire, and those that are deleted.
+//! time. Two indexes by time have the registers that expire, and those that are deleted. For each
+//! keyspace, the registers that have a value are counted and hashed in the same way.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dynamokv_storage::{Keyspace, keyspace_in};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::message::{PAGE_ITEMS, PAGE_KEY_BYTES};
@@ -21,6 +23,26 @@ pub struct Outline {
     pub expired: Vec<Bytes>,
     /// The registers that were deleted long enough ago.
     pub deleted: Vec<Listed>,
+}
+
+/// The registers of a keyspace in a partition that have a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Present {
+    /// Their number.
+    pub keys: u64,
+    /// Equal for owners that have accepted the same ballots for them.
+    pub hash: u64,
+    /// The records that the acceptor had to read to tell.
+    pub records_read: usize,
+}
+
+impl Present {
+    /// Adds a register (1), or takes it out (-1).
+    fn change(&mut self, key: &[u8], accepted: u64, by: i64) {
+        self.keys = self.keys.wrapping_add_signed(by);
+        self.hash ^= xxh3_64_with_seed(key, accepted);
+    }
 }
 
 type Index = BTreeMap<TimedKey, SlotBallots>;
@@ -42,10 +64,13 @@ pub(crate) struct Summary {
     digest: u64,
     expiring: Index,
     deleted: Index,
+    /// By the stored name of the keyspace. Includes values that have expired.
+    present: BTreeMap<Box<str>, Present>,
 }
 
 impl Summary {
     pub(crate) fn insert(&mut self, listed: &Listed) {
+        self.count(listed, 1);
         if let Some((index, entry)) = self.toggle(listed) {
             let ballots = SlotBallots {
                 promised: listed.promised,
@@ -56,9 +81,43 @@ impl Summary {
     }
 
     pub(crate) fn remove(&mut self, listed: &Listed) {
+        self.count(listed, -1);
         if let Some((index, entry)) = self.toggle(listed) {
             index.remove(&entry);
         }
+    }
+
+    fn count(&mut self, listed: &Listed, by: i64) {
+        let Some(keyspace) = keyspace_in(&listed.key).filter(|_| listed.deleted_ms.is_none())
+        else {
+            return;
+        };
+
+        // The name is copied only for the first register of a keyspace.
+        let present = match self.present.get_mut(keyspace) {
+            Some(present) => present,
+            None => self.present.entry(keyspace.into()).or_default(),
+        };
+        present.change(&listed.key, listed.accepted, by);
+        if present.keys == 0 {
+            self.present.remove(keyspace);
+        }
+    }
+
+    /// See [`Acceptor::present`](crate::Acceptor::present).
+    pub(crate) fn present(&self, keyspace: &Keyspace, now_ms: Option<u64>) -> Option<Present> {
+        let name = keyspace.stored_name();
+        let mut present = self.present.get(name).copied().unwrap_or_default();
+
+        for (TimedKey { ms, key }, ballots) in &self.expiring {
+            if *ms > now_ms? {
+                break;
+            }
+            if keyspace_in(key) == Some(name) {
+                present.change(key, ballots.accepted, -1);
+            }
+        }
+        Some(present)
     }
 
     /// Adds a register to the digest or takes it out, and returns its place in an index.

@@ -2841,6 +2841,12 @@ pub struct FetchKeysRequest {
     /// Partitions with greater numbers, ascending, that the same page may include.
     #[prost(uint32, repeated, tag = "6")]
     pub further: ::prost::alloc::vec::Vec<u32>,
+    /// Only keys that start with these bytes. A node of 0.1.1 ignores this field and the next.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Whether only the partition keys of items are wanted.
+    #[prost(bool, tag = "8")]
+    pub partition_keys: bool,
 }
 /// The keys that an owner has of a partition.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2865,8 +2871,8 @@ pub mod fetch_keys_response {
 /// Keys in key order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeyStates {
-    /// The keys, including deleted ones. Once the cluster setting `write-order` is on, an item with the
-    /// sort key 0x00 stands for a partition key that may have live items.
+    /// The keys; before the switch `format-11` also deleted ones. An item with the sort key 0x00 stands
+    /// for a partition key that may have live items.
     #[prost(message, repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<KeyState>,
     /// Start of the next page; unset at the end.

@@ -1,5 +1,6 @@
 //! Requests and responses that list keys.
 
+use bytes::Bytes;
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::{Keyspace, ObjectKey, StateHash};
 
@@ -17,13 +18,17 @@ pub struct KeyScan {
     pub limit: usize,
     /// Partitions with greater numbers, ascending, that the same page may include.
     pub further: Vec<PartitionId>,
+    /// Only keys that start with these bytes.
+    pub prefix: Bytes,
+    /// Whether only the partition keys of items are wanted.
+    pub partition_keys: bool,
 }
 
 /// The keys that an owner has of a partition, in key order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyStates {
-    /// The keys, including deleted ones. Once the cluster setting `write-order` is on, an item with
-    /// the sort key 0x00 stands for a partition key that may have live items.
+    /// The keys; before the switch `format-11` also deleted ones. An item with the sort key 0x00
+    /// stands for a partition key that may have live items.
     pub keys: Vec<KeyState>,
     /// Continue after this key, which is not before any of `keys`; `None` at the end of the
     /// partition.

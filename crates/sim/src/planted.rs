@@ -224,6 +224,8 @@ bugs! {
     RemovalsCheckedApart = "removals-checked-apart",
     /// Ranges go on skipping a run of deleted items after an item was written into it.
     DeadRunKept = "dead-run-kept",
+    /// A write creates a key without its entry in the key index.
+    KeyNotIndexed = "key-not-indexed",
     /// A range returns an item that only some owners list, without a question to the others.
     LoneItemTrusted = "lone-item-trusted",
     /// A replica goes on using the sum of a span of elements after one of them was written.

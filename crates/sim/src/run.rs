@@ -18,7 +18,7 @@ use crate::expiry::Expiring;
 use crate::filling::Filling;
 use crate::history::Key;
 use crate::incarnations::Incarnations;
-use crate::invariants::{self, Violation, no_stray_copies};
+use crate::invariants::{self, Violation, keys_are_indexed, no_stray_copies};
 use crate::kv::Kv;
 use crate::last_writer::LastWriter;
 use crate::nemesis::Nemesis;
@@ -310,6 +310,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
 
     if rested.is_ok() {
         world.keep(no_stray_copies::check(world).await);
+        world.keep(keys_are_indexed::check(world).await);
     }
 
     // Each key must be readable, and no work may be left.

@@ -64,6 +64,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ClockTrusted, [1, 2, 3]),
     (Bug::AttemptNotMarked, [3, 6, 15]),
     (Bug::DeadRunKept, [1, 2, 3]),
+    (Bug::KeyNotIndexed, [1, 2, 3]),
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [3, 1, 2]),
     (Bug::HintsNotScanned, [1, 18, 27]),

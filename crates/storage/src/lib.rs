@@ -44,7 +44,12 @@ pub use objects::store::{
 };
 pub use objects::value::{State, Value, visible_values};
 #[doc(hidden)]
-pub use {engine::DiskSpace, objects::store::Loan, splices::Splices};
+pub use {
+    engine::DiskSpace,
+    objects::key::keyspace_in,
+    objects::store::{EncodedRecord, KeyIndexSnapshot, Loan, Presence},
+    splices::Splices,
+};
 
 // A glob that is not inlined takes one line of the front page, and keeps its names at the root.
 #[doc(no_inline)]

@@ -16,7 +16,8 @@ pub fn without_catalog(disk: &dyn Engine, record: &str) -> Result<()> {
     let mut batch = Batch::new();
     for entry in disk.snapshot().range(&Family::META, EVERYTHING)? {
         let (key, _) = entry?;
-        if String::from_utf8_lossy(&key).contains("catalog") {
+        let name = String::from_utf8_lossy(&key);
+        if name.contains("catalog") || name.contains("key-index") {
             batch.delete(&Family::META, key);
         }
     }

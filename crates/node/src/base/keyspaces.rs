@@ -29,6 +29,8 @@ pub(crate) struct Keyspaces {
     pub(crate) unknown: Mutex<BTreeSet<Keyspace>>,
     /// Wakes the worker that creates them.
     pub(crate) adopt_now: Notify,
+    /// Wakes the worker that builds the key index.
+    pub(crate) index_now: Notify,
 }
 
 #[derive(Debug, Default, Clone)]

@@ -47,11 +47,7 @@ impl Listing {
         let start = &self.after;
         let first = start.as_ref().map_or(Token::MIN, ObjectKey::token);
         let limit = self.limit.unwrap_or(usize::MAX);
-        let mut scan_limit = if self.prefix.is_empty() {
-            limit.min(PAGE_KEYS)
-        } else {
-            PAGE_KEYS
-        };
+        let mut scan_limit = limit.min(PAGE_KEYS);
         // Without a limit, a page is sent as soon as it has a key.
         let enough = self.limit.map_or(1, |limit| limit.min(PAGE_KEYS));
         let began = Instant::now();
@@ -62,12 +58,12 @@ impl Listing {
         let next = loop {
             let request = KeysRequest {
                 keyspace: keyspace.clone(),
+                prefix: self.prefix.clone(),
                 after,
                 limit: scan_limit,
             };
             let page = scan(request).await?;
-            let keys = page.keys.into_iter();
-            found.extend(keys.filter(|key| key.key().starts_with(&self.prefix)));
+            found.extend(page.keys);
             // Keys beyond the limit are left for the next page.
             if found.len() > limit {
                 found.truncate(limit);
@@ -84,8 +80,8 @@ impl Listing {
             {
                 break Some(next);
             }
-            // Keys of other keyspaces count towards the limit of a scan, so a small one may find
-            // none.
+            // At owners of 0.1.1, other keys count towards the limit of a scan, so a small one may
+            // find none.
             after = Some(end);
             scan_limit = PAGE_KEYS;
         };

@@ -6,7 +6,7 @@
 
 mod call;
 pub mod crdt;
-mod cursor;
+pub(crate) mod cursor;
 mod listing;
 mod pages;
 mod parse;

@@ -1,5 +1,6 @@
 //! Pages of items and of keys, and the requests for them.
 
+use bytes::Bytes;
 use dynamokv_coordinator::Options;
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, State};
 
@@ -30,6 +31,8 @@ pub struct ItemPage {
 pub struct KeysRequest {
     /// The keyspace.
     pub keyspace: Keyspace,
+    /// Only keys that start with these bytes.
+    pub prefix: Bytes,
     /// Return keys after this one, in token order.
     pub after: Option<ObjectKey>,
     /// About how many keys to return.

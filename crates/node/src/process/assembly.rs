@@ -177,6 +177,7 @@ pub(super) fn assemble(
         witnesses: Default::default(),
         key_locks: Default::default(),
         open_batches: Default::default(),
+        key_sums: Default::default(),
     });
     Ok(Services {
         gate: Arc::new(Gate::new(Arc::clone(&core), refusals)),

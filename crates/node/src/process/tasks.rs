@@ -26,7 +26,7 @@ use crate::registers::{catch_up, sweep};
 use crate::repair::host::{ANTI_ENTROPY, CLEANUP, HASH_TREES, HINT_DELIVERY};
 use crate::repair::refill::RefillProgress;
 use crate::repair::{expiry, tombstone_gc};
-use crate::requests::crdt;
+use crate::requests::{crdt, keys};
 use crate::services::grpc::Services;
 use crate::services::{activity, health};
 
@@ -136,6 +136,7 @@ pub(super) fn spawn(
         "incomplete keys", MEMBER:
             incomplete_keys::run(
                 &n.core, &n.repair, &n.core.replica, &n.core.registers.acceptor, &w);
+        "key index", LOCAL: keys::index::run(&n.core, &w);
         "keyspace drops", MEMBER:
             keyspace_drops::run(&n.core, &n.core.metadata, &n.core.registers, &w);
         "expiry", MEMBER:

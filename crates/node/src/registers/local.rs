@@ -1,16 +1,14 @@
-//! Reads, lists and deletes this node's own records of registers.
+//! Reads and deletes this node's own records of registers.
 
 use std::collections::BTreeSet;
 
-use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError, ReplicaState, View};
-use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
-use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
+use dynamokv_coordinator::{Membership, ReplicaState, View};
+use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use dynamokv_storage::planted;
-use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
+use dynamokv_storage::{Error, Keyspace, ObjectKey, State};
 
 use super::Registers;
 use super::requests::content_of;
-use crate::repair::expiry;
 
 /// Releasing the registers of a partition takes about as much work as a copy of so many bytes.
 const RELEASE_BYTES: usize = 64 << 10;
@@ -24,42 +22,6 @@ pub(crate) fn own_copy(registers: &Registers, key: &ObjectKey) -> Result<Replica
     };
     let marked = false;
     Ok(ReplicaState { state, marked })
-}
-
-/// Returns a page of the keys of a linearizable keyspace, with the ballot in place of a hash.
-pub(crate) fn keys(
-    registers: &Registers,
-    ring: &dyn Placement,
-    partitions: &[PartitionId],
-    scan: &KeyScan,
-) -> Result<KeyStates, ReplicaError> {
-    let acceptor = &registers.acceptor;
-    let page = acceptor.list(ring, partitions, scan.after.as_ref())?;
-
-    // A learner may lack keys. This check follows the listing, which demotes the node if it finds
-    // damage.
-    for id in partitions {
-        if !acceptor.is_voter(*id)? {
-            return Err(ReplicaError::Failed(RECOVERING.to_owned()));
-        }
-    }
-
-    let now_ms = expiry::hidden_until_ms(&registers.clock)
-        .map_err(|error| ReplicaError::Failed(error.to_string()));
-    let mut states = KeyStates::default();
-    for listed in page.listed {
-        let key = ObjectKey::decode(&listed.key)?;
-        states.next = page.more.then(|| key.clone());
-        if *key.keyspace() == scan.keyspace {
-            let live = match listed.expires_ms {
-                Some(expires_ms) => expires_ms > now_ms.clone()?,
-                None => listed.deleted_ms.is_none(),
-            };
-            let hash = StateHash(listed.accepted.into());
-            states.keys.push(KeyState { key, hash, live });
-        }
-    }
-    Ok(states)
 }
 
 /// Deletes the registers of partitions that this node does not own in the current ring, and makes it

@@ -15,6 +15,7 @@ use super::crdt::additions::OpenBatches;
 use super::crdt::locks::KeyLocks;
 use super::crdt::witnesses::Witnesses;
 use super::items;
+use super::keys::count::SumCache;
 use super::time_left::TimeLeft;
 use crate::base::view::ViewPublisher;
 use crate::base::{Base, deref_to_base};
@@ -32,6 +33,7 @@ pub(crate) struct DataPath {
     pub(crate) witnesses: Witnesses,
     pub(crate) key_locks: KeyLocks,
     pub(crate) open_batches: OpenBatches,
+    pub(crate) key_sums: SumCache,
 }
 deref_to_base!(DataPath);
 

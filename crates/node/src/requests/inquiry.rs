@@ -1,17 +1,18 @@
 //! Answers what the front end for Redis asks about a keyspace.
 
-use dynamokv_api::{Caller, KeyspaceQuorum, KeyspaceSettings, Outcome, Request};
+use bytes::Bytes;
+use dynamokv_api::{Caller, Failure, KeyspaceQuorum, KeyspaceSettings, ListKeys, Outcome, Request};
 use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
+use dynamokv_redis::inquiry::{Count, Description, Facts, Inquiry};
 use dynamokv_storage::Keyspace;
 use prost::Message;
 use tokio::time::Instant;
 
-use super::{Arrival, Gate, programs};
+use super::{Arrival, Gate, keys, programs};
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
-use crate::objects::ProgramReply;
+use crate::objects::{Call, ProgramReply, parse};
 
 impl Gate {
     /// Serves an authorized request whose program is this inquiry.
@@ -22,14 +23,17 @@ impl Gate {
         inquiry: Inquiry,
     ) -> Outcome {
         let arrived = Instant::now();
-        let outcome = match self.facts(caller, request.keyspace(), &inquiry).await {
-            Ok(facts) => {
-                let answer = facts.encode_to_vec().into();
-                let by = self.core.me;
-                Ok(ProgramReply { answer, by }.into())
+        let answered = async {
+            let mut facts = self.facts(caller, request.keyspace(), &inquiry).await?;
+            if let Some(after) = inquiry.count_after.clone() {
+                facts.count = self.count(caller, &request, after).await?;
             }
-            Err(error) => Err(error.into()),
+
+            let answer = facts.encode_to_vec().into();
+            let by = self.core.me;
+            Ok(ProgramReply { answer, by }.into())
         };
+        let outcome: Outcome = answered.await;
 
         // Metrics count what quotas count.
         if inquiry.commands == 0 {
@@ -99,7 +103,35 @@ impl Gate {
             is_linearizable: settings.linearizable,
             is_non_atomic: settings.non_atomic,
             is_created: core.keyspaces.is_created(name),
+            count: None,
         })
+    }
+
+    /// Counts keys under the roles, rules and quota of a listing.
+    async fn count(
+        &self,
+        caller: &dyn Caller,
+        inquiry: &Request,
+        after: Bytes,
+    ) -> Result<Option<Count>, Failure> {
+        let core = self.core.as_ref();
+        if !keys::index::is_allowed(core) {
+            return Ok(None);
+        }
+
+        let mut list = ListKeys::default();
+        list.cursor = after;
+        let mut request = Request::new(inquiry.keyspace(), "", list);
+        request.timeout = inquiry.timeout;
+        caller.authorize(&request)?;
+
+        let (call, _) = parse(request, core.config.value_bytes_max)?;
+        let admitted = self.admit(&core.cluster.view(), call)?;
+        let Call::List(listing) = &admitted.call else {
+            return Err(Failure::mismatch());
+        };
+        let counted = keys::count::run(core, &admitted.keyspace, listing);
+        Ok(Some(Box::pin(counted).await?))
     }
 
     fn copies_before_reply(&self, settings: &KeyspaceSettings, keeps_siblings: bool) -> u32 {

@@ -10,8 +10,8 @@ use futures_util::TryStreamExt;
 
 use dynamokv_testkit::http::{self, Answer, sample};
 use dynamokv_testkit::{
-    Redis, TestNode, bodies, cluster, config, eventually, gateway_config, grow, network, reserved_address,
-    set_keyspace, start_gateway,
+    Redis, TestNode, bodies, cluster, config, eventually, gateway_config, grow, network,
+    reserved_address, set_keyspace, start_gateway,
 };
 
 pub(crate) async fn gateway(nodes: &[TestNode]) -> Gateway {

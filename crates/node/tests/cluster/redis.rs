@@ -544,8 +544,11 @@ async fn a_scan_without_matches_returns_before_it_has_seen_all_keys() {
     let pairs: String = (0..5_000).map(|number| format!(" k{number} 1")).collect();
     redis.check(&format!("MSET{pairs}"), "+OK").await;
 
-    let page = redis.say("SCAN 0 MATCH rare:*").await.remove(0);
+    let page = redis.say("SCAN 0 MATCH *:rare").await.remove(0);
     assert!(page.ends_with(" *0") && page != "*2 $1 0 *0", "{page}");
+
+    // The index shows at once that no key has a prefix.
+    redis.check("SCAN 0 MATCH rare:*", "*2 $1 0 *0").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -87,6 +87,8 @@ pub(crate) struct Network {
     pub(crate) repair_bytes: Arc<AtomicUsize>,
     /// What owners of registers were asked.
     pub(crate) actions: Arc<Mutex<Vec<Action>>>,
+    /// The disks of the nodes, if they have [majorities](Self::with_majorities).
+    pub(crate) disks: Arc<Mutex<Vec<FaultEngine>>>,
 }
 
 /// The round trip between two sites.
@@ -114,7 +116,7 @@ impl Network {
         }
     }
 
-    /// Connects to the Redis port of a node in a site.
+    /// Connects to the Redis port of a node, which has a site or majorities.
     pub(crate) async fn redis(&self, node: &Node) -> Redis {
         let address = node.0.running().redis_address().unwrap();
         Redis::over(Box::new(self.pipes.connect(address).await.unwrap()))
@@ -154,6 +156,8 @@ pub(crate) async fn start(id: u64, replicas: usize, network: &Network) -> Node {
     config.engine = EngineKind::Memory;
     if network.has_sites {
         config.zone = site_of(NodeId(id)).to_owned();
+    }
+    if network.has_sites || network.has_majorities {
         config.redis_listen = Some(format!("127.0.0.1:{}", 6_379 + id));
     }
     config.partitions = network.partitions.unwrap_or(8);
@@ -161,7 +165,9 @@ pub(crate) async fn start(id: u64, replicas: usize, network: &Network) -> Node {
     config.require_catch_up = network.requires_catch_up;
     let engine: Arc<dyn Engine> = if network.has_majorities {
         config.partitions = 64;
-        Arc::new(FaultEngine::new(Family::CLUSTER))
+        let disk = FaultEngine::new(Family::CLUSTER);
+        network.disks.lock().push(disk.clone());
+        Arc::new(disk)
     } else {
         config.read_quorum = 1;
         config.write_quorum = 1;

@@ -12,6 +12,7 @@ mod expiry;
 mod faulty_peers;
 mod key_expiry;
 mod keyspace_words;
+mod listings;
 mod plain_calls;
 mod registers;
 mod repair_traffic;

@@ -21,6 +21,8 @@ impl From<(Fence, &KeyScan)> for pb::FetchKeysRequest {
             after: scan.after.as_ref().map(Into::into),
             limit: scan.limit as u64,
             further: partition_numbers(&scan.further),
+            prefix: scan.prefix.clone(),
+            partition_keys: scan.partition_keys,
         }
     }
 }
@@ -36,6 +38,8 @@ impl TryFrom<pb::FetchKeysRequest> for (Fence, KeyScan) {
             after: message.after.map(|key| key_from(Some(key))).transpose()?,
             limit: saturating_usize(message.limit),
             further: further_partitions(message.partition, message.further)?,
+            prefix: message.prefix,
+            partition_keys: message.partition_keys,
         };
         Ok((fence_from(message.fence)?, scan))
     }

@@ -162,7 +162,9 @@ impl FakeKv {
         let keys = states.keys().filter(beyond);
         let mut keys: Vec<ObjectKey> = keys.take(PAGE_KEYS).cloned().collect();
         let next = keys.last().filter(|_| keys.len() == PAGE_KEYS).cloned();
-        keys.retain(|key| *key.keyspace() == request.keyspace);
+        keys.retain(|key| {
+            *key.keyspace() == request.keyspace && key.key().starts_with(&request.prefix)
+        });
         Ok(KeyPage { keys, next })
     }
 

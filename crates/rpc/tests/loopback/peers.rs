@@ -104,6 +104,8 @@ fn key_scan() -> KeyScan {
         after: Some(key("a")),
         limit: 7,
         further: vec![PartitionId(6)],
+        prefix: "pre".into(),
+        partition_keys: true,
     }
 }
 

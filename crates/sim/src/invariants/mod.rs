@@ -21,6 +21,7 @@
 //! | `changes_go_on` | a membership change finishes although a member is away |
 //! | `outcomes_hold` | commits, aborts, cancels and removals are final; lost joiners stay out |
 //! | `no_stray_copies` | at rest, only owners have a record or register |
+//! | `keys_are_indexed` | at rest, each member's key index is complete, and has each key with a value |
 //! | `views_agree` | all nodes agree on the members, and on the nodes that left |
 //! | `crashes_leave_what_was_synced` | an engine has after a crash what it had synced before |
 //! | `losses_are_reported` | an engine reports what it has lost with a cut or deleted file |
@@ -45,6 +46,7 @@ pub mod crashes_leave_what_was_synced;
 mod deleted_stays_deleted;
 mod dots_are_issued_once;
 pub(crate) mod in_order;
+pub(crate) mod keys_are_indexed;
 pub(crate) mod laggards;
 pub(crate) mod leases_last;
 pub(crate) mod losses_are_reported;

@@ -91,6 +91,12 @@ impl FaultEngine {
         self.disk.lock().flushed
     }
 
+    /// Number of gets, ranges and entries of ranges that were read since the disk was opened.
+    #[must_use]
+    pub fn reads(&self) -> u64 {
+        self.disk.lock().reads
+    }
+
     /// Number of successful syncs since the disk was opened.
     #[must_use]
     pub fn syncs(&self) -> u64 {
@@ -167,6 +173,7 @@ impl FaultEngine {
                 unplugged: false,
                 syncs: 0,
                 seeks: 0,
+                reads: 0,
                 lost_synced: false,
             })),
         }
@@ -190,6 +197,7 @@ struct Disk {
     unplugged: bool,
     syncs: u64,
     seeks: u64,
+    reads: u64,
     /// Synced writes were missing when the disk was opened.
     lost_synced: bool,
 }
@@ -201,6 +209,7 @@ impl Disk {
     }
 
     fn attempt(&mut self, point: FaultPoint) -> Result<()> {
+        self.reads += u64::from(point == FaultPoint::Read);
         if self.unplugged {
             return Err(failure("the disk was lost in a crash"));
         }
@@ -430,6 +439,7 @@ impl FaultSnapshot<'_> {
         let family = family.clone();
         Box::new(entries.map(move |entry| {
             let (key, value) = entry?;
+            self.engine.disk.lock().reads += 1;
             self.damaged.check(&family, &key)?;
             Ok((key, value))
         }))

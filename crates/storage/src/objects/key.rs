@@ -132,6 +132,15 @@ impl ObjectKey {
         self.sort.as_deref()
     }
 
+    /// Returns the key by which a listing names this one. All items of a partition key have the
+    /// same: the item with the least sort key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn representative(&self) -> Self {
+        let least = self.sort().and_then(|_| self.with_sort(&[0][..]).ok());
+        least.unwrap_or_else(|| self.clone())
+    }
+
     /// Returns a keyspace and a key that no other object has: the name of the object on disk, in
     /// messages between nodes, and in hashes.
     ///
@@ -248,7 +257,7 @@ impl ObjectKey {
 
 /// Returns the [stored name](Keyspace::stored_name) of the keyspace in an encoded key, even if the
 /// rest is damaged.
-pub(crate) fn keyspace_in(encoded: &[u8]) -> Option<&str> {
+pub fn keyspace_in(encoded: &[u8]) -> Option<&str> {
     let (length, rest) = encoded.get(TOKEN_BYTES..)?.split_first()?;
     let name = rest.get(..usize::from(*length))?;
     std::str::from_utf8(name.strip_suffix(&[ITEMS]).unwrap_or(name)).ok()

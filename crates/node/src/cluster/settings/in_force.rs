@@ -228,6 +228,7 @@ impl InForce {
                 tracing::warn!(%error, "data format not raised");
             }
             self.keyspaces.adopt_now.notify_one();
+            self.keyspaces.index_now.notify_one();
         }
 
         if let Err(error) = gossip.with(|gossip| gossip.set_settings(record)) {

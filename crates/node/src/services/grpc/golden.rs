@@ -14,6 +14,7 @@ use crate::cluster::settings::Creations;
 use crate::membership::keyspace_creation::ReportCreations;
 use crate::membership::verdict::joiners::ReportStage;
 use crate::requests::crdt::size::SumElements;
+use crate::requests::keys::count::sums::SumKeys;
 use crate::requests::records::scan::ScanRecords;
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
@@ -32,6 +33,10 @@ fn each_question_and_its_answer_are_stable() {
     check::<SumElements>(
         "7a 0d 0a0161 120162 1a0163 2001 2801",
         "0a 19 0a0163 1001 190100000000000000 210200000000000000 2801",
+    );
+    check::<SumKeys>(
+        "8201 07 0a0161 12020001",
+        "0a00 0a0b 0802 110100000000000000",
     );
     check::<RaiseFloor>("38 00", "");
     check::<RaiseFloor>("38 8080808010", "");

@@ -168,7 +168,9 @@ impl PeerService for Services {
             })),
             PeerRequest::FetchKeys(scan) => Box::pin(blocking.run(async move {
                 let view = self.admit(&fence)?;
-                Ok(PeerResponse::Keys(keys::scan(&self.core, &view, &scan)?))
+                Ok(PeerResponse::Keys(keys::owner::scan(
+                    &self.core, &view, &scan,
+                )?))
             })),
             PeerRequest::RestartTicket {
                 node,

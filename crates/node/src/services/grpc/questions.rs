@@ -18,6 +18,7 @@ use crate::membership::keyspace_creation::ReportCreations;
 use crate::membership::verdict::joiners::{self, ReportStage};
 use crate::registers::restore::raise_floor;
 use crate::requests::crdt::size::SumElements;
+use crate::requests::keys::count::sums::{self, SumKeys};
 use crate::requests::records::scan::{self, ScanRecords};
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
@@ -87,6 +88,11 @@ impl Services {
                 let view = self.admit(&fence)?;
                 self.check_ordinary(&range.key()?)?;
                 SumElements::answer(&range.answer(core, &view)?)
+            }
+            SumKeys::NUMBER => {
+                let SumKeys(wanted) = decode_request(request)?;
+                let view = self.admit(&fence)?;
+                SumKeys::answer(&sums::own(core, &view, &wanted)?)
             }
             RaiseFloor::NUMBER => {
                 let RaiseFloor(floor) = decode_request(request)?;

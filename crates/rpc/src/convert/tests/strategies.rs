@@ -183,6 +183,8 @@ pub(super) fn key_scan() -> impl Strategy<Value = KeyScan> {
             after,
             limit: limit as usize,
             further,
+            prefix: of.key().clone(),
+            partition_keys: limit % 2 == 0,
         },
     )
 }

@@ -279,10 +279,10 @@ impl RocksEngine {
         }
     }
 
-    /// Returns whether RocksDB can be expected to take puts of objects later.
-    fn may_defer(&self) -> bool {
+    /// Returns whether RocksDB can be expected to take the puts of a batch later.
+    fn may_defer(&self, batch: &Batch) -> bool {
         self.mark.is_some()
-            && self.families.contains(&Family::OBJECTS)
+            && batch.ops().all(|op| self.families.contains(op.family()))
             && !self.disk_was_full.load(Ordering::Acquire)
             && self.failure.lock().is_none()
     }
@@ -383,7 +383,7 @@ impl Engine for RocksEngine {
         self.free_space.check_fit(&batch, bytes, 0)?;
         let claim = batch.claim();
 
-        let direct = match self.may_defer() {
+        let direct = match self.may_defer(&batch) {
             true => self.pending.add(batch, bytes),
             false => Some(batch),
         };

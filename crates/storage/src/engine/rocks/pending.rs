@@ -22,7 +22,13 @@ use crate::{Result, waiting};
 const PUTS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 << 10;
 
-/// Puts of the family `objects`.
+/// The families whose puts may wait: a new key has an index entry in the second one.
+const FAMILIES: [Family; 2] = [Family::OBJECTS, Family::TOMBSTONES];
+
+/// The last put of each key.
+pub(super) type Puts = BTreeMap<Family, BTreeMap<Bytes, Bytes>>;
+
+/// Puts of these [`FAMILIES`].
 #[derive(Default)]
 pub(super) struct Pending {
     lists: Mutex<Lists>,
@@ -69,7 +75,7 @@ impl Lists {
 impl Pending {
     /// Adds a batch of `bytes`, or returns it if it must be written at once.
     pub(super) fn add(&self, batch: Batch, bytes: usize) -> Option<Batch> {
-        if batch.is_empty() || !batch.ops().all(|op| object_put(op).is_some()) {
+        if batch.is_empty() || !batch.ops().all(|op| deferrable(op).is_some()) {
             return Some(batch);
         }
 
@@ -80,7 +86,7 @@ impl Pending {
         }
 
         self.count.fetch_add(batch.len(), Ordering::Release);
-        let puts = batch.ops().filter_map(object_put);
+        let puts = batch.ops().filter_map(deferrable);
         list.hashes.extend(puts.map(|(key, _)| xxh3_64(key)));
         list.puts.extend(batch.drain());
         list.bytes += bytes;
@@ -89,7 +95,7 @@ impl Pending {
 
     /// Returns the value of the last put of a key. Ask RocksDB only afterwards.
     pub(super) fn get(&self, family: &Family, key: &[u8]) -> Option<Bytes> {
-        if self.count.load(Ordering::Acquire) == 0 || *family != Family::OBJECTS {
+        if self.count.load(Ordering::Acquire) == 0 || !FAMILIES.contains(family) {
             return None;
         }
 
@@ -99,20 +105,23 @@ impl Pending {
             .oldest_first()
             .flat_map(|list| list.hashes.iter().zip(&list.puts))
             .filter(|(it, _)| **it == hash);
-        let mut puts = alike.filter_map(|(_, op)| object_put(op));
+        let of_family = alike.filter(|(_, op)| op.family() == family);
+        let mut puts = of_family.filter_map(|(_, op)| deferrable(op));
         puts.rfind(|(of, _)| **of == key)
             .map(|(_, value)| value.clone())
     }
 
     /// Returns a snapshot of RocksDB from `take`, and the puts that it may lack.
-    pub(super) fn with_snapshot<S>(&self, take: impl FnOnce() -> S) -> (S, BTreeMap<Bytes, Bytes>) {
+    pub(super) fn with_snapshot<S>(&self, take: impl FnOnce() -> S) -> (S, Puts) {
         let lists = self.lists.lock();
         let snapshot = take();
 
-        let mut latest = BTreeMap::new();
-        let puts = lists.oldest_first().flat_map(|list| &list.puts);
-        for (key, value) in puts.filter_map(object_put) {
-            latest.insert(key.clone(), value.clone());
+        let mut latest = Puts::new();
+        for op in lists.oldest_first().flat_map(|list| &list.puts) {
+            if let Op::Put { family, key, value } = op {
+                let puts = latest.entry(family.clone()).or_default();
+                puts.insert(key.clone(), value.clone());
+            }
         }
         (snapshot, latest)
     }
@@ -138,10 +147,10 @@ impl Pending {
     }
 }
 
-/// Returns the key and the value, if the operation is a put of the family `objects`.
-fn object_put(op: &Op) -> Option<(&Bytes, &Bytes)> {
+/// Returns the key and the value, if the operation is a put that may wait.
+fn deferrable(op: &Op) -> Option<(&Bytes, &Bytes)> {
     match op {
-        Op::Put { family, key, value } if *family == Family::OBJECTS => Some((key, value)),
+        Op::Put { family, key, value } if FAMILIES.contains(family) => Some((key, value)),
         _ => None,
     }
 }
@@ -184,10 +193,13 @@ mod tests {
         assert_eq!(get(&pending).unwrap(), "1");
 
         assert!(add(&pending, "2"));
-        assert_eq!(pending.with_snapshot(|| ()).1[&b"key"[..]], "2");
+        assert_eq!(
+            pending.with_snapshot(|| ()).1[&Family::OBJECTS][&b"key"[..]],
+            "2"
+        );
         let written = Mutex::new(Vec::new());
         let passed = pending.pass_on(|puts, _| {
-            let values = puts.iter().filter_map(object_put).map(|put| put.1.clone());
+            let values = puts.iter().filter_map(deferrable).map(|put| put.1.clone());
             written.lock().extend(values);
             Ok(())
         });

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rocksdb::{ColumnFamily, DB, DBRawIteratorWithThreadMode, ReadOptions};
 
 use super::snapshot::RocksSnapshot;
-use crate::{Error, Result};
+use crate::{Error, Family, Result};
 
 type Cursor<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
@@ -23,6 +23,7 @@ pub(super) struct Entries<'a> {
     /// All remaining entries are at or after this key.
     from: Bytes,
     is_over: bool,
+    fills_cache: bool,
 }
 
 impl<'a> Entries<'a> {
@@ -31,14 +32,21 @@ impl<'a> Entries<'a> {
         family: &'a ColumnFamily,
         from: Vec<u8>,
         end: Option<Vec<u8>>,
+        fills_cache: bool,
     ) -> Self {
         Self {
-            cursor: cursor(snapshot, family, &from, end.as_deref()),
+            cursor: cursor(
+                snapshot,
+                family,
+                &from,
+                read_options(end.as_deref(), fills_cache),
+            ),
             snapshot,
             family,
             end,
             from: from.into(),
             is_over: false,
+            fills_cache,
         }
     }
 
@@ -70,7 +78,8 @@ impl<'a> Entries<'a> {
     /// keep failing. The end of the range counts as readable.
     fn readable_from(&self, place: u128) -> Option<Cursor<'a>> {
         let from = place.to_be_bytes();
-        let cursor = cursor(self.snapshot, self.family, &from, self.end.as_deref());
+        let options = read_options(self.end.as_deref(), self.fills_cache);
+        let cursor = cursor(self.snapshot, self.family, &from, options);
         cursor.status().is_ok().then_some(cursor)
     }
 }
@@ -79,17 +88,22 @@ fn cursor<'a>(
     snapshot: &'a RocksSnapshot<'a>,
     family: &'a ColumnFamily,
     from: &[u8],
-    end: Option<&[u8]>,
+    options: ReadOptions,
 ) -> Cursor<'a> {
-    let mut cursor = snapshot.view.raw_iterator_cf_opt(family, read_options(end));
+    let mut cursor = snapshot.view.raw_iterator_cf_opt(family, options);
     snapshot.engine.steps.run(|| cursor.seek(from));
     cursor
 }
 
-pub(super) fn read_options(end: Option<&[u8]>) -> ReadOptions {
+/// Returns whether scans of a family fill the block cache. Those of records do not, so that a scrub
+/// does not evict data that is in use. Listings seek the same few blocks of the index again and again.
+pub(super) fn fills_cache(family: &Family) -> bool {
+    *family == Family::TOMBSTONES
+}
+
+pub(super) fn read_options(end: Option<&[u8]>, fills_cache: bool) -> ReadOptions {
     let mut options = ReadOptions::default();
-    // Scans do not fill the block cache, so that a scrub does not evict data that is in use.
-    options.fill_cache(false);
+    options.fill_cache(fills_cache);
     if let Some(end) = end {
         options.set_iterate_upper_bound(end);
     }

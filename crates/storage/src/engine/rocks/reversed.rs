@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use rocksdb::{DB, DBRawIteratorWithThreadMode};
 
-use super::range::read_options;
+use super::range::{fills_cache, read_options};
 use super::snapshot::RocksSnapshot;
 use crate::Result;
 use crate::engine::Family;
@@ -30,7 +30,7 @@ impl<'a> Reversed<'a> {
         first: Vec<u8>,
         end: Option<Vec<u8>>,
     ) -> Result<Self> {
-        let mut options = read_options(end.as_deref());
+        let mut options = read_options(end.as_deref(), fills_cache(family));
         options.set_iterate_lower_bound(first.as_slice());
         let handle = snapshot.engine.handle(family)?;
         let mut cursor = snapshot.view.raw_iterator_cf_opt(handle, options);

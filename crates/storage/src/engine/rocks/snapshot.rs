@@ -1,12 +1,12 @@
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::task::Poll;
 
 use bytes::Bytes;
 use rocksdb::ReadOptions;
 
-use super::range::Entries;
+use super::pending::Puts;
+use super::range::{Entries, fills_cache};
 use super::reversed::Reversed;
 use super::{RocksEngine, read};
 use crate::Result;
@@ -15,8 +15,8 @@ use crate::engine::{self, Family, KeyRange, Snapshot, holds_nothing};
 pub(super) struct RocksSnapshot<'a> {
     pub(super) engine: &'a RocksEngine,
     pub(super) view: rocksdb::Snapshot<'a>,
-    /// The [pending](super::pending) puts of objects, which override those of the view.
-    pending: BTreeMap<Bytes, Bytes>,
+    /// The [pending](super::pending) puts, which override those of the view.
+    pending: Puts,
 }
 
 impl<'a> RocksSnapshot<'a> {
@@ -28,15 +28,11 @@ impl<'a> RocksSnapshot<'a> {
             pending,
         }
     }
-
-    fn pending_of(&self, family: &Family) -> Option<&BTreeMap<Bytes, Bytes>> {
-        (*family == Family::OBJECTS && !self.pending.is_empty()).then_some(&self.pending)
-    }
 }
 
 impl Snapshot for RocksSnapshot<'_> {
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
-        if let Some(value) = self.pending_of(family).and_then(|puts| puts.get(key)) {
+        if let Some(value) = self.pending.get(family).and_then(|puts| puts.get(key)) {
             return Ok(Some(value.clone()));
         }
 
@@ -56,8 +52,8 @@ impl Snapshot for RocksSnapshot<'_> {
             return Ok(Box::new(std::iter::empty()));
         };
 
-        let stored = Box::new(Entries::new(self, handle, first, end));
-        Ok(match self.pending_of(family) {
+        let stored = Box::new(Entries::new(self, handle, first, end, fills_cache(family)));
+        Ok(match self.pending.get(family) {
             Some(puts) => merge(stored, puts.range::<[u8], _>(range), Ordering::Less),
             None => stored,
         })
@@ -69,7 +65,7 @@ impl Snapshot for RocksSnapshot<'_> {
         };
 
         let stored = Box::new(Reversed::new(self, family, first, end)?);
-        Ok(match self.pending_of(family) {
+        Ok(match self.pending.get(family) {
             Some(puts) => merge(
                 stored,
                 puts.range::<[u8], _>(range).rev(),

@@ -12,7 +12,10 @@ use crate::engine::KeyRange;
 pub struct Cursor(pub(super) Bytes);
 
 /// Greater than the engine key of every object: after the last token comes the length of the
-/// keyspace's name, which is below 100.
+/// keyspace's name, which is below 100. The key index lies between this and [`BEYOND_ALL`].
+pub(super) const OBJECTS_END: [u8; 9] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x80];
+
+/// The beginning of the engine keys of registers, and of the entries of expiry.
 pub(super) const BEYOND_ALL: [u8; 9] = [0xff; 9];
 
 /// The engine keys of a token range.
@@ -41,14 +44,14 @@ impl Bounds {
         let end = self.beyond.as_ref();
         (
             start,
-            Bound::Excluded(end.map_or(BEYOND_ALL.as_slice(), |beyond| beyond.as_slice())),
+            Bound::Excluded(end.map_or(OBJECTS_END.as_slice(), |beyond| beyond.as_slice())),
         )
     }
 
     pub(super) fn for_deletion(&self) -> (Bytes, Bytes) {
         let end = match &self.beyond {
             Some(beyond) => Bytes::copy_from_slice(beyond),
-            None => Bytes::from_static(&BEYOND_ALL),
+            None => Bytes::from_static(&OBJECTS_END),
         };
         (Bytes::copy_from_slice(&self.first), end)
     }

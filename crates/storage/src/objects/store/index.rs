@@ -24,6 +24,8 @@ pub(super) const LIFETIMES: u64 = 1 << 63;
 /// What the index has of one object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Indexed {
+    /// Some value is no tombstone, so the [key index](super::key_index) must have the key.
+    pub(super) has_value: bool,
     /// All values are tombstones.
     pub(super) is_deleted: bool,
     /// The time in its entry of expiry.
@@ -33,6 +35,7 @@ pub(super) struct Indexed {
 impl Indexed {
     pub(super) fn of(key: &ObjectKey, state: &State) -> Self {
         Self {
+            has_value: has_value(state),
             is_deleted: is_deleted(state),
             expires_ms: match is_lifetime(key) {
                 true => Lifetime::due_ms(state).map(|due_ms| due_ms | LIFETIMES),
@@ -74,7 +77,11 @@ impl Indexed {
 
 /// Returns whether all values of the object are tombstones.
 pub(super) fn is_deleted(state: &State) -> bool {
-    !state.is_empty() && state.values().all(|(_, value)| value.is_tombstone())
+    !state.is_empty() && !has_value(state)
+}
+
+pub(super) fn has_value(state: &State) -> bool {
+    state.values().any(|(_, value)| !value.is_tombstone())
 }
 
 /// Long keys end a page early, so that it fits into a small memory limit.

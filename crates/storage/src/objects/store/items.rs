@@ -5,8 +5,8 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
-use super::bounds::Cursor;
-use super::{ScannedRecord, StoreSnapshot};
+use super::bounds::{Bounds, Cursor};
+use super::{EncodedRecord, ScannedRecord, StoreSnapshot};
 use crate::Result;
 use crate::engine::Family;
 use crate::objects::key::ObjectKey;
@@ -105,34 +105,58 @@ impl StoreSnapshot<'_> {
         after: Option<&ObjectKey>,
         mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<()> {
+        self.skim_first_items(range, after, |record| match record.decode() {
+            Some(record) => look(record),
+            None => ControlFlow::Continue(()),
+        })
+    }
+
+    /// As [`walk_first_items`](Self::walk_first_items), but `look` decides which records it decodes.
+    /// If an item proves damaged, the next one takes its place.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    #[doc(hidden)]
+    pub fn skim_first_items(
+        &self,
+        range: TokenRange,
+        after: Option<&ObjectKey>,
+        mut look: impl FnMut(&mut EncodedRecord<'_>) -> ControlFlow<()>,
+    ) -> Result<()> {
         // After an item, the walk skips all items of its key. No record has that cursor as its key,
         // so continuing after it misses none.
         let behind = |key: &ObjectKey| match key.sort() {
             Some(_) => Cursor(successor(&key.items_prefix()).into()),
             None => Cursor(key.encode()),
         };
+
+        let bounds = Bounds::of(range);
         let mut after = after.map(behind);
         loop {
+            let rest = bounds.after(after.as_ref());
+            let entries = self.snapshot.range(&Family::OBJECTS, rest)?;
+
             let mut passed = None;
-            self.walk_behind(range, after.as_ref(), |record| {
-                let key = record.key.sort().map(|_| record.key.clone());
+            self.pass_encoded(entries, |record| {
                 look(record)?;
-                passed = key;
-                passed
-                    .as_ref()
-                    .map_or(ControlFlow::Continue(()), |_| ControlFlow::Break(()))
+                if record.key.sort().is_none() || record.is_damaged {
+                    return ControlFlow::Continue(());
+                }
+                passed = Some(behind(&record.key));
+                ControlFlow::Break(())
             })?;
-            match passed {
-                Some(item) => after = Some(behind(&item)),
-                None => return Ok(()),
+
+            if passed.is_none() {
+                return Ok(());
             }
+            after = passed;
         }
     }
 }
 
 /// The least bytes that are greater than all that begin with `prefix`, which does not consist of
 /// 0xff only.
-fn successor(prefix: &[u8]) -> Vec<u8> {
+pub(super) fn successor(prefix: &[u8]) -> Vec<u8> {
     let mut bytes = prefix.to_vec();
     while bytes.pop_if(|last| *last == u8::MAX).is_some() {}
     if let Some(last) = bytes.last_mut() {

@@ -62,8 +62,10 @@ impl ObjectStore {
         let mut batch = Batch::new();
         batch.delete(&Family::TOMBSTONES, engine_key.clone());
         batch.delete(&Family::OBJECTS, engine_key);
+        self.stage_dropped_key(&mut batch, key, key)?;
         self.write(batch)?;
         self.element_sums.forget_token(key.token());
+        key.with_encoded(|engine_key| self.key_index.note_change(engine_key));
         Ok(true)
     }
 

@@ -15,6 +15,7 @@ mod identity;
 mod index;
 mod items;
 mod join;
+mod key_index;
 mod live_items;
 mod loans;
 mod lost;
@@ -51,16 +52,17 @@ pub use expiry::Expired;
 pub use identity::Opened;
 pub use items::ItemRange;
 pub use join::Joined;
+pub use key_index::KeyIndexSnapshot;
 pub use loans::Loan;
 pub use lost::LostRecord;
 pub use observer::{Change, Observer};
 pub use options::StoreOptions;
 pub use preload::RecordKind;
 pub use range::{Purged, RangeStatistics};
-pub use registers::RegisterSpan;
+pub use registers::{Presence, RegisterSpan};
 pub use scan::Page;
 pub use tombstones::{Tombstone, TombstoneConfirmation};
-pub use walk::{ScannedRecord, StoreSnapshot};
+pub use walk::{EncodedRecord, ScannedRecord, StoreSnapshot};
 pub use write::{Applied, LockedUpdate, UpdateOutcome};
 
 use cache::RecordCache;
@@ -68,6 +70,7 @@ use counters::Meters;
 use dead_runs::DeadRuns;
 use element_sums::ElementSums;
 use epochs::Epochs;
+use key_index::KeyIndex;
 use meta::Owner;
 use replaced_damage::ReplacedDamage;
 use stripes::Stripes;
@@ -135,6 +138,7 @@ pub struct ObjectStore {
     cache: RecordCache,
     dead_runs: DeadRuns,
     element_sums: ElementSums,
+    key_index: KeyIndex,
     tombstone_count: TombstoneCount,
     epochs: Epochs,
     observer: Option<Box<dyn Observer>>,
@@ -203,6 +207,7 @@ impl ObjectStore {
         let mut batch = Batch::new();
         let identity = identity::advance(sync.engine().as_ref(), options.node, &mut batch)?;
         let dead_runs = DeadRuns::open(sync.engine().as_ref(), &identity, &mut batch);
+        let key_index = KeyIndex::open(sync.engine().as_ref(), &mut batch);
         sync.write(batch)?;
         sync.sync_now()?;
 
@@ -220,6 +225,7 @@ impl ObjectStore {
             cache: RecordCache::new(options.cache_bytes),
             dead_runs,
             element_sums: ElementSums::default(),
+            key_index,
             tombstone_count: TombstoneCount::default(),
             options,
             sync,

@@ -7,11 +7,11 @@ use dynamokv_ring::TokenRange;
 
 use super::bounds::{Bounds, Cursor};
 use super::index::Indexed;
-use super::{Change, ObjectStore, check};
+use super::{Change, ObjectStore, RecordKind, check};
 use crate::Result;
 use crate::engine::sync::WriteSeq;
 use crate::engine::{Batch, Family, KeyRange};
-use crate::objects::key::keyspace_in;
+use crate::objects::key::{ObjectKey, keyspace_in};
 use crate::objects::keyspace::Keyspace;
 
 /// Statistics of a token range.
@@ -70,6 +70,8 @@ impl ObjectStore {
         let (first, end) = bounds.for_deletion();
         batch.delete_range(&Family::TOMBSTONES, first.clone(), end.clone());
         batch.delete_range(&Family::OBJECTS, first, end);
+        self.key_index
+            .stage_purge(&mut batch, RecordKind::Object, range);
         markers(&mut batch);
         self.cache.clear();
         let seq = self.drop_records(batch)?;
@@ -130,6 +132,12 @@ impl ObjectStore {
         let (found, next) = self.records_of(&is_purged, range, limit_records)?;
 
         let mut batch = Batch::new();
+        let keys = found.iter().map(|(key, _)| ObjectKey::decode(key));
+        let keys: Vec<ObjectKey> = keys.flatten().collect();
+        for of_key in keys.chunk_by(|one, other| one.representative() == other.representative()) {
+            self.stage_dropped_key(&mut batch, &of_key[0], &of_key[of_key.len() - 1])?;
+        }
+
         let mut dropped = Vec::new();
         let mut tombstones = Vec::new();
         let records = found.len() as u64;
@@ -195,6 +203,7 @@ impl ObjectStore {
         self.sync
             .write(batch)
             .inspect(|_| self.element_sums.forget_all())
+            .inspect(|_| self.key_index.note_purge())
             .inspect_err(|_| self.drops_in_doubt.store(true, Ordering::Release))
     }
 }

@@ -13,7 +13,7 @@ use dynamokv_ring::TokenRange;
 use super::bounds::{BEYOND_ALL, Bounds};
 use super::cache::{Cached, EngineKey};
 use super::spliced::{Head, Stored, base_key, record_of_base};
-use super::{ObjectStore, identity, meta};
+use super::{ObjectStore, RecordKind, identity, meta};
 use crate::engine::{Batch, Claim, Family, Snapshot};
 use crate::{Damage, Error, ObjectKey, Result, Splices, WriteSeq};
 
@@ -22,6 +22,25 @@ use crate::{Damage, Error, ObjectKey, Result, Splices, WriteSeq};
 pub struct RegisterSpan {
     first: Bytes,
     end: Bytes,
+    /// `None` for a span of damaged records, whose keys are unknown.
+    tokens: Option<TokenRange>,
+}
+
+/// Whether a register has a value before and after a write, which the key index must know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Presence {
+    /// Before the write.
+    pub had_value: bool,
+    /// After the write.
+    pub has_value: bool,
+}
+
+impl Presence {
+    /// Gives the register an entry, which is safe whatever it holds.
+    const UNKNOWN: Self = Self {
+        had_value: false,
+        has_value: true,
+    };
 }
 
 impl From<TokenRange> for RegisterSpan {
@@ -30,6 +49,7 @@ impl From<TokenRange> for RegisterSpan {
         Self {
             first: engine_key(&first),
             end: engine_key(&end),
+            tokens: Some(range),
         }
     }
 }
@@ -79,7 +99,7 @@ impl ObjectStore {
         len: usize,
         append: impl FnOnce(&mut Vec<u8>),
     ) -> Result<WriteSeq> {
-        self.write_register_claiming(key, Claim::Write, len, append)
+        self.write_register_claiming(key, Claim::Write, Presence::UNKNOWN, len, append)
     }
 
     /// As [`write_register`](Self::write_register), for a record that may use the reserve of a full
@@ -91,13 +111,14 @@ impl ObjectStore {
         &self,
         key: &ObjectKey,
         claim: Claim,
+        presence: Presence,
         len: usize,
         append: impl FnOnce(&mut Vec<u8>),
     ) -> Result<WriteSeq> {
         // A failed write may replace the base at the next opening, so no splices can rely on that.
         let may_splice = self.is_spliced(len) && !self.has_failed_writes();
         let old = may_splice.then(|| self.register(key).ok()?).flatten();
-        self.store_register(key, claim, old, len, append)
+        self.store_register(key, claim, presence, old, len, append)
     }
 
     /// Writes all of the record of a register again. That mends the disk if the record cache has
@@ -108,7 +129,8 @@ impl ObjectStore {
     pub fn rewrite_register(&self, key: &ObjectKey) -> Result<()> {
         if let Some(record) = self.register(key)? {
             let append = |stored: &mut Vec<u8>| stored.extend_from_slice(&record);
-            self.store_register(key, Claim::Write, None, record.len(), append)?;
+            let len = record.len();
+            self.store_register(key, Claim::Write, Presence::UNKNOWN, None, len, append)?;
         }
         Ok(())
     }
@@ -133,6 +155,8 @@ impl ObjectStore {
         self.stage_base_removal(&mut batch, &engine_key);
         self.cache.remove(&engine_key);
         batch.delete(&Family::OBJECTS, engine_key);
+        self.key_index
+            .stage_removal(&mut batch, RecordKind::Register, key);
         self.write(batch)
     }
 
@@ -146,6 +170,10 @@ impl ObjectStore {
         }
         batch.delete_range(&Family::OBJECTS, span.first, span.end);
         let _all = self.stripes.lock_all();
+        if let Some(tokens) = span.tokens {
+            self.key_index
+                .stage_purge(&mut batch, RecordKind::Register, tokens);
+        }
         self.cache.clear();
         self.write(batch)
     }
@@ -165,7 +193,7 @@ impl ObjectStore {
         let start = after.map(|key| successor(&key.with_encoded(engine_key)));
 
         for (index, range) in ranges.into_iter().enumerate() {
-            let RegisterSpan { first, mut end } = range.into();
+            let RegisterSpan { first, mut end, .. } = range.into();
             let first = first.max(start.clone().unwrap_or_default());
             let bounds = (Bound::Included(&*first), Bound::Excluded(&*end));
 
@@ -199,7 +227,8 @@ impl ObjectStore {
             if is_damaged {
                 self.meters.count_damaged();
                 let first = last.map_or(first, |last| successor(&last));
-                return Ok(Some((index, RegisterSpan { first, end })));
+                let tokens = None;
+                return Ok(Some((index, RegisterSpan { first, end, tokens })));
             }
         }
         Ok(None)
@@ -218,7 +247,7 @@ impl ObjectStore {
         let snapshot = self.engine().snapshot();
         let start = after.map(|key| successor(&key.with_encoded(engine_key)));
         for range in ranges {
-            let RegisterSpan { first, end } = range.into();
+            let RegisterSpan { first, end, .. } = range.into();
             let first = first.max(start.clone().unwrap_or_default());
             let bounds = (Bound::Included(&*first), Bound::Excluded(&*end));
             for entry in self.records(snapshot.as_ref(), bounds)? {
@@ -275,6 +304,7 @@ impl ObjectStore {
         &self,
         key: &ObjectKey,
         claim: Claim,
+        presence: Presence,
         old: Option<Bytes>,
         len: usize,
         append: impl FnOnce(&mut Vec<u8>),
@@ -299,6 +329,12 @@ impl ObjectStore {
         batch.set_claim(self.claim_with_loans(key.token(), claim));
 
         let _lock = self.stripes.lock(key.token());
+        if presence.has_value {
+            self.stage_key(&mut batch, RecordKind::Register, key, presence.had_value);
+        } else if presence.had_value {
+            self.key_index
+                .stage_removal(&mut batch, RecordKind::Register, key);
+        }
         let seq = self.write(batch)?;
         self.cache_register(&engine_key, record);
         Ok(seq)
@@ -369,7 +405,7 @@ pub(super) fn key_of(at: &Bytes) -> Result<ObjectKey, Damage> {
 }
 
 /// Checks a stored record, and returns its key and content.
-fn read(
+pub(super) fn read(
     snapshot: &dyn Snapshot,
     engine_key: &Bytes,
     stored: &Bytes,

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::bounds::BEYOND_ALL;
+use super::bounds::OBJECTS_END;
 use super::dead_runs::after;
 use super::{ObjectStore, StoreSnapshot};
 use crate::engine::Family;
@@ -66,7 +66,7 @@ impl ObjectStore {
     pub fn count_tombstones(&self, limit: usize) -> Result<bool> {
         let TombstoneCount { progress, turn } = &self.tombstone_count;
         let _turn = turn.lock();
-        if progress.lock().reached == BEYOND_ALL[..] {
+        if progress.lock().reached == OBJECTS_END[..] {
             return Ok(false);
         }
 
@@ -84,13 +84,13 @@ impl ObjectStore {
             progress.count += count as i64 + missed.map(|(_, by)| by).sum::<i64>();
             progress.reached = reached;
         }
-        Ok(progress.reached != BEYOND_ALL[..])
+        Ok(progress.reached != OBJECTS_END[..])
     }
 }
 
 /// Counts entries of the index, and returns their number and the engine key after them.
 fn count_from(store: &StoreSnapshot<'_>, from: &[u8], limit: usize) -> Result<(usize, Bytes)> {
-    let keys = (Bound::Included(from), Bound::Excluded(&BEYOND_ALL[..]));
+    let keys = (Bound::Included(from), Bound::Excluded(&OBJECTS_END[..]));
     let mut count = 0;
     for entry in store.snapshot.range(&Family::TOMBSTONES, keys)? {
         count += 1;
@@ -100,5 +100,5 @@ fn count_from(store: &StoreSnapshot<'_>, from: &[u8], limit: usize) -> Result<(u
             Err(error) => return Err(error),
         }
     }
-    Ok((count, Bytes::from_static(&BEYOND_ALL)))
+    Ok((count, Bytes::from_static(&OBJECTS_END)))
 }

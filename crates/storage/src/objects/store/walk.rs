@@ -2,13 +2,15 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
+use super::ObjectStore;
 use super::bounds::{Bounds, Cursor};
-use super::{ObjectStore, check};
 use crate::engine::{Entries, Family, Snapshot};
 use crate::objects::hash::StateHash;
 use crate::objects::key::ObjectKey;
+use crate::objects::record;
 use crate::objects::value::State;
 use crate::{Error, Result};
 
@@ -23,6 +25,56 @@ pub struct ScannedRecord {
     pub hash: StateHash,
     /// Stored size of key and record in bytes.
     pub bytes: usize,
+}
+
+/// A record of a scan whose state is not decoded yet.
+#[derive(Debug)]
+pub struct EncodedRecord<'a> {
+    /// The key.
+    pub key: ObjectKey,
+    store: &'a ObjectStore,
+    engine_key: Bytes,
+    stored: Bytes,
+    /// Whether [`decode`](Self::decode) has failed.
+    pub(super) is_damaged: bool,
+}
+
+impl<'a> EncodedRecord<'a> {
+    fn new(store: &'a ObjectStore, engine_key: Bytes, stored: Bytes) -> Option<Self> {
+        Some(Self {
+            key: ObjectKey::decode(&engine_key).ok()?,
+            store,
+            engine_key,
+            stored,
+            is_damaged: false,
+        })
+    }
+
+    /// Stored size of key and record in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.engine_key.len() + self.stored.len()
+    }
+
+    /// Checks and decodes the record. Returns `None` if it is damaged, and counts that.
+    pub fn decode(&mut self) -> Option<ScannedRecord> {
+        let decoded = record::decode_hashed(&self.key, &self.engine_key, &self.stored);
+        let Ok((record, hash)) = decoded else {
+            // If the record stayed cached, a repair would take it for the stored one, and write
+            // nothing.
+            self.store.cache.remove(&self.engine_key);
+            self.store.meters.count_damaged();
+            self.is_damaged = true;
+            return None;
+        };
+
+        Some(ScannedRecord {
+            key: self.key.clone(),
+            state: record.state,
+            hash,
+            bytes: self.bytes(),
+        })
+    }
 }
 
 /// Read snapshot of the store, which later writes do not change.
@@ -75,17 +127,9 @@ impl StoreSnapshot<'_> {
         look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<()> {
         let after = after.map(|after| Cursor(after.encode()));
-        self.walk_behind(range, after.as_ref(), look)
-    }
-
-    pub(super) fn walk_behind(
-        &self,
-        range: TokenRange,
-        after: Option<&Cursor>,
-        look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
-    ) -> Result<()> {
         let bounds = Bounds::of(range);
-        let entries = self.snapshot.range(&Family::OBJECTS, bounds.after(after))?;
+        let rest = bounds.after(after.as_ref());
+        let entries = self.snapshot.range(&Family::OBJECTS, rest)?;
         self.pass_readable(entries, look).map(|_| ())
     }
 
@@ -95,35 +139,35 @@ impl StoreSnapshot<'_> {
         entries: Entries<'_>,
         mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<u64> {
+        self.pass_encoded(entries, |record| match record.decode() {
+            Some(record) => look(record),
+            None => ControlFlow::Continue(()),
+        })
+    }
+
+    /// Passes the entries whose keys are readable. Returns the number of those found damaged.
+    pub(super) fn pass_encoded(
+        &self,
+        entries: Entries<'_>,
+        mut look: impl FnMut(&mut EncodedRecord<'_>) -> ControlFlow<()>,
+    ) -> Result<u64> {
+        let store = self.store;
         let mut damaged = 0;
         for entry in entries {
-            let read = match entry {
-                Ok((engine_key, stored)) => {
-                    let bytes = engine_key.len() + stored.len();
-                    let read = check::read_hashed(&engine_key, &stored).ok();
-                    if read.is_none() {
-                        // If the record stayed cached, a repair would take it for the stored one,
-                        // and write nothing.
-                        self.store.cache.remove(&engine_key);
-                    }
-                    read.map(|read| (read, bytes))
-                }
+            let record = match entry {
+                Ok((engine_key, stored)) => EncodedRecord::new(store, engine_key, stored),
                 Err(Error::Corrupted { .. }) => None,
                 Err(error) => return Err(error),
             };
-            let Some(((key, state, hash), bytes)) = read else {
-                self.store.meters.count_damaged();
+            let Some(mut record) = record else {
+                store.meters.count_damaged();
                 damaged += 1;
                 continue;
             };
 
-            let walked = ScannedRecord {
-                key,
-                state,
-                hash,
-                bytes,
-            };
-            if look(walked).is_break() {
+            let flow = look(&mut record);
+            damaged += u64::from(record.is_damaged);
+            if flow.is_break() {
                 break;
             }
         }

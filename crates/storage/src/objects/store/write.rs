@@ -8,7 +8,7 @@ use super::cache::{Cached, EngineKey};
 use super::index::{Indexed, is_deleted};
 use super::removal::Removal;
 use super::stripes::KeyLock;
-use super::{Change, ObjectStore, identity};
+use super::{Change, ObjectStore, RecordKind, identity};
 use crate::engine::sync::WriteSeq;
 use crate::engine::{Batch, Claim, Family};
 use crate::objects::delta::{Delta, Incoming, is_all_of};
@@ -304,6 +304,7 @@ impl ObjectStore {
         let dropped = hash.filter(|_| update.drops_record);
         if dropped.is_some() {
             Indexed::of(key, &stored.state).stage_removal(&mut update.batch, &engine_key);
+            self.stage_dropped_key(&mut update.batch, key, key)?;
             update.batch.delete(&Family::OBJECTS, engine_key);
         } else if hash.is_some()
             && !update.batch.is_empty()
@@ -333,6 +334,7 @@ impl ObjectStore {
         })?;
 
         if dropped.is_some() {
+            key.with_encoded(|engine_key| self.key_index.note_change(engine_key));
             if is_deleted(&stored.state) {
                 key.with_encoded(|engine_key| self.tombstone_count.change(engine_key, -1));
             }
@@ -397,6 +399,12 @@ impl ObjectStore {
 
         let indexed = Indexed::of(key, state);
         indexed.stage(batch, &engine_key, before);
+        if indexed.has_value {
+            self.stage_key(batch, RecordKind::Object, key, before.has_value);
+        } else if !before.is_deleted && key.sort().is_none() {
+            // The entry of items stays until the last of their records is dropped.
+            self.key_index.stage_removal(batch, RecordKind::Object, key);
+        }
 
         // Raise the format before the first record that earlier releases could not read.
         if indexed.expires_ms.is_some() {
@@ -456,6 +464,7 @@ impl ObjectStore {
                 }
                 Err(_) => self.cache.remove(&engine_key),
             }
+            self.key_index.note_change(&engine_key);
         }
         written
     }

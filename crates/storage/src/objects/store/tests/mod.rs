@@ -8,6 +8,7 @@ mod expiry;
 mod faults;
 mod full_disk;
 mod items;
+mod key_index;
 mod live_items;
 mod model;
 mod observer;

@@ -1,0 +1,68 @@
+//! Builds the store's index of keys once the switch `format-11` is on, and again after damage.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::Membership;
+use dynamokv_register::Slot;
+use prost::Message;
+use tokio::time::Instant;
+
+use crate::base::Base;
+use crate::base::workers::{Ended, Worker};
+
+/// The data format of the switch `format-11`.
+const FORMAT: u64 = 11;
+
+/// Longest interval between checks. The switch and damage wake the worker sooner.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// The wait for a ring, for disk space, or for the repair of a record.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Returns whether no member is of 0.1.1 any more, which would neither keep the index nor know the
+/// requests that count keys.
+pub(crate) fn is_allowed(base: &Base) -> bool {
+    base.store.format() >= FORMAT
+}
+
+/// Keeps the index complete for as long as the node runs. Listings work without it, more slowly.
+pub(crate) async fn run(base: &Base, worker: &Worker) -> Ended {
+    loop {
+        let is_done = !is_allowed(base) || build(base, worker).await;
+
+        let pause = if is_done { LOOK_EVERY } else { RETRY_AFTER };
+        let woken = base.keyspaces.index_now.notified();
+        worker.rest_until(woken, pause).await;
+    }
+}
+
+/// Returns whether the index is complete. O(data) unless it was.
+async fn build(base: &Base, worker: &Worker) -> bool {
+    // Only a member knows the cluster's number of partitions.
+    let view = base.cluster.view();
+    if view.current.members().is_empty() {
+        return false;
+    }
+
+    let partitions = view.current.partitions();
+    loop {
+        let began = Instant::now();
+        match base.store.build_key_index(partitions, &has_value) {
+            Ok(true) => worker.did(1, "steps"),
+            Ok(false) => return true,
+            // A full disk and lost records are reported as problems of their own.
+            Err(error) => {
+                worker.note(error);
+                return false;
+            }
+        }
+
+        let pace = base.coordinator.pace();
+        worker.pace(pace, began, Duration::ZERO).await;
+    }
+}
+
+/// Returns whether the record of a register has a value, or may have one.
+fn has_value(record: Bytes) -> bool {
+    Slot::decode(record).map_or(true, |slot| slot.register.value().is_some())
+}
