@@ -22,6 +22,10 @@ pub struct Watch {
     pub token: Bytes,
     /// Longest wait for a change. One above [`WAIT_MAX`](Self::WAIT_MAX) is shortened.
     pub wait: Duration,
+    /// Whether the caller waits to take the key of a [`Get`](crate::Get), as for a lock. A watch
+    /// with a token then ends early only when the key has no value. A node shows that to its
+    /// oldest such watch, and to the next one after each 50 ms without a write.
+    pub in_turn: bool,
 }
 
 /// The response to a [`Watch`].
@@ -49,6 +53,7 @@ impl Watch {
             read: read.into(),
             token: token.into(),
             wait: Self::WAIT_DEFAULT,
+            in_turn: false,
         }
     }
 
@@ -57,6 +62,12 @@ impl Watch {
     /// # Errors
     /// What can be watched instead.
     pub fn check(&self) -> Result<(), Failure> {
+        if self.in_turn && !matches!(self.read, Operation::Get(_)) {
+            return Err(Failure::malformed(
+                "watch: only the get of a key or an item can wait in turn",
+            ));
+        }
+
         let is_watchable = match &self.read {
             Operation::Get(get) => get.after.is_empty() && get.program.is_empty(),
             Operation::Range(_) => true,

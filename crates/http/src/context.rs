@@ -6,6 +6,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use bytes::Bytes;
 use dynamokv_api::Failure;
 
+use crate::prefer::prefers;
 use crate::problem::Problem;
 
 /// The header of a causal context. Opaque: send the value of the last response for a key with the
@@ -28,13 +29,7 @@ pub(crate) const PATTERN: &str = "^[A-Za-z0-9_-]*$";
 
 /// Returns whether the response to a request with these headers has this context only in its body.
 pub(crate) fn belongs_in_body(request: &HeaderMap, context: &[u8]) -> bool {
-    if context.len() <= IN_HEADER_BYTES_MAX {
-        return false;
-    }
-
-    let lists = request.get_all("prefer").iter();
-    let mut preferences = lists.flat_map(|list| list.to_str().unwrap_or_default().split(','));
-    preferences.any(|preference| preference.trim().eq_ignore_ascii_case("context-in-body"))
+    context.len() > IN_HEADER_BYTES_MAX && prefers(request, "context-in-body")
 }
 
 /// Returns the context of a write; empty if it has none.

@@ -22,6 +22,7 @@ mod listed;
 mod notes;
 mod path;
 mod post;
+mod prefer;
 mod problem;
 mod query;
 mod refusal;

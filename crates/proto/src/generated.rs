@@ -5377,6 +5377,11 @@ pub struct WatchRequest {
     /// of the gRPC call. The reply comes within the wait plus the timeout of the read.
     #[prost(uint64, optional, tag = "2")]
     pub wait_ms: ::core::option::Option<u64>,
+    /// Whether the caller waits to take the key of `get`, as for a lock. A watch with a token then ends
+    /// early only when the key has no value. A node shows that to its oldest such watch, and to the next
+    /// one after each 50 ms without a write.
+    #[prost(bool, tag = "6")]
+    pub in_turn: bool,
     /// What is watched.
     #[prost(oneof = "watch_request::Read", tags = "3, 4, 5")]
     pub read: ::core::option::Option<watch_request::Read>,

@@ -26,6 +26,7 @@ impl TryFrom<pb::WatchRequest> for Request {
 
         let mut watch = Watch::new(request.operation, message.token);
         watch.wait = message.wait_ms.map_or(watch.wait, Duration::from_millis);
+        watch.in_turn = message.in_turn;
         request.operation = watch.into();
         Ok(request)
     }
@@ -53,6 +54,7 @@ impl TryFrom<Request> for pb::WatchRequest {
         Ok(Self {
             token: watch.token,
             wait_ms: Some(millis(watch.wait)),
+            in_turn: watch.in_turn,
             read: Some(read),
         })
     }

@@ -1,4 +1,4 @@
-//! Waits until the key of a lock has no value.
+//! Waits until the key of a lock has no value. The node tells its waiters in turn.
 
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ async fn watch<T: Transport>(client: &Client<T>, key: &Bytes) -> Result<()> {
     let mut token = Bytes::new();
     loop {
         let read = client.get_request(key.clone());
-        let watched = client.wait_for_change(read, token, WAIT).await?;
+        let in_turn = true;
+        let watched = client.wait_for_change(read, token, WAIT, in_turn).await?;
 
         match watched.changed {
             Some(Response::Values(state)) if state.values.is_empty() => return Ok(()),

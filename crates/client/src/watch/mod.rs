@@ -64,15 +64,18 @@ impl<T: Transport> Client<T> {
         })
     }
 
-    /// Waits until the result of a read differs from what the token names.
+    /// Waits until the result of a read differs from what the token names, or for the
+    /// [turn](api::Watch::in_turn) to take its key.
     pub(crate) async fn wait_for_change(
         &self,
         mut read: Request,
         token: Bytes,
         wait: Duration,
+        in_turn: bool,
     ) -> Result<Watched> {
         let mut watch = api::Watch::new(read.operation, token);
         watch.wait = wait;
+        watch.in_turn = in_turn;
 
         read.operation = watch.into();
         read.timeout = self

@@ -176,7 +176,7 @@ impl<T: Transport, S> Follower<T, S> {
         let read = self.read.clone()?;
         let watched = self
             .client
-            .wait_for_change(read, self.token.clone(), wait)
+            .wait_for_change(read, self.token.clone(), wait, false)
             .await?;
 
         let state = match watched.changed {

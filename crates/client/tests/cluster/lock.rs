@@ -5,8 +5,8 @@ use std::time::Duration;
 use dynamokv_client::{Client, Error, Lock, Transport};
 use dynamokv_testkit::{PATIENCE, eventually};
 use futures_util::FutureExt;
-use tokio::time::Instant;
-use tokio::time::timeout;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::lossy::{Loss, linearizable};
 
@@ -38,6 +38,30 @@ async fn a_lock_has_one_holder_until_it_is_released_or_dropped() {
     drop(second);
     acquire(&client, HOUR).await.release().await.unwrap();
     assert_eq!(version(&client).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handover_takes_two_writes_however_many_wait() {
+    let (_nodes, client, losses) = linearizable().await;
+    for waiters in [4, 64] {
+        let first = acquire(&client, HOUR).await;
+        let rivals = join_all((0..waiters).map(async |_| {
+            let lock = acquire(&client, HOUR).await;
+            sleep(Duration::from_millis(2)).await;
+            lock.release().await.unwrap();
+        }));
+        let release = async {
+            sleep(Duration::from_secs(1)).await;
+            first.release().await.unwrap();
+        };
+        let all_wait = async {
+            sleep(Duration::from_millis(900)).await;
+            losses.count_attempts();
+        };
+
+        tokio::join!(rivals, release, all_wait);
+        assert_eq!(losses.count_attempts(), 1 + 2 * waiters);
+    }
 }
 
 #[tokio::test(start_paused = true)]

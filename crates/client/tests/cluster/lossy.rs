@@ -1,6 +1,7 @@
 //! A client of real nodes whose writes or their responses get lost.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ pub(crate) struct Losses {
     /// What the next attempts of writes lose, and how many of them.
     writes: Arc<Mutex<Option<(Loss, u32)>>>,
     frozen: Arc<OnceLock<String>>,
+    attempts: Arc<AtomicUsize>,
 }
 
 impl Losses {
@@ -32,6 +34,11 @@ impl Losses {
 
     pub(crate) fn set(&self, loss: Loss, attempts: u32) {
         *self.writes.lock().unwrap() = Some((loss, attempts));
+    }
+
+    /// Returns the number of attempts of writes since the last call, lost or not.
+    pub(crate) fn count_attempts(&self) -> usize {
+        self.attempts.swap(0, Relaxed)
     }
 
     pub(crate) fn are_over(&self) -> bool {
@@ -59,6 +66,7 @@ impl Losses {
     }
 
     fn take(&self) -> Option<Loss> {
+        self.attempts.fetch_add(1, Relaxed);
         let mut losses = self.writes.lock().unwrap();
         let (loss, left) = losses.as_mut()?;
         *left = left.checked_sub(1)?;

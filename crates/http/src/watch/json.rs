@@ -9,7 +9,7 @@ use dynamokv_api::crdt::ELEMENTS_MAX;
 use dynamokv_serve::{Limit, Purpose};
 use serde::Deserialize;
 
-use super::{Call, OPTIONS, WatchType};
+use super::{Call, InTurn, OPTIONS, WatchType};
 use crate::backend::Backend;
 use crate::batch::operation::bytes;
 use crate::crdt::json::{CrdtEntry, entries};
@@ -59,6 +59,7 @@ pub(crate) struct WatchRequest {
 
 pub(crate) async fn serve(
     _: Supported,
+    in_turn: InTurn,
     backend: Backend,
     Extension(admission): Extension<Limit>,
     uri: Uri,
@@ -80,7 +81,7 @@ pub(crate) async fn serve(
     // Other requests would lack this room for as long as the watch waits.
     drop(in_progress);
     drop(charge);
-    call.run(&backend, &uri, options).await
+    call.run(&backend, &uri, options, in_turn).await
 }
 
 fn parse(body: &[u8], keyspace: String) -> Result<Call, Failure> {

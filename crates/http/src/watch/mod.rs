@@ -7,9 +7,12 @@ pub(crate) mod result;
 pub(crate) mod url;
 pub(crate) mod waiters;
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Json;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -20,6 +23,7 @@ use serde::Deserialize;
 use self::result::WatchResult;
 use crate::backend::Backend;
 use crate::path::KeyPath;
+use crate::prefer::prefers;
 use crate::problem::Problem;
 use crate::query::Mode;
 use crate::{body, context};
@@ -60,6 +64,17 @@ struct Options {
 
 const OPTIONS: &[&str] = &["r", "mode", "timeout_ms"];
 
+/// Whether the caller waits in turn. It is a preference, since 0.1.1 refuses an unknown field.
+pub(crate) struct InTurn(bool);
+
+impl<S: Sync> FromRequestParts<S> for InTurn {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(prefers(&parts.headers, "in-turn")))
+    }
+}
+
 /// A request whose fields are decoded, but not yet checked against its type.
 struct Call {
     path: KeyPath,
@@ -79,6 +94,7 @@ impl Call {
         backend: &Backend,
         uri: &Uri,
         options: Options,
+        InTurn(in_turn): InTurn,
     ) -> Result<Response, Problem> {
         self.check_unused()?;
         let token = context::parse("token", self.token.take().unwrap_or_default().as_bytes());
@@ -86,6 +102,7 @@ impl Call {
 
         let mut watch = Watch::new(self.take_read(), token);
         watch.wait = self.wait_ms.map_or(watch.wait, Duration::from_millis);
+        watch.in_turn = in_turn;
         let mut request = self.path.request(watch, options.r, options.timeout_ms);
         request.mode = options.mode.into();
         let watched: Watched = backend.send(request).await.map_err(problem)?;

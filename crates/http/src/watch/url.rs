@@ -4,7 +4,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use serde::Deserialize;
 
-use super::{Call, OPTIONS, WatchType};
+use super::{Call, InTurn, OPTIONS, WatchType};
 use crate::backend::Backend;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
@@ -27,7 +27,12 @@ struct Parameters {
     limit: Option<u32>,
 }
 
-pub(crate) async fn serve(_: Supported, backend: Backend, uri: Uri) -> Result<Response, Problem> {
+pub(crate) async fn serve(
+    _: Supported,
+    in_turn: InTurn,
+    backend: Backend,
+    uri: Uri,
+) -> Result<Response, Problem> {
     path::check_parameters(&uri, &[PARAMETERS, OPTIONS].concat())?;
     let options = query(&uri)?;
     let parameters: Parameters = query(&uri)?;
@@ -46,5 +51,5 @@ pub(crate) async fn serve(_: Supported, backend: Backend, uri: Uri) -> Result<Re
         limit: parameters.limit,
         names: (!names.is_empty()).then_some(names),
     };
-    call.run(&backend, &uri, options).await
+    call.run(&backend, &uri, options, in_turn).await
 }

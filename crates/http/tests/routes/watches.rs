@@ -124,6 +124,23 @@ async fn a_url_and_its_json_make_the_same_request() {
 }
 
 #[tokio::test]
+async fn both_spellings_pass_the_preference_to_wait_in_turn_on() {
+    let store = Arc::new(Still::default());
+    let routes = key_routes(store.clone(), Limits::default()).layer(Extension(Access::current()));
+    let mut expected = Watch::new(Get::default(), "");
+    expected.in_turn = true;
+
+    for (method, rest, body) in [("GET", "/a", ""), ("POST", "", r#"{"key": "a"}"#)] {
+        let path = format!("/v1/keyspaces/shop/watch{rest}");
+        let headers = [("prefer", "context-in-body, in-turn")];
+        call(&routes, method, &path, &headers, body.to_owned()).await;
+
+        let request = store.last.lock().unwrap().take().unwrap();
+        assert_eq!(request.operation, expected.clone().into());
+    }
+}
+
+#[tokio::test]
 async fn a_wait_without_a_change_returns_only_its_token() {
     let (answer, _) = ask("GET", "/a?token=c2Vlbg&wait_ms=0", String::new()).await;
     assert_eq!(answer.json(), json!({"changed": false, "token": "c2Vlbg"}));

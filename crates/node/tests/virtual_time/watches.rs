@@ -12,7 +12,9 @@ use dynamokv::api::{
 use dynamokv::objects::crdt::sort_key;
 use dynamokv::storage::{self, ObjectKey};
 use dynamokv::vclock::{CausalContext, HybridTime};
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesOrdered;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Network, Node, members, order, set_keyspace, until};
@@ -43,6 +45,7 @@ struct Watcher<'a> {
     read: Request,
     token: Bytes,
     is_behind: bool,
+    in_turn: bool,
 }
 
 fn key() -> ObjectKey {
@@ -166,6 +169,7 @@ impl Cluster {
             read,
             token: Bytes::new(),
             is_behind: false,
+            in_turn: false,
         };
         watcher.gets(present, AT_ONCE * 10).await;
         watcher
@@ -177,6 +181,7 @@ impl Watcher<'_> {
         let mut request = self.read.clone();
         let mut watch = Watch::new(request.operation, self.token.clone());
         watch.wait = wait;
+        watch.in_turn = self.in_turn;
         request.operation = watch.into();
 
         let watched = Watched::try_from(self.cluster.send(self.at, request).await?)?;
@@ -357,6 +362,108 @@ async fn a_thousand_watchers_share_their_reads_and_a_renewal_reads_once() {
         watcher.is_woken_by(request(set("dark")), "dark", SECOND)
     );
     assert!((1..10).contains(&reads()));
+}
+
+/// Returns a cluster whose key is held, as a lock is.
+async fn held() -> Cluster {
+    let cluster = Cluster::open("linearizable").await;
+    cluster.write(OWNER, request(set("held"))).await;
+    cluster
+}
+
+/// Starts watches in turn, the oldest first. Each returns what it is shown, and when.
+async fn line_up(
+    cluster: &Cluster,
+    count: usize,
+) -> FuturesOrdered<impl Future<Output = (Option<String>, Instant)>> {
+    let mut watcher = cluster.watch(STAND_IN, get(), "held").await;
+    watcher.in_turn = true;
+
+    let watches = vec![watcher; count].into_iter().map(async |mut watcher| {
+        let shown = watcher.next(10 * SECOND).await.unwrap();
+        (shown, Instant::now())
+    });
+    watches.collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handover_ends_one_watch_in_turn_however_many_wait() {
+    const HANDOVERS: usize = 3;
+
+    for waiters in [4, 64] {
+        let cluster = held().await;
+        let line = line_up(&cluster, waiters).await;
+        let handovers = async {
+            for _ in 0..HANDOVERS {
+                sleep(SECOND).await;
+                cluster.write(OWNER, request(set(""))).await;
+                sleep(AT_ONCE).await;
+                cluster.write(OWNER, request(set("next"))).await;
+            }
+            sleep(SECOND).await;
+            Instant::now()
+        };
+        let (shown, quiet_since) = tokio::join!(line.collect::<Vec<_>>(), handovers);
+
+        // The others learn of the new holder only at the end of their wait.
+        let (served, others) = shown.split_at(HANDOVERS);
+        assert!(served.iter().all(|(text, _)| text.as_deref() == Some("")));
+        assert!(served.is_sorted_by(|first, next| first.1 + SECOND <= next.1));
+        for (text, at) in others {
+            assert_eq!(text.as_deref(), Some("next"));
+            assert!(*at > quiet_since);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_has_gone_delays_the_next_by_fifty_milliseconds() {
+    let cluster = held().await;
+    let line = line_up(&cluster, 4).await;
+    let release = async {
+        sleep(SECOND).await;
+        cluster.write(OWNER, request(set(""))).await;
+    };
+    let (shown, ()) = tokio::join!(line.collect::<Vec<_>>(), release);
+
+    assert!(shown.iter().all(|(text, _)| text.as_deref() == Some("")));
+    for [first, next] in shown.array_windows() {
+        assert_eq!(next.1 - first.1, Duration::from_millis(50));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenure_that_no_read_has_seen_delays_no_waiter() {
+    let cluster = held().await;
+    let mut line = line_up(&cluster, 2).await;
+    let release = async {
+        sleep(SECOND).await;
+        cluster.write(OWNER, request(set(""))).await;
+    };
+    tokio::join!(line.next(), release);
+
+    // The second watch is not polled meanwhile.
+    let began = Instant::now();
+    for text in ["brief", ""] {
+        cluster.send(OWNER, request(set(text))).await.unwrap();
+    }
+    let (text, at) = line.next().await.unwrap();
+    assert_eq!(text.as_deref(), Some(""));
+    assert!(at - began <= AT_ONCE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_has_seen_the_free_key_does_not_block_the_line() {
+    let cluster = Cluster::open("linearizable").await;
+    let mut idle = cluster.watch(STAND_IN, get(), "").await;
+    cluster.write(OWNER, request(set("held"))).await;
+    let mut waiter = cluster.watch(STAND_IN, get(), "held").await;
+    cluster.write(OWNER, request(set(""))).await;
+
+    idle.in_turn = true;
+    waiter.in_turn = true;
+    let (unchanged, ()) = tokio::join!(biased; idle.next(SECOND), waiter.gets("", AT_ONCE * 6));
+    assert_eq!(unchanged, Ok(None));
 }
 
 #[tokio::test(start_paused = true)]

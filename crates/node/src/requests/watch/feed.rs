@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
+use super::line::Line;
 use super::read::{Audit, Reading};
 
 /// The shared state of the watches of one read. It keeps no value between two reads.
@@ -20,6 +21,7 @@ pub(super) struct Feed {
     pub(super) last: Mutex<Option<Summary>>,
     pub(super) reads: Cohorts<Result<Arc<Reading>, Failure>>,
     pub(super) audits: Cohorts<Option<Audit>>,
+    pub(super) line: Line,
 }
 
 /// What a read has found, and until when that holds.

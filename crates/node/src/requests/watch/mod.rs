@@ -4,12 +4,13 @@
 //! ([`subscriptions`], by a [`link`] to each). Then it [reads](read): at once, after each wake-up,
 //! when a value expires, and at the end of its wait. It answers once the [`content`] differs, unless
 //! the read is behind what the caller has [`seen`]; if that lasts, it says so. Waiters with the same
-//! read share a [`feed`].
+//! read share a [`feed`]. Those that wait for a lock first pass through its [`line`](mod@line).
 //!
 //! Invariant: only the token and the reads decide what a caller gets. Wake-ups only save time.
 
 mod content;
 mod feed;
+mod line;
 mod link;
 mod places;
 mod read;

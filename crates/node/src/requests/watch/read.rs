@@ -23,7 +23,7 @@ use super::content::Content;
 use super::feed::{Feed, Summary};
 use super::seen::{Seen, Visibility};
 use crate::NodeConfig;
-use crate::objects::parse;
+use crate::objects::{Reply, parse};
 use crate::repair::expiry::hidden_until_ms;
 use crate::requests::Gate;
 
@@ -39,6 +39,15 @@ pub(super) struct Reading {
     pub(super) seen: Seen,
     pub(super) visibility: Visibility,
     pub(super) summary: Summary,
+    /// The version of the last write or delete of a linearizable key; 0 for any other read.
+    pub(super) version: u64,
+}
+
+impl Reading {
+    /// Returns whether the key has no value.
+    pub(super) fn is_free(&self) -> bool {
+        matches!(&self.response, Response::Values(read) if read.values.is_empty())
+    }
 }
 
 /// The result of a read of all live owners.
@@ -115,6 +124,10 @@ pub(super) async fn read(
 
     // Boxed, so that the reads that queue at the throttle stay small.
     let (reply, state) = Box::pin(admitted.observe()).await?;
+    let version = match &reply {
+        Reply::RegisterGet(read) => read.content.version,
+        _ => 0,
+    };
     let mut response = responder.respond(reply);
     if visibility.last_writer {
         gate.tell_clock(&mut response, true);
@@ -136,6 +149,7 @@ pub(super) async fn read(
         seen,
         visibility,
         summary,
+        version,
     }))
 }
 

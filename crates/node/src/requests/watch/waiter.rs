@@ -48,6 +48,7 @@ pub(super) struct Waiter<'a> {
     /// Since when all reads have been behind that.
     behind_since: Option<Instant>,
     feed: Arc<Feed>,
+    in_turn: bool,
     /// The end of the wait.
     ends: Instant,
     /// The end of the read after it.
@@ -99,6 +100,8 @@ impl<'a> Waiter<'a> {
             gate,
             caller,
             feed: gate.watches.subscriptions.subscribe(&key, hash).await,
+            // The present state is shown at once.
+            in_turn: watch.in_turn && seen.is_some(),
             read,
             key,
             seen,
@@ -111,11 +114,65 @@ impl<'a> Waiter<'a> {
 
     /// Waits for a change, or for the end of the wait.
     pub(super) async fn run(&mut self) -> Result<Watched, Failure> {
+        let changed = match self.turn().await? {
+            Some(Step::Show(response)) => Some(*response),
+            _ => self.change().await?,
+        };
+
+        self.caller.authorize(&self.read)?;
+        let token = self.seen.as_ref().map(|seen| seen.seal(&self.key));
+        let mut watched = Watched::new(token.unwrap_or_default(), changed);
+        watched.behind = self.behind_since.is_some();
+        Ok(watched)
+    }
+
+    /// Lets a watch in turn wait for the offer of its key. Returns `None` if it has got none.
+    async fn turn(&mut self) -> Result<Option<Step>, Failure> {
+        if !self.in_turn {
+            return Ok(None);
+        }
+
+        // Boxed, so that the futures of other watches stay small.
+        let offered = Box::pin(self.offer()).await?;
+        Ok(offered.and_then(|reading| self.advance(&reading, Elsewhere::Perhaps)))
+    }
+
+    /// Returns the read that has found the key free for this watch, or `None` at the end of the
+    /// wait. The token has no part in this, so no token can block the line.
+    async fn offer(&self) -> Result<Option<Arc<Reading>>, Failure> {
+        let Ok(mut front) = timeout_at(self.ends, self.feed.line.reach_front()).await else {
+            return Ok(None);
+        };
+        let mut last_state = None;
+        let mut reads = 0;
+
+        while !self.is_over() {
+            let reading = self.shared_read().await?;
+            let mut summary = reading.summary;
+            if reading.is_free() {
+                match front.take_offer(reading.version) {
+                    Ok(()) => return Ok(Some(reading)),
+                    Err(left) => summary = summary.due_within(left),
+                }
+            }
+
+            // Only reads that find no change lengthen the pause.
+            let state = Some((reading.version, summary.digest));
+            reads = if state == last_state { reads + 1 } else { 0 };
+            last_state = state;
+            drop(reading);
+            self.wait(summary, reads).await;
+        }
+        Ok(None)
+    }
+
+    /// Returns the first response that differs from the token, or `None` at the end of the wait.
+    async fn change(&mut self) -> Result<Option<Response>, Failure> {
         let last = *self.feed.last.lock();
         let mut known = last.filter(|last| self.has_seen(last.digest));
         let mut reads = 0;
 
-        let changed = loop {
+        loop {
             if let Some(known) = known {
                 self.wait(known, reads).await;
             }
@@ -124,17 +181,11 @@ impl<'a> Waiter<'a> {
             let step = Box::pin(self.step()).await?;
             reads += 1;
             match step {
-                Step::Show(response) => break Some(*response),
-                Step::Wait(_) if self.is_over() => break None,
+                Step::Show(response) => return Ok(Some(*response)),
+                Step::Wait(_) if self.is_over() => return Ok(None),
                 Step::Wait(summary) => known = Some(summary),
             }
-        };
-
-        self.caller.authorize(&self.read)?;
-        let token = self.seen.as_ref().map(|seen| seen.seal(&self.key));
-        let mut watched = Watched::new(token.unwrap_or_default(), changed);
-        watched.behind = self.behind_since.is_some();
-        Ok(watched)
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -153,15 +204,21 @@ impl<'a> Waiter<'a> {
         let _ = timeout_at(until, self.feed.woken_after(known.wakes)).await;
     }
 
+    /// Returns a read that has begun after this call.
+    async fn shared_read(&self) -> Result<Arc<Reading>, Failure> {
+        let feed = &self.feed;
+        let shared = feed.reads.join(|| read(self.gate, feed, self.read.clone()));
+        timeout_at(self.deadline, shared).await.map_err(|_| {
+            let message = "the read of the watch did not finish within its timeout; watch again";
+            Failure::new(ErrorKind::NotApplied, Reason::Unreadable, message)
+        })?
+    }
+
     /// Reads, and audits if the result is behind the token once more.
     async fn step(&mut self) -> Result<Step, Failure> {
         let gate = self.gate;
         let feed = &Arc::clone(&self.feed);
-        let shared = feed.reads.join(|| read(gate, feed, self.read.clone()));
-        let reading = timeout_at(self.deadline, shared).await.map_err(|_| {
-            let message = "the read of the watch did not finish within its timeout; watch again";
-            Failure::new(ErrorKind::NotApplied, Reason::Unreadable, message)
-        })??;
+        let reading = self.shared_read().await?;
         if let Some(step) = self.advance(&reading, Elsewhere::Perhaps) {
             return Ok(step);
         }
