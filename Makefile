@@ -76,6 +76,7 @@ test-clients: client-drivers
 	cd clients/typescript && npm run check && npm test
 	target/python/bin/python tests/clients/test_python.py target/debug/dynamokv
 	target/python/bin/python tests/clients/test_python_failures.py
+	target/python/bin/python tests/clients/test_python_requests.py
 	target/python/bin/python tests/clients/test_python_interruptions.py target/debug/dynamokv
 	target/python/bin/python tests/clients/test_reference.py
 	target/python/bin/python tests/clients/conformance.py target/debug/dynamokv

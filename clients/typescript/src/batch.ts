@@ -3,6 +3,7 @@
 import { Call } from "./call.js";
 import type { Cluster } from "./cluster.js";
 import { UnknownOutcomeError } from "./errors.js";
+import { nameOf } from "./http.js";
 import type { Operation } from "./ops.js";
 
 // Below the limits of a node, and short enough to end within one attempt.
@@ -35,8 +36,8 @@ function* parts(all: Iterable<Operation<unknown>>): Generator<Operation<unknown>
   let [part, size] = [new Map<string, Operation<unknown>>(), 0];
   for (const operation of all) {
     if (!operation.fields) throw new TypeError("operations: `ops` must make each");
-    const { key, sort, value, context } = operation.fields;
-    const name = `${key?.join()} ${sort?.join()}`;
+    const { value, context } = operation.fields;
+    const name = nameOf(operation.fields);
     const more = name.length + (value?.length ?? 0) + String(context).length;
     if (part.size && (part.has(name) || part.size === OPERATIONS_MAX || size + more > BYTES_MAX)) {
       yield [...part.values()];

@@ -27,6 +27,8 @@ export class Call<T> {
   /** Of a watch: until when a node may keep its answer back, and where it was last sent. */
   waitsUntil = 0;
   address?: string;
+  /** Whether it is one of the gets that share a request, which has one short attempt. */
+  isShared = false;
   /** Whether it could undo a later write. One that requires the version of a value cannot. */
   isUnorderedWrite: boolean;
   /** The deadline of the latest attempt. */

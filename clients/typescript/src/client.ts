@@ -50,9 +50,10 @@ export class Client {
     await this.#cluster.with({ keyspace: name }).page(creation(options));
   }
 
-  /** Reads a key, or an item of it. */
+  /** Reads a key, or an item of it. Concurrent gets share a request. */
   async get(key: Key, options?: ops.GetOptions): Promise<Entry> {
-    return this.#resolved(await this.#cluster.perform(ops.get(key, options)));
+    const cluster = this.#cluster;
+    return this.#resolved(await cluster.network.gets.get(cluster, ops.get(key, options)));
   }
 
   /** Replaces all values of a key. A concurrent write stays as a sibling. */
@@ -78,15 +79,14 @@ export class Client {
     return this.#cluster.perform(ops.touch(key, options));
   }
 
-  /** Adds to the number in a linearizable key, and returns it. A bigint has all 64 bits. */
+  /**
+   * Adds to the number in a linearizable key, and returns it: as a bigint if `by` is one, or if the
+   * sum has more than 53 bits.
+   */
   increment(key: Key, by?: number, options?: ops.IncrementOptions<number>): Promise<number>;
   increment(key: Key, by: bigint, options?: ops.IncrementOptions<bigint>): Promise<bigint>;
   async increment(key: Key, by: number | bigint = 1, options = {}): Promise<number | bigint> {
-    const operation = ops.increment(key, Number(by), options);
-    if (typeof by !== "bigint") return this.#cluster.perform(operation);
-    const { min, max } = options as ops.IncrementOptions<bigint>;
-    const fields = { ...operation.fields, by, min, max };
-    return this.#cluster.perform({ fields, result: (reply) => BigInt(reply.value!) });
+    return this.#cluster.perform(ops.increment(key, by as number, options));
   }
 
   /**

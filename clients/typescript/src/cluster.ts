@@ -30,11 +30,13 @@ export interface Options {
 export interface ClientOptions extends Options {
   /** An access token. If it is set, addresses without a scheme use TLS. */
   token?: string;
-  /** Replaces the global `fetch`, for example to send a client certificate. */
+  /** Sends all requests in place of `node:http`, for example to send a client certificate. */
   fetch?: typeof fetch;
 }
 
-const SMALL_BYTES = 64 << 10;
+export const SMALL_BYTES = 64 << 10;
+/** Longest attempt of a shared request, and so the longest delay of a get by another one. */
+const SHARED_MS = 500;
 /** Of one attempt, while its deadline is refused. */
 const SENDS_MAX = 3;
 const SURVEY_PAUSE_MS = 100;
@@ -172,7 +174,7 @@ export class Cluster {
 
   async #failOver(calls: Call<unknown>[], order: string[], deadline: number): Promise<void> {
     const { identity } = this.network;
-    const { isWatch, clusterId } = calls[0]!;
+    const { isWatch, isShared, clusterId } = calls[0]!;
     const leastMs = this.timeoutMs / 10;
     const misdirected = new Set<string>();
     for (let attempt = 0; !identity.hasLeft(clusterId); attempt++) {
@@ -187,6 +189,7 @@ export class Cluster {
       let ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
       const isSmall = calls.length === 1 && (calls[0]!.fields.value?.length ?? 0) < SMALL_BYTES;
       if (!attempt && order.length > 1 && isSmall) ms = Math.min(ms, Math.max(leastMs, 1000));
+      if (isShared) ms = Math.min(ms, SHARED_MS);
 
       let answer;
       if (isWatch) {
@@ -207,13 +210,14 @@ export class Cluster {
         return;
       }
 
+      if (!calls.length || isShared) return;
       // The caller of a watch decides on a second round: a lock polls instead.
       if (isWatch && attempt + 1 === order.length) return;
 
       let pause = pauseMs(attempt);
       // Later rounds stay quick, so that a change of cluster comes soon.
       if (answer.isForeign) pause = attempt + 1 < order.length ? 0 : pauseMs(Math.min(attempt, 3));
-      if (!calls.length || performance.now() + pause + leastMs > deadline) return;
+      if (performance.now() + pause + leastMs > deadline) return;
       await sleep(pause, this.options.signal);
       if (identity.needsSurvey) await this.#survey(deadline);
     }
@@ -234,7 +238,7 @@ export class Cluster {
       const waitMs = calls[0]!.isRepeatable ? ms : 2 * ms;
       const answer = await this.#ask(calls[0]!, address, request, waitMs);
       const given = answer.replies;
-      const replies = Array.isArray(given) ? given : calls.map(() => given);
+      const replies = given.length === 1 ? calls.map(() => given[0]!) : given;
       calls.forEach((call, at) => call.answered(this.#accepted(replies[at]!)));
 
       calls = calls.filter((_, at) => isTooLate(replies[at]!));
@@ -251,7 +255,7 @@ export class Cluster {
 
     const request = this.#request([call], ms, 0);
     const answer = await this.#ask(call, address, request, call.waitLeftMs + ms);
-    call.answered(this.#accepted([answer.replies].flat()[0]!));
+    call.answered(this.#accepted(answer.replies[0]!));
     return answer;
   }
 
@@ -267,7 +271,7 @@ export class Cluster {
       throw error;
     });
 
-    health.noteRequest(address, [answer.replies].flat());
+    health.noteRequest(address, answer.replies);
     const told = toldMs(answer);
     if (told && !identity.hasLeft(answer.clusterId)) identity.clock.note(told);
     return answer;
@@ -297,5 +301,5 @@ export class Cluster {
 
 /** Returns the clock of the cluster, or 0 if the answer does not tell it. */
 function toldMs({ replies }: Answer): number {
-  return Math.max(...[replies].flat().map(clockMs));
+  return Math.max(...replies.map(clockMs));
 }

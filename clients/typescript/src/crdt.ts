@@ -3,8 +3,8 @@
 import { BYTES_MAX, OPERATIONS_MAX } from "./batch.js";
 import type { Cluster } from "./cluster.js";
 import { NotAppliedError, RefusedError, UnknownOutcomeError } from "./errors.js";
-import { type CrdtElement, type Query, type Reply, fromBase64, toBase64 } from "./http.js";
-import { type Key, asValue, checkOptions, decoder, encoder } from "./values.js";
+import { type CrdtElement, type Query, type Reply } from "./http.js";
+import { type Key, asSum, asValue, checkOptions, decoder, encoder } from "./values.js";
 import { keyBytes, keyText, wireTtl } from "./values.js";
 import { Watch } from "./watch.js";
 
@@ -80,7 +80,7 @@ export class Requests {
   }
 
   async send(op: Op, more: object = {}, cluster = this.cluster): Promise<Reply> {
-    const request = { op, type: this.type, key_base64: toBase64(this.#key), ...more };
+    const request = { op, type: this.type, key_base64: this.#key.toBase64(), ...more };
     const reply = await cluster.page({
       op: CALLS[op],
       key: this.#key,
@@ -123,9 +123,7 @@ export class Requests {
     }
 
     const { number } = await this.send("add", { elements: [named(name)], amount: String(amount) });
-    // The addition is applied, so a sum beyond 53 bits must not look like a failure.
-    const fits = typeof amount !== "bigint" && Number.isSafeInteger(Number(number));
-    return fits ? Number(number) : BigInt(number!);
+    return asSum(number!, amount);
   }
 
   async get(name: Key): Promise<Field | undefined> {
@@ -134,7 +132,7 @@ export class Requests {
   }
 
   watch<T>(read: (reply: Reply) => T, more: Query = {}): Watch<T> {
-    const watched = { type: this.type, key_base64: toBase64(this.#key), ...more };
+    const watched = { type: this.type, key_base64: this.#key.toBase64(), ...more };
     return new Watch(this.cluster, watched, (reply) => {
       if (reply.degraded) this.degraded = true;
       return read(reply);
@@ -190,7 +188,7 @@ abstract class Collection<T> extends Handle {
   #asPage(reply: Reply): Page<T> {
     return {
       found: reply.elements!.map((found) => this.element(asField(found))),
-      next: reply.next_base64 && keyText(fromBase64(reply.next_base64)),
+      next: reply.next_base64 && keyText(Uint8Array.fromBase64(reply.next_base64)),
       degraded: reply.degraded === true,
     };
   }
@@ -279,7 +277,7 @@ export class CrdtSet extends Collection<string> {
 export class CrdtMap extends Collection<Field> {
   /** Sets the bytes of a field. Among concurrent writes, the last writer wins. */
   async set(field: Key, value: string | Uint8Array, options: TtlOptions = {}): Promise<void> {
-    const element = { ...named(field), base64: toBase64(asValue(value).bytes) };
+    const element = { ...named(field), base64: asValue(value).bytes.toBase64() };
     await this.requests.send("put", { elements: [element], ...ttlOf(options) });
   }
 
@@ -306,13 +304,13 @@ export class CrdtMap extends Collection<Field> {
 }
 
 function named(name: Key) {
-  return { name_base64: toBase64(keyBytes(name, "member or field")) };
+  return { name_base64: keyBytes(name, "member or field").toBase64() };
 }
 
 function extent(options: PageOptions) {
   checkOptions(options, "from limit");
   const { from = "", limit } = options;
-  return { from_base64: toBase64(keyBytes(from, "from")), limit };
+  return { from_base64: keyBytes(from, "from").toBase64(), limit };
 }
 
 function ttlOf(options: TtlOptions) {
@@ -338,9 +336,9 @@ function parts(names: Names[]): { elements: object[] }[] {
 }
 
 function asField({ name, name_base64, text, base64, number, expires_ms }: CrdtElement): Field {
-  const binary = base64 === undefined ? undefined : fromBase64(base64);
+  const binary = base64 === undefined ? undefined : Uint8Array.fromBase64(base64);
   return new Field(
-    name ?? keyText(fromBase64(name_base64!)),
+    name ?? keyText(Uint8Array.fromBase64(name_base64!)),
     text === undefined ? binary : encoder.encode(text),
     number === undefined ? undefined : BigInt(number),
     expires_ms,

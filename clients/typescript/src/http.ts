@@ -41,6 +41,12 @@ export const MISDIRECTED = 421;
 /** Of target and headers; nginx takes lines of 8 KiB. A longer request goes as a batch of one. */
 const HEAD_BYTES_MAX = 7500;
 
+/** Each byte as it is spelled in a query. */
+const IN_QUERY = Array.from({ length: 256 }, (_, byte) =>
+  String.fromCharCode(byte).replace(/[^\w.-]/, `%${byte.toString(16).padStart(2, "0")}`),
+);
+const lenient = new TextDecoder();
+
 type Field = string | number | bigint | boolean | Uint8Array;
 export type Query = Record<string, Field | undefined>;
 
@@ -88,7 +94,8 @@ export interface Reply {
   context?: string;
   etag?: string;
   more?: boolean;
-  value?: number | string;
+  /** The number after an increment. */
+  value?: string;
   applied?: boolean;
   keys?: string[];
   items?: (Reply & { sort: string })[];
@@ -124,6 +131,18 @@ export interface Request {
   target: string;
   headers: Record<string, string>;
   body?: Uint8Array | string;
+}
+
+export interface Response {
+  status: number;
+  /** By their names in lower case. */
+  headers: Record<string, string | undefined>;
+  body: Uint8Array;
+}
+
+/** Returns a text that is equal for operations on the same key or item. */
+export function nameOf({ key, sort }: Fields): string {
+  return `${key?.join()} ${sort?.join()}`;
 }
 
 export function failed(status: number, detail: string, mayBeApplied: boolean): Reply {
@@ -162,7 +181,12 @@ export function entry(reply: Reply): Entry {
 export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Query): Request {
   const base = `/v1/keyspaces/${encodeURIComponent(keyspace)}`;
   const { op, value: body, ...fields } = all[0];
-  if (op === "watch") return posted(`${base}/watch`, { ...options, w: undefined }, asJson(fields));
+  if (op === "watch") {
+    const { in_turn, ...watch } = fields;
+    const request = posted(`${base}/watch`, { ...options, w: undefined }, asJson(watch));
+    if (in_turn) request.headers.prefer = "in-turn";
+    return request;
+  }
 
   const [method, route] = ROUTES[op];
   if (op === "createKeyspace") {
@@ -175,7 +199,10 @@ export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Qu
   if (route === "keys/") query.mode = options.mode;
   if (op === "deleteRange") query.r = options.r;
   if (op === "delete_all") query.all = true;
-  for (const [name, field] of given(fields)) {
+  for (const name in fields) {
+    const field = fields[name];
+    if (field === undefined) continue;
+
     const header = HEADERS[name];
     if (header) headers[header] = String(field);
     else query[PARAMETERS[name] ?? name] = field;
@@ -197,32 +224,31 @@ function posted(path: string, options: Query, body: string): Request {
 }
 
 /** Returns the reply to each operation, or one that holds for all. */
-export function decode(op: Fields["op"], response: Response, bytes: Uint8Array): Reply | Reply[] {
-  const { status, headers } = response;
-  const context = headers.get("dynamokv-context") ?? undefined;
+export function decode(op: Fields["op"], response: Response): Reply | Reply[] {
+  const { status, headers, body: bytes } = response;
+  const context = headers["dynamokv-context"];
   const reply: Reply = {
     status,
     context,
     // A proxy that compresses makes the tag weak, but it still names the version.
-    etag: headers.get("etag")?.replace(/^W\//, ""),
-    degraded: headers.get("dynamokv-degraded") === "true",
-    last_writer: headers.get("dynamokv-last-writer") === "true",
-    clock_ms: Number(headers.get("dynamokv-clock-ms")) || undefined,
-    remains: headers.get("dynamokv-remains")?.split(/, */) as DataType[] | undefined,
+    etag: headers.etag?.replace(/^W\//, ""),
+    degraded: headers["dynamokv-degraded"] === "true",
+    last_writer: headers["dynamokv-last-writer"] === "true",
+    clock_ms: Number(headers["dynamokv-clock-ms"]) || undefined,
+    remains: headers["dynamokv-remains"]?.split(/, */) as DataType[] | undefined,
   };
   if (context !== undefined && op === "get" && status !== 300) {
-    const content_type = headers.get("content-type") ?? undefined;
-    const expires_ms = Number(headers.get("dynamokv-expires-ms")) || undefined;
+    const content_type = headers["content-type"];
+    const expires_ms = Number(headers["dynamokv-expires-ms"]) || undefined;
     return { ...reply, values: status === 200 ? [{ bytes, content_type, expires_ms }] : [] };
   }
   if (context !== undefined && status === 204) return reply;
-  const text = new TextDecoder().decode(bytes);
+  const text = lenient.decode(bytes);
   if (reply.etag && op === "increment" && status === 200) return { ...reply, value: text };
   const isCrdt = ROUTES[op][1] === "crdts";
   try {
-    // As a string, the number of an increment in a batch keeps its 64 bits.
-    const exact = op === "increment" ? text.replace(/"value":(-?\d+)/, '"value":"$1"') : text;
-    const body = JSON.parse(exact) as Body;
+    // As a string, the number of an increment keeps its 64 bits. No text has an unescaped quote.
+    const body = JSON.parse(text.replace(/"value":(-?\d+)/g, '"value":"$1"')) as Body;
     if (status >= 400 && body.outcome) return { ...reply, problem: body as Problem };
     if (status <= 300 && body.results) return body.results;
     if (status === 200 && op === "watch" && body.token) {
@@ -252,46 +278,42 @@ function ofAnotherServer(status: number, text: string, isCrdt: boolean): Reply {
   return { status: MISDIRECTED, problem: { ...reply.problem!, reason: WRONG_SERVER } };
 }
 
-function given(fields: Query): [string, Field][] {
-  return Object.entries(fields).filter((pair): pair is [string, Field] => pair[1] !== undefined);
+/** Returns the text of each field that is not undefined. */
+function spelled(fields: Query, spell: (name: string, field: Field) => string): string[] {
+  const texts = [];
+  for (const name in fields) {
+    const field = fields[name];
+    if (field !== undefined) texts.push(spell(name, field));
+  }
+  return texts;
 }
 
 function asQuery(fields: Query): string {
-  const escape = (char: string) => `%${char.charCodeAt(0).toString(16).padStart(2, "0")}`;
-  const text = (field: Field) => (typeof field === "object" ? latin1(field) : String(field));
-  const pairs = given(fields).map(([name, v]) => `${name}=${text(v).replace(/[^\w.-]/g, escape)}`);
-  return pairs.join("&");
+  return spelled(fields, (name, field) => `${name}=${escaped(field)}`).join("&");
+}
+
+function escaped(field: Field): string {
+  if (typeof field !== "object") return encodeURIComponent(String(field));
+
+  let text = "";
+  for (const byte of field) text += IN_QUERY[byte];
+  return text;
 }
 
 /** By hand, since `JSON.stringify` takes no bigint. */
 function asJson(fields: Query): string {
-  const member = ([name, field]: [string, Field]): string =>
+  const member = (name: string, field: Field): string =>
     typeof field === "object"
-      ? `"${name === "value" ? "" : `${name}_`}base64":"${toBase64(field)}"`
+      ? `"${name === "value" ? "" : `${name}_`}base64":"${field.toBase64()}"`
       : `"${name}":${typeof field === "bigint" ? field : JSON.stringify(field)}`;
-  return `{${given(fields).map(member).join()}}`;
-}
-
-export function toBase64(bytes: Uint8Array): string {
-  return btoa(latin1(bytes));
-}
-
-export function fromBase64(text: string): Uint8Array {
-  const binary = atob(text);
-  return new Uint8Array(binary.length).map((_, at) => binary.charCodeAt(at));
-}
-
-function latin1(bytes: Uint8Array): string {
-  let text = "";
-  for (let at = 0; at < bytes.length; at += 8192) {
-    text += String.fromCharCode(...bytes.subarray(at, at + 8192));
-  }
-  return text;
+  return `{${spelled(fields, member).join()}}`;
 }
 
 function value(found: Found): Value {
-  let bytes = found.bytes ?? (found.text === undefined ? undefined : encoder.encode(found.text));
-  bytes ??= fromBase64(found.base64 ?? found.value ?? "");
+  // A copy, since the body may be part of a larger buffer, or the answer to several gets.
+  let bytes = found.bytes && new Uint8Array(found.bytes);
+  if (found.text !== undefined) bytes = encoder.encode(found.text);
+  bytes ??= Uint8Array.fromBase64(found.base64 ?? found.value ?? "");
   // A single read names this type for a value without one.
   const contentType = found.content_type ?? "application/octet-stream";
   return new Value(bytes, contentType, found.expires_ms, found.time_ms);

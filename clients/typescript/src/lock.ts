@@ -1,7 +1,8 @@
 // A lock on a linearizable key, with a lease.
 //
 // A conditional write takes the key. A waiter watches it until it has no value, and writes again.
-// The watch only says when to try, so reads take its place wherever it fails.
+// The node tells its waiters in turn. The watch only says when to try, so reads take its place
+// wherever it fails.
 
 import { Call } from "./call.js";
 import type { Cluster } from "./cluster.js";
@@ -10,7 +11,7 @@ import { LockHeldError, LockLostError, LockUnavailableError } from "./errors.js"
 import { WRONG_SERVER } from "./http.js";
 import * as ops from "./ops.js";
 import type { Data, Key, Written } from "./values.js";
-import { TIMER_MS_MAX, awaitUnlessAborted, pauseMs, sleep } from "./waits.js";
+import { TIMER_MS_MAX, awaitWithGrace, pauseMs, sleep } from "./waits.js";
 import { Watcher } from "./watch.js";
 
 /** Of one client. Each takes a connection, and waiters must leave descriptors to the holder. */
@@ -103,7 +104,7 @@ export class Lease implements Lock {
       ended.abort();
       // If the cluster cannot be reached, the ttl frees the lock.
       const released = this.#release(renewals).catch(() => undefined);
-      await awaitUnlessAborted(released, signal, renewals ? GRACE_MS : 0);
+      await awaitWithGrace(released, signal, renewals ? GRACE_MS : 0);
     }
   }
 
@@ -189,7 +190,10 @@ export class Lease implements Lock {
   async #watch(deadline: number, signal?: AbortSignal): Promise<boolean> {
     // An earlier watch has seen the key free, and could miss a short tenure since then.
     const { fields, result } = ops.get(this.#key);
-    const watcher = new Watcher(this.#cluster.with({ signal }), fields, result);
+    const cluster = this.#cluster.with({ signal });
+    const watcher = new Watcher(cluster, { ...fields, in_turn: true }, result);
+    // Each node wakes one of its waiters, so those of a key gather at one.
+    watcher.address = cluster.network.addressOf(fields.key!);
     do {
       const entry = await watcher.ask(deadline);
       if (entry && !entry.values.length) return true;

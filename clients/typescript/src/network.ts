@@ -4,9 +4,11 @@ import { NOT_SENT } from "./call.js";
 import { Cancelled } from "./cancelled.js";
 import type { ClientOptions } from "./cluster.js";
 import { Health, isGood } from "./health.js";
-import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
+import { type Fields, type Reply, type Request, type Response, decode, failed } from "./http.js";
 import { CLUSTER_HEADER, MEMBERS_HEADER, MISDIRECTED, PREDECESSOR_HEADER } from "./http.js";
 import { Identity } from "./identity.js";
+import { SharedGets } from "./shared-gets.js";
+import { type Transport, transportTo } from "./transport.js";
 import { abortable, onAbort } from "./waits.js";
 
 /** Each is `HOST:PORT` or a URL. In one string, commas separate them. */
@@ -14,13 +16,14 @@ export type Addresses = string | readonly string[];
 
 /** What an exchange has shown. */
 export interface Answer {
-  replies: Reply | Reply[];
+  /** The reply to each operation, or one that holds for all. */
+  replies: Reply[];
   /** The id in the response, if that has one. */
   clusterId?: string;
   /** The cluster that the one of the response replaces, if a refusal names that. */
-  predecessor?: string | null;
+  predecessor?: string;
   /** Of the addresses that a probe has listed, those at which that cluster has members. */
-  members?: string | null;
+  members?: string;
   /** The reason of a refusal does not tell this, since a gateway passes that of a node on. */
   isForeign?: boolean;
   /** Whether the address cannot serve the request, however often it is asked. */
@@ -35,17 +38,18 @@ const SURVEY_MS = 1000;
 const CALLS_AT_ONCE = 64;
 /** Codes of Node.js and Bun. After any other failure the request may have arrived. */
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_|ConnectionRefused)/;
-const MISTRUSTED = /CERT|UNKNOWN_CA|ALERT_DECRYPT_ERROR|UNABLE_TO_VERIFY|WRONG_VERSION/;
+const MISTRUSTED = /CERT|UNKNOWN_CA|ALERT_DECRYPT_ERROR|UNABLE_TO_VERIFY|WRONG_VERSION/i;
 
 export class Network {
   readonly identity: Identity;
   readonly health = new Health();
   readonly cancelled = new Cancelled();
+  readonly gets = new SharedGets();
   /** The waiters for locks that have a watch. */
   watchingLeases = 0;
   readonly #addresses: string[];
   readonly #headers: Record<string, string>;
-  readonly #fetch?: typeof fetch;
+  readonly #transports: Map<string, Transport>;
   readonly #waiting = new Set<() => void>();
   #survey?: Promise<void>;
   #running = 0;
@@ -56,7 +60,7 @@ export class Network {
     if (!texts.length) throw new TypeError("addresses: must be a string, or an array with one");
     this.#addresses = texts.map((text) => parse(text.trim(), token ? "https" : "http"));
     this.#headers = token ? { authorization: `Bearer ${token.trim()}` } : {};
-    this.#fetch = fetch;
+    this.#transports = new Map(this.#addresses.map((each) => [each, transportTo(each, fetch)]));
     this.identity = new Identity(this.#addresses);
   }
 
@@ -67,6 +71,11 @@ export class Network {
       : this.#turn++ % this.#addresses.length;
     const order = [...this.#addresses.slice(turn), ...this.#addresses.slice(0, turn)];
     return order.sort((a, b) => this.health.rank(a) - this.health.rank(b));
+  }
+
+  /** Returns the same address for a key in all clients that have the same addresses. */
+  addressOf(key: Uint8Array): string {
+    return this.#addresses[key.reduce((sum, byte) => sum + byte, 0) % this.#addresses.length]!;
   }
 
   after(address: string): string {
@@ -82,7 +91,7 @@ export class Network {
     const sent = this.exchange(address, this.identity.id, "get", PROBE, PROBE_TIMEOUT_MS);
     // A token that cannot be sent fails the call itself.
     const answer = await sent.catch(() => undefined);
-    if (answer) this.health.noteProbe(address, [answer.replies].flat());
+    if (answer) this.health.noteProbe(address, answer.replies);
   }
 
   /** Asks all addresses for their cluster, and waits at most `waitMs`. Calls share one survey. */
@@ -154,57 +163,68 @@ export class Network {
     const { clusterId, predecessor, members, replies } = answer;
     if (clusterId && members) this.identity.noteMembers(address, clusterId, members);
 
-    const first = Array.isArray(replies) ? replies[0]! : replies;
+    const first = replies[0]!;
     // No answer to a probe is that of a read, so only its status counts.
     const isServed = isGood(isProbe ? { status: first.status } : first);
     const named = clusterId ?? (isServed ? "" : undefined);
     this.identity.note(address, id, named, isProbe, predecessor ?? "");
-    return { ...answer, isForeign: Boolean(id && clusterId) && clusterId !== id };
+    answer.isForeign = Boolean(id && clusterId) && clusterId !== id;
+    return answer;
   }
 
   async #send(
     address: string,
     op: Fields["op"],
-    { method, target, headers, body }: Request,
+    request: Request,
     waitMs: number,
     signal?: AbortSignal,
   ): Promise<Answer> {
-    for (const [name, text] of Object.entries(headers)) {
-      if (/[^ -~]/.test(text)) throw new TypeError(`${name}: must be visible ASCII`);
+    const { headers } = request;
+    for (const name in headers) {
+      if (/[^ -~]/.test(headers[name]!)) throw new TypeError(`${name}: must be visible ASCII`);
     }
-    const attempt = new AbortController();
-    const abort = () => attempt.abort(new Error(`no answer within ${Math.round(waitMs)} ms`));
+
+    const sent = this.#transports.get(address)!(request);
+    const abort = () => sent.abort(new Error(`no answer within ${Math.round(waitMs)} ms`));
     const timer = setTimeout(abort, waitMs);
     const forget = onAbort(signal, abort);
+    // A caller's `fetch` may have aborted the signal already.
+    if (signal?.aborted) abort();
     try {
-      const response = await (this.#fetch ?? fetch)(address + target, {
-        method,
-        headers,
-        body: body as BodyInit,
-        redirect: "manual",
-        cache: "no-store",
-        signal: attempt.signal,
-      });
-      const replies = decode(op, response, new Uint8Array(await response.arrayBuffer()));
-      const clusterId = response.headers.get(CLUSTER_HEADER)?.match(/^[0-9a-f]{16}$/)?.[0];
-      const isMisdirected = !Array.isArray(replies) && replies.status === MISDIRECTED;
-      const members = response.headers.get(MEMBERS_HEADER);
-      const predecessor = response.headers.get(PREDECESSOR_HEADER);
-      return { replies, clusterId, predecessor, members, isMisdirected };
+      return answerOf(op, await sent.response);
     } catch (error) {
       signal?.throwIfAborted();
-      const cause = ((error as Error).cause ?? error) as Error & Record<string, string | undefined>;
-      const isMistrusted = MISTRUSTED.test(cause.code ?? "") || cause.message === "bad port";
-      const isUnsent = cause.syscall === "connect" || NOT_CONNECTED.test(cause.code ?? "");
-      const hint = isMistrusted ? "; check scheme, port and NODE_EXTRA_CA_CERTS" : "";
-      const detail = `${address}: ${cause.message || cause.code}${hint}`;
-      const replies = failed(0, detail, !isUnsent && !isMistrusted);
-      return { replies, isMisdirected: isMistrusted };
+      return failureAt(address, error as Error);
     } finally {
       clearTimeout(timer);
       forget();
     }
   }
+}
+
+function answerOf(op: Fields["op"], response: Response): Answer {
+  const { headers } = response;
+  const replies = decode(op, response);
+  return {
+    replies: Array.isArray(replies) ? replies : [replies],
+    clusterId: headers[CLUSTER_HEADER]?.match(/^[0-9a-f]{16}$/)?.[0],
+    predecessor: headers[PREDECESSOR_HEADER],
+    members: headers[MEMBERS_HEADER],
+    isForeign: false,
+    isMisdirected: !Array.isArray(replies) && replies.status === MISDIRECTED,
+  };
+}
+
+function failureAt(address: string, error: Error): Answer {
+  const { code = "", message, syscall } = (error.cause ?? error) as Record<string, string>;
+  // If a write meets a failed handshake, only the message has the reason.
+  const reason = code === "EPROTO" ? message!.replaceAll(" ", "_") : code;
+  const isMistrusted = MISTRUSTED.test(reason) || message === "bad port";
+  const isUnsent = syscall === "connect" || NOT_CONNECTED.test(code);
+
+  const hint = isMistrusted ? "; check scheme, port and NODE_EXTRA_CA_CERTS" : "";
+  const detail = `${address}: ${message?.trim() || code}${hint}`;
+  return { replies: [failed(0, detail, !isUnsent && !isMistrusted)], isMisdirected: isMistrusted };
 }
 
 function parse(text: string, scheme: string): string {

@@ -2,7 +2,7 @@
 
 import { type Fields, type Reply, deleted, entry, written } from "./http.js";
 import type { Data, Entry, Key, Written } from "./values.js";
-import { asValue, checkOptions, keyBytes, wireTtl } from "./values.js";
+import { asSum, asValue, checkOptions, keyBytes, wireTtl } from "./values.js";
 
 /** The fields of a request, and what its reply becomes. */
 export interface Operation<T> {
@@ -78,14 +78,32 @@ export function touch(key: Key, options: TouchOptions = {}): Operation<Written |
 
 export function increment(
   key: Key,
-  by = 1,
-  options: IncrementOptions<number> = {},
-): Operation<number> {
+  by?: number,
+  options?: IncrementOptions<number>,
+): Operation<number>;
+export function increment(
+  key: Key,
+  by: bigint,
+  options?: IncrementOptions<bigint>,
+): Operation<bigint>;
+export function increment(
+  key: Key,
+  by: number | bigint = 1,
+  options: IncrementOptions<number | bigint> = {},
+): Operation<number | bigint> {
   checkOptions(options, "min max ttlMs idempotencyKey");
-  // Beyond these a number would be rounded.
-  const { min = Number.MIN_SAFE_INTEGER, max = Number.MAX_SAFE_INTEGER } = options;
-  const result = (reply: Reply) => Number(reply.value);
-  return { fields: { ...fields("increment", key, options), by, min, max }, result };
+  // A caller that passes a number expects one.
+  const safe = typeof by === "bigint" ? undefined : Number.MAX_SAFE_INTEGER;
+  const { min = safe && -safe, max = safe } = options;
+
+  const numbers = { by: allDigits(by), min: allDigits(min), max: allDigits(max) };
+  const result = (reply: Reply) => asSum(reply.value!, by);
+  return { fields: { ...fields("increment", key, options), ...numbers }, result };
+}
+
+/** JavaScript would print a large number with its last digits rounded. */
+function allDigits(number?: number | bigint): number | bigint | undefined {
+  return Number.isInteger(number) ? BigInt(number!) : number;
 }
 
 function fields(op: Fields["op"], key: Key, options: TouchOptions): Fields {

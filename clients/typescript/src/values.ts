@@ -117,6 +117,13 @@ export function keyText(bytes: Uint8Array): string {
   return listedKey(Array.from(bytes, (byte) => `%${byte.toString(16).padStart(2, "0")}`).join(""));
 }
 
+/** Returns the sum after an addition in the type of its amount, or else as a bigint. */
+export function asSum(sum: string, amount: number | bigint): number | bigint {
+  // The addition is applied, so an error would mislead.
+  const fits = typeof amount !== "bigint" && Number.isSafeInteger(Number(sum));
+  return fits ? Number(sum) : BigInt(sum);
+}
+
 /** Returns a ttl as nodes take it. */
 export function wireTtl(ttlMs?: number): number | undefined {
   // To a node 0 means never, which a ttl that has run out must not become.

@@ -14,6 +14,22 @@ void test("thousands of calls at once", async () => {
   assert.equal(Math.max(...numbers), 2000);
 });
 
+void test("concurrent gets return what each would alone", async () => {
+  await plain.put("text", "\ufeffé", { ttlMs: NEVER_MS });
+  await plain.put("bytes", Uint8Array.of(0xff, 0));
+  await exact.put("text", "exact");
+
+  for (const client of [plain, exact]) {
+    const get = async (key: string) => {
+      const { values, ...rest } = await client.get(key);
+      return { ...rest, values: values.map((value) => ({ ...value, timeMs: 0 })) };
+    };
+    const alone = [await get("text"), await get("bytes"), await get("missing")];
+    assert.deepEqual(await Promise.all(["text", "bytes", "missing"].map(get)), alone);
+  }
+  await Promise.all([plain.get("text"), assert.rejects(plain.get(""), RefusedError)]);
+});
+
 void test("a number is refused before it would be rounded", async () => {
   await exact.increment("big", Number.MAX_SAFE_INTEGER);
   await assert.rejects(exact.increment("big"), { reason: "out_of_bounds" });
@@ -103,7 +119,9 @@ void test("a signal ends calls that run, wait for their turn, or have not begun"
   await once(hung, "listening");
   hung.on("connection", (socket) => socket.unref());
   const client = new Client(`127.0.0.1:${(hung.address() as AddressInfo).port}`);
-  const get = (signal: AbortSignal) => client.withOptions({ signal, timeoutMs: NEVER_MS }).get("a");
+  // Gets would share one turn.
+  const get = (signal: AbortSignal) =>
+    client.withOptions({ signal, timeoutMs: NEVER_MS }).counter("a").get();
   const running = Promise.allSettled(Array.from({ length: 64 }, () => get(stop.signal)));
   await assert.rejects(get(AbortSignal.timeout(1)), { name: "TimeoutError" });
   stop.abort();
@@ -164,4 +182,20 @@ void test("an outage ends a limited wait, and the first state of a watch", async
 
 void test("a long key keeps all bits of an increment", async () => {
   assert.equal(await exact.increment("k".repeat(10_000), 2n ** 53n + 1n), 2n ** 53n + 1n);
+});
+
+void test("no increment is rounded, alone or at any place of a batch", async () => {
+  const big = 2n ** 60n + 1n;
+  const [, first, second] = await exact.batch([
+    ops.get("wide0"),
+    ops.increment("wide1", big),
+    ops.increment("wide2", -big),
+  ]);
+  assert.deepEqual([first, second], [big, -big]);
+
+  // No bound stops a step towards zero.
+  const steps = [ops.increment("wide1", -2), ops.increment("wide2", 2)];
+  assert.deepEqual(await exact.batch(steps), [big - 2n, 2n - big]);
+  assert.equal(await exact.increment("wide1", -2), big - 4n);
+  assert.equal(await exact.increment("wide3", 2 ** 60, { max: 2 ** 60 }), 2n ** 60n);
 });

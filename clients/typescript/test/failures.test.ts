@@ -244,6 +244,18 @@ void test("a lock waits by a watch, and polls if that fails", async () => {
   assert.equal(polled, "PUT POST POST GET GET PUT");
 });
 
+void test("the waiters of a lock wait in turn at one node", async () => {
+  const watches = new Set<string>();
+  for (let waiter = 0; waiter < 8; waiter++) {
+    const free = changed({ key: { values: [] } });
+    const answers = [problem(UNREADABLE, 412), free, answer(204, { etag: '"7"' }), answer(204)];
+    const { client, seen } = scripted(() => answers.shift()!);
+    await client.lock("k", () => 0);
+    watches.add(`${new URL(seen[1]!.url).host} ${seen[1]!.headers.get("prefer")}`);
+  }
+  assert.deepEqual([...watches], ["b:8080 in-turn"]);
+});
+
 void test("a watch stays at a node until that is quiet for long", async () => {
   const changes = [true, false, false, false, true];
   const { client, seen } = scripted(() => changed({ changed: changes.pop() }));

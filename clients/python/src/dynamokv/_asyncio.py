@@ -8,8 +8,6 @@ from contextlib import nullcontext
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
-import h11
-
 from . import _crdt, _plans, _update, _watch, ops
 from ._asyncio_lock import AsyncLock
 from ._cluster import Background, Cluster, Plan
@@ -18,7 +16,8 @@ from ._crdt import Field, Handle
 from ._errors import Error, NotAppliedError
 from ._interrupt import is_interruption
 from ._plans import Pages, describe, single
-from ._values import Data, Seconds, deadline_after
+from ._shared_gets import SharedGets
+from ._values import Data, Entry, Seconds, deadline_after
 from ._watch import Watcher
 from .ops import Key
 
@@ -218,13 +217,20 @@ class _Pool:
     def __init__(self) -> None:
         self.idle: defaultdict[Address, list[Streams]] = defaultdict(list)
         self.turns = asyncio.Semaphore(CALLS_AT_ONCE)
-        self.background: set[asyncio.Task[None]] = set()
+        self.background: set[asyncio.Task[Any]] = set()
+        self.gets = SharedGets()
+
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Runs work that belongs to no single call, until `aclose`."""
+        task = asyncio.create_task(work)
+        self.background.add(task)
+        task.add_done_callback(self.background.discard)
+        return task
 
 
 class AsyncClient(Cluster):
     """The methods of `Client`, for asyncio. A write that is cancelled may still be applied."""
 
-    get = _method(single(ops.get))
     put = _method(single(ops.put))
     delete = _method(single(ops.delete))
     delete_all = _method(_plans.delete_all)
@@ -244,6 +250,10 @@ class AsyncClient(Cluster):
     types = _method(_crdt.types)
     watch = _client_watch(_watch.watch)
     watch_range = _client_watch(_watch.watch_range)
+
+    async def get(self, key: Key, *, sort: Key | None = None) -> Entry:
+        """Reads a key, or its item `sort`. Concurrent gets share a request."""
+        return self._resolved(await self._pool().gets.get(self, ops.get(key, sort=sort)))
 
     def counter(self, key: Key) -> AsyncCounter:
         """Returns the counter of a key, a CRDT that merges concurrent writes."""
@@ -311,12 +321,12 @@ class AsyncClient(Cluster):
                     try:
                         async with turns if turns and not step.is_watch else nullcontext():
                             await self._exchange(step)
-                    except (OSError, h11.RemoteProtocolError) as error:
+                    except OSError as error:
                         if is_interruption(error):
                             raise
                         step.fail(error)
                 elif isinstance(step, Background):
-                    self._start(step.plan)
+                    self._pool().start(self._run(step.plan))
                 else:
                     await asyncio.sleep(step)
         except StopIteration as end:
@@ -324,12 +334,6 @@ class AsyncClient(Cluster):
             return result
         finally:
             plan.close()
-
-    def _start(self, plan: Plan[None]) -> None:
-        tasks = self._pool().background
-        task = asyncio.create_task(self._run(plan))
-        tasks.add(task)
-        task.add_done_callback(tasks.discard)
 
     async def _exchange(self, exchange: Exchange) -> None:
         address = exchange.address

@@ -37,6 +37,8 @@ class Call:
         self.is_removal = fields["op"] in REMOVALS
         # A write that requires the version of a value cannot undo another.
         self.is_unordered_write = self.is_write and not fields.get("if_match")
+        # Whether it is one of the gets that share a request, which has one short attempt.
+        self.is_shared = False
         self.began = monotonic()
         self.reply = NOT_SENT
         # The id under which it was first sent, which is empty if none was known.
@@ -112,8 +114,7 @@ class Call:
 
     def explain(self, cause: str) -> None:
         """Adds to the text of its failure."""
-        problem = self.reply.problem
-        problem["detail"] += f"; {cause}"
+        problem = self.reply.problem | {"detail": f"{self.reply.problem['detail']}; {cause}"}
         self.reply = Reply(self.reply.status, self.reply.body | {"problem": problem})
 
     @property

@@ -34,6 +34,8 @@ Plan = Generator["Exchange | float | Background", None, T]
 
 MODES = {True: "strict", False: "sloppy", None: None}
 SMALL_BYTES = 64 << 10
+# Longest attempt of a shared request, and so the longest delay of a get by another one.
+SHARED_S = 0.5
 SURVEY_POLL_S = 0.002
 SURVEY_PAUSE_S = 0.1
 # Of one attempt, while its deadline is refused.
@@ -280,6 +282,8 @@ class Cluster:
             is_small = len(calls) == 1 and len(calls[0].fields.get("value", b"")) < SMALL_BYTES
             if attempt == 0 and len(order) > 1 and is_small:
                 wait = min(wait, max(least, 1))
+            if calls[0].is_shared:
+                wait = min(wait, SHARED_S)
 
             if calls[0].is_watch:
                 exchange = yield from self._attempt_watch(calls[0], address, wait)
@@ -298,6 +302,8 @@ class Cluster:
                     call.reply = Reply(401, call.reply.body)
                 return
 
+            if not calls or calls[0].is_shared:
+                return
             # The caller of a watch decides on a second round: a lock polls instead.
             if exchange.is_watch and attempt + 1 == len(order):
                 return
@@ -306,7 +312,7 @@ class Cluster:
             if exchange.is_foreign:
                 # Later rounds stay quick, so that a change of cluster comes soon.
                 rest = 0.0 if attempt + 1 < len(order) else pause(min(attempt, 3))
-            if not calls or monotonic() + rest + least > deadline:
+            if monotonic() + rest + least > deadline:
                 return
             yield rest
             yield from self._survey(deadline)

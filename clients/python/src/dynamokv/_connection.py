@@ -2,10 +2,12 @@
 
 import re
 import ssl
-from dataclasses import dataclass
+from functools import partial
+from types import SimpleNamespace
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
-import h11
+import httptools
 
 from ._http import (
     CLUSTER_HEADER,
@@ -20,10 +22,11 @@ from ._http import (
 # Room for the largest context.
 HEAD_BYTES_MAX = 1 << 20
 MISTRUSTED = "CERTIFICATE|UNKNOWN_CA|ALERT_DECRYPT_ERROR|WRONG_VERSION"
+VISIBLE = re.compile("([!-~]([ -~]*[!-~])?)?")
+CLUSTER_ID = re.compile("[0-9a-f]{16}")
 
 
-@dataclass(frozen=True)
-class Address:
+class Address(NamedTuple):
     host: str
     port: int
     is_secure: bool
@@ -38,6 +41,67 @@ class Address:
         is_secure = url.scheme == "https"
         port = url.port or (8080 if "://" not in text else 443 if is_secure else 80)
         return Address(url.hostname, port, is_secure, url.netloc, url.path.rstrip("/"))
+
+
+class Response:
+    """A response of HTTP/1.1, as it arrives."""
+
+    def __init__(self) -> None:
+        self._headers: dict[bytes, bytes] = {}
+        self._chunks: list[bytes] = []
+        self._stages = ["none"]
+        self._head_bytes = 0
+        self._is_closed = False
+        # The parser would turn the exception of a signal handler into an error of its own, so no
+        # callback runs Python code.
+        callbacks = SimpleNamespace(
+            on_message_begin=partial(self._stages.append, "head"),
+            on_header=self._headers.__setitem__,
+            on_headers_complete=partial(self._stages.append, "body"),
+            on_body=self._chunks.append,
+            on_message_complete=partial(self._stages.append, "end"),
+        )
+        self._parser = httptools.HttpResponseParser(callbacks)
+
+    def receive(self, data: bytes) -> bool:
+        """Takes what has arrived, or nothing at the end. Returns whether the response is whole."""
+        if not data:
+            self._is_closed = True
+            if self._stages[-1] != "body":
+                raise ConnectionError("the connection has ended without an answer")
+            if self.headers.keys() & {"content-length", "transfer-encoding"}:
+                raise ConnectionError("the connection has ended within the answer")
+            return True
+
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            raise ConnectionError(f"the answer is not HTTP/1.1: {error}") from None
+
+        if self._stages[-1] == "head":
+            self._head_bytes += len(data)
+            if self._head_bytes > HEAD_BYTES_MAX:
+                raise ConnectionError(f"the head of the answer exceeds {HEAD_BYTES_MAX} bytes")
+        # Another response follows an informational one.
+        return self._stages[-1] == "end" and self.status >= 200
+
+    @property
+    def status(self) -> int:
+        return self._parser.get_status_code()
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """By their names in lower case."""
+        pairs = self._headers.items()
+        return {name.decode().lower(): value.decode("latin-1").strip() for name, value in pairs}
+
+    @property
+    def body(self) -> bytes:
+        return b"".join(self._chunks)
+
+    def keeps_connection(self, headers: dict[str, str]) -> bool:
+        is_last = self._is_closed or "close" in headers.get("connection", "").lower()
+        return not is_last and self._parser.get_http_version() == "1.1"
 
 
 class Exchange:
@@ -58,24 +122,9 @@ class Exchange:
         # Of the addresses that a probe has listed, those at which that cluster has members.
         self.members: list[str] = []
         self.replies: list[Reply] = []
-        self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
-        self._head: h11.Response | None = None
-        self._chunks: list[bytes | bytearray] = []
-        for name, value in request.headers.items():
-            if not re.fullmatch("([!-~]([ -~]*[!-~])?)?", value):
-                raise ValueError(f"{name}: must be visible ASCII")
-        framing = [("host", address.authority), ("content-length", str(len(request.body)))]
-        headers = [*framing, *request.headers.items()]
-        head = h11.Request(
-            method=request.method, target=address.path + request.target, headers=headers
-        )
-        events: list[h11.Event] = [head, h11.Data(request.body), h11.EndOfMessage()]
-        self.request = b"".join(self._http.send(event) or b"" for event in events)
-
-    @property
-    def is_reusable(self) -> bool:
-        # Behind a load balancer, only a new connection may lead to another backend.
-        return self._http.their_state is h11.DONE and not self.is_foreign
+        self.is_reusable = False
+        self.request = _as_bytes(address, request)
+        self._response = Response()
 
     @property
     def is_foreign(self) -> bool:
@@ -89,22 +138,20 @@ class Exchange:
 
     def receive(self, data: bytes) -> None:
         """Takes what has arrived, which is nothing if the connection has ended."""
-        if not data and not self._head:
-            raise ConnectionError("the connection has ended without an answer")
-        self._http.receive_data(data)
-        while (event := self._http.next_event()) is not h11.NEED_DATA:
-            if isinstance(event, h11.Response):
-                self._head = event
-            elif isinstance(event, h11.Data):
-                self._chunks.append(event.data)
-            elif isinstance(event, h11.EndOfMessage) and (head := self._head):
-                headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
-                if re.fullmatch("[0-9a-f]{16}", named := headers.get(CLUSTER_HEADER, "")):
-                    self.cluster = named
-                self.predecessor = headers.get(PREDECESSOR_HEADER, "")
-                self.members = re.findall("[^,]+", headers.get(MEMBERS_HEADER, ""))
-                self.replies = decode(self._op, head.status_code, headers, b"".join(self._chunks))
-                return
+        response = self._response
+        if not response.receive(data):
+            return
+
+        headers = response.headers
+        if CLUSTER_ID.fullmatch(named := headers.get(CLUSTER_HEADER, "")):
+            self.cluster = named
+        self.predecessor = headers.get(PREDECESSOR_HEADER, "")
+        if members := headers.get(MEMBERS_HEADER):
+            self.members = members.split(",")
+        # Behind a load balancer, only a new connection may lead to another backend.
+        may_stay = not (self.is_foreign or self.is_probe)
+        self.is_reusable = may_stay and response.keeps_connection(headers)
+        self.replies = decode(self._op, response.status, headers, response.body)
 
     def fail(self, error: Exception) -> None:
         # With TLS 1.3, the refusal of the caller's certificate arrives after the request is sent.
@@ -115,3 +162,15 @@ class Exchange:
         hint = "; check the scheme, `ca` and `cert`" if self.is_mistrusted else ""
         detail = f"{self.address.authority}: {cause}{hint}"
         self.replies = [Reply.failed(0, detail, self.is_sent and not self.is_mistrusted)]
+
+
+def _as_bytes(address: Address, request: Request) -> bytes:
+    head = (
+        f"{request.method} {address.path}{request.target} HTTP/1.1\r\n"
+        f"host: {address.authority}\r\ncontent-length: {len(request.body)}\r\n"
+    )
+    for name, value in request.headers.items():
+        if not VISIBLE.fullmatch(value):
+            raise ValueError(f"{name}: must be visible ASCII")
+        head += f"{name}: {value}\r\n"
+    return f"{head}\r\n".encode("ascii") + request.body

@@ -3,9 +3,9 @@
 import json
 import re
 from base64 import b64decode, b64encode
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
-from urllib.parse import quote, unquote_to_bytes, urlencode
+from urllib.parse import quote, unquote_to_bytes
 
 from ._values import Entry, Value, Written
 
@@ -73,21 +73,22 @@ class Request:
     body: bytes
 
 
-@dataclass
 class Reply:
     """The answer to one operation, as in a batch. The status is 0 if no node has answered."""
 
-    status: int
-    body: dict[str, Any] = field(default_factory=dict)
+    __slots__ = ("body", "clock_ms", "problem", "status")
+
+    def __init__(self, status: int, body: Fields | None = None) -> None:
+        self.status = status
+        self.body = body or {}
+        self.problem: Fields = self.body.get("problem", {})
+        # The clock of the cluster, or 0 if the reply does not tell it.
+        self.clock_ms = int(self.body.get("clock_ms") or self.problem.get("clock_ms") or 0)
 
     @staticmethod
     def failed(status: int, detail: str, may_be_applied: bool) -> "Reply":
         outcome = "unknown" if may_be_applied else "not_applied"
         return Reply(status, {"problem": {"detail": detail, "outcome": outcome}})
-
-    @property
-    def problem(self) -> dict[str, Any]:
-        return dict(self.body.get("problem", {}))
 
     @property
     def version(self) -> int:
@@ -100,11 +101,6 @@ class Reply:
     @property
     def is_last_writer(self) -> bool:
         return bool(self.body.get("last_writer"))
-
-    @property
-    def clock_ms(self) -> int:
-        """The clock of the cluster, or 0 if the reply does not tell it."""
-        return int(self.body.get("clock_ms") or self.problem.get("clock_ms") or 0)
 
     @property
     def is_too_late(self) -> bool:
@@ -152,7 +148,10 @@ def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
     base, first = f"/v1/keyspaces/{quote(keyspace, safe='')}", _given(operations[0])
     op = first.pop("op")
     if op == "watch":
-        return _posted(op, base, options | {"w": None}, _as_json(first))
+        preferences = {"prefer": "in-turn"} if first.pop("in_turn", False) else {}
+        request = _posted(op, base, options | {"w": None}, _as_json(first))
+        request.headers |= preferences
+        return request
 
     if op == "create_keyspace":
         target = f"{base}?timeout_ms={options['timeout_ms']}"
@@ -192,8 +191,9 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
         "etag": headers.get("etag", "").removeprefix("W/"),
         "degraded": headers.get("dynamokv-degraded") == "true",
         "last_writer": headers.get("dynamokv-last-writer") == "true",
-        "remains": re.findall(r"\w+", headers.get("dynamokv-remains", "")),
     }
+    if remains := headers.get("dynamokv-remains"):
+        fields["remains"] = re.findall(r"\w+", remains)
     is_crdt = op.startswith("crdt_")
     try:
         fields["clock_ms"] = int(headers.get("dynamokv-clock-ms", 0))
@@ -238,7 +238,7 @@ def _of_another_server(status: int, body: bytes, is_crdt: bool) -> Reply:
     reply = Reply.failed(status, detail, may_be_applied)
     if status < 400 or status in (404, 405, MISDIRECTED):
         reply.status = MISDIRECTED
-        reply.body["problem"]["reason"] = WRONG_SERVER
+        reply.problem["reason"] = WRONG_SERVER
     return reply
 
 
@@ -247,7 +247,13 @@ def _given(fields: Fields) -> Fields:
 
 
 def _query(fields: Fields) -> str:
-    return urlencode({name: "true" if value is True else value for name, value in fields.items()})
+    return "&".join([f"{name}={_escaped(value)}" for name, value in fields.items()])
+
+
+def _escaped(value: object) -> str:
+    if isinstance(value, int):
+        return "true" if value is True else str(value)
+    return quote(value if isinstance(value, bytes) else str(value), safe="")
 
 
 def _as_json(fields: Fields) -> Fields:

@@ -1,7 +1,8 @@
 """One tenure of a lock: the wait for it, its renewals and its release.
 
 A conditional write takes the key. A waiter watches it until it has no value, and writes again. The
-watch only says when to try, so reads take its place wherever it fails.
+node tells its waiters in turn. The watch only says when to try, so reads take its place wherever it
+fails.
 """
 
 import logging
@@ -24,7 +25,7 @@ from ._errors import (
 )
 from ._http import WRONG_SERVER
 from ._values import Data
-from ._watch import watch
+from ._watch import watch_in_turn
 from .ops import Key
 
 # Of one client. Each takes a connection, and waiters must leave file descriptors to the holder.
@@ -135,7 +136,7 @@ class Lease:
 
     def _watch(self) -> Plan[bool]:
         # An earlier watch has seen the key free, and could miss a short tenure since then.
-        watcher = watch(self._cluster, self._key)
+        watcher = watch_in_turn(self._cluster, self._key)
         while True:
             entry = yield from watcher.ask(self._deadline)
             if entry is not None and not entry.values:

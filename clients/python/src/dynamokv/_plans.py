@@ -90,7 +90,7 @@ def _parts(operations: Iterable[Operation[T]]) -> list[list[Operation[T]]]:
     for operation in operations:
         if not isinstance(operation, Operation):
             raise TypeError(f"operations: {type(operation).__name__}, but `ops` must make each")
-        name = (operation.fields["key"], operation.fields.get("sort"))
+        name = operation._name
         more = sum(len(v) for v in operation.fields.values() if isinstance(v, str | bytes))
         if name in parts[-1] or len(parts[-1]) == OPERATIONS_MAX or size + more > BYTES_MAX:
             parts.append({})

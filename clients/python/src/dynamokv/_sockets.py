@@ -10,8 +10,6 @@ from contextlib import closing, suppress
 from functools import cache
 from typing import TypeVar
 
-import h11
-
 from ._cluster import Background, Cluster, Plan
 from ._connection import Address, Exchange
 from ._interrupt import Interrupt, is_interruption, suppress_own
@@ -41,7 +39,7 @@ class Sockets:
                 if isinstance(step := next(plan), Exchange):
                     try:
                         self._exchange(step, interrupt)
-                    except (OSError, h11.RemoteProtocolError) as error:
+                    except OSError as error:
                         if is_interruption(error):
                             raise
                         interrupt.check()

@@ -15,7 +15,7 @@ from ._call import Call
 from ._cluster import Cluster, Plan, pause
 from ._connection import Address
 from ._errors import Error, NotAppliedError
-from ._http import WRONG_SERVER, Fields, Reply
+from ._http import WRONG_SERVER, Fields, Reply, key_bytes
 from ._plans import Page
 from ._values import Entry, Item
 from .ops import Key
@@ -35,11 +35,12 @@ class Watcher(Generic[T]):
     def __init__(self, cluster: Cluster, fields: Fields, state: Callable[[Reply], Plan[T]]) -> None:
         self.error: Error | None = None
         self._cluster = cluster
-        self._fields = fields | {"op": "watch"}
+        self.fields = fields | {"op": "watch"}
         self._state = state
         self._token: str | None = None
         self._token_cluster_id: str | None = None
-        self._address: Address | None = None
+        # Where the next request goes first.
+        self.address: Address | None = None
         self._quiet_waits = 0
 
     def next(self, deadline: float) -> Plan[T | None]:
@@ -68,24 +69,24 @@ class Watcher(Generic[T]):
         """Waits once, at the first address that answers. Returns None if nothing has changed."""
         cluster = self._cluster._pinned()
         token = None if cluster._identity.has_left(self._token_cluster_id) else self._token
-        call = Call(cluster._keyspace, self._fields | {"token": token})
+        call = Call(cluster._keyspace, self.fields | {"token": token})
         if token:
             # Only the end of a wait shows that a node hangs.
             wait = min(max(self._cluster._timeout, WAIT_MIN_S), WAIT_MAX_S)
             call.waits_until = min(deadline, monotonic() + wait)
 
         # The node of the last answer still has its subscription.
-        call.address = self._address
-        self._address = None
+        call.address = self.address
+        self.address = None
         yield from cluster._send([call])
         if error := call.end():
             raise error
 
         reply = call.reply
-        self._address = call.address
+        self.address = call.address
         self._quiet_waits += not reply.body["changed"]
-        if self._address and (self._quiet_waits == QUIET_WAITS_MAX or reply.body["behind"]):
-            self._address = self._cluster._addresses.after(self._address)
+        if self.address and (self._quiet_waits == QUIET_WAITS_MAX or reply.body["behind"]):
+            self.address = self._cluster._addresses.after(self.address)
             self._quiet_waits = 0
 
         state = (yield from self._state(reply)) if reply.body["changed"] else None
@@ -119,6 +120,15 @@ def watch(cluster: Cluster, key: Key, *, sort: Key | None = None) -> Watcher[Ent
         return cluster._resolved((yield from cluster._whole(fields, reply)).entry())
 
     return Watcher(cluster, fields, state)
+
+
+def watch_in_turn(cluster: Cluster, key: Key) -> Watcher[Entry]:
+    """Watches the key of a lock. A node shows that it is free to one such watch at a time."""
+    watcher = watch(cluster, key)
+    watcher.fields["in_turn"] = True
+    # Each node wakes one of its waiters, so those of a key gather at one.
+    watcher.address = cluster._addresses.of_key(key_bytes(key))
+    return watcher
 
 
 def watch_range(

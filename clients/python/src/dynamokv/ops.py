@@ -21,6 +21,11 @@ class Operation(Generic[T_co]):
     fields: Fields
     result: Callable[[Reply], T_co]
 
+    @property
+    def _name(self) -> object:
+        """Equal for operations on the same key or item."""
+        return (self.fields["key"], self.fields.get("sort"))
+
 
 def get(key: Key, *, sort: Key | None = None) -> Operation[Entry]:
     """Reads a key, or its item `sort`."""
