@@ -218,7 +218,7 @@ impl Key {
         match self.changed {
             Changed::Nothing => Change::None,
             Changed::Expiry => Change::Expire(expiry),
-            Changed::Value => match self.value.into_encoded() {
+            Changed::Value => match self.into_encoded() {
                 None => Change::Delete,
                 Some((body, media_type)) => Change::Write {
                     body,

@@ -66,6 +66,10 @@ pub struct Answer {
     /// keys is not atomic.
     #[prost(bool, tag = "4")]
     pub is_non_atomic: bool,
+    /// Whether the commands have created the key, in a store where that is quicker after an
+    /// [announcement](Program::ANNOUNCEMENT).
+    #[prost(bool, tag = "5")]
+    pub is_new_key: bool,
 }
 
 #[derive(Message)]
@@ -100,6 +104,10 @@ impl Stamp {
 impl Program {
     /// Greatest size of all replies to one program. It is above that of any value.
     pub const REPLIES_BYTES_MAX: usize = 65 << 20;
+
+    /// The encoded program by which a pipeline tells a store that it will soon write a key. It has
+    /// no commands, and only a fifth field.
+    pub const ANNOUNCEMENT: Bytes = Bytes::from_static(b"\x08\x00\x28\x01");
 
     /// Whether this build has the feature `scripts`.
     pub const CAN_RUN_SCRIPTS: bool = cfg!(feature = "scripts");

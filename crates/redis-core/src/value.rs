@@ -86,10 +86,24 @@ pub(crate) trait Collection: Any + Debug + Send + Sync {
     fn size(&self) -> usize {
         self.extent().size
     }
+
+    /// The work of a clone, and of an encoding without its bytes.
+    fn passing_work(&self) -> u64 {
+        let extent = self.extent();
+        cost::of_visits(extent.edits) + extent.len as u64
+    }
+
+    /// Returns whether it is so near to its stored body that decoding it anew would gain little.
+    fn is_fresh(&self) -> bool {
+        const EDITS_MAX: usize = 1_024;
+
+        let extent = self.extent();
+        extent.edits <= EDITS_MAX && extent.stored_size <= 2 * extent.size
+    }
 }
 
 /// A type of collection.
-pub(crate) trait Decode: Collection + Default {
+pub(crate) trait Decode: Collection + Clone + Default {
     const KIND: Kind;
     /// The work of decoding one field, member or item.
     const DECODING_WORK: u64;
@@ -168,7 +182,7 @@ impl Value {
     pub(crate) fn encoding_work(&self) -> u64 {
         match self {
             Self::Decoded { collection, .. } => {
-                cost::of_visits(collection.len()) + cost::of_bytes(collection.size())
+                collection.passing_work() + cost::of_bytes(collection.size())
             }
             _ => 0,
         }

@@ -1,8 +1,8 @@
 //! Sends the programs for several keys in one call of the store.
 
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Outcome, Request, Response, Ticket};
-use dynamokv_redis_core::Answer;
+use dynamokv_api::{Action, ErrorKind, Mutation, Outcome, Request, Response, Ticket};
+use dynamokv_redis_core::{Answer, Program};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -57,6 +57,20 @@ impl Keyspace<'_> {
             results[at] = result;
         }
         results
+    }
+
+    /// Tells the store that these keys will be written soon. That needs the role of a write, but
+    /// changes no value, so its outcomes do not matter.
+    pub(crate) async fn announce(&self, keys: Vec<&Bytes>) {
+        let request = |key: &Bytes| {
+            let announcement = Mutation::new(Action::Program(Program::ANNOUNCEMENT));
+            Request::new(self.name, key.clone(), announcement)
+        };
+        let requests = keys.into_iter().filter(|key| !key.is_empty()).map(request);
+        self.store
+            .call(self.access, requests.collect())
+            .count()
+            .await;
     }
 
     /// Makes the first attempts. Each write that was sent has an outcome.

@@ -195,6 +195,7 @@ impl<S: Connection> Pipeline<'_, S> {
     fn fill_window(&mut self) {
         // The steps so far may have been sent, and take no further command.
         let closed = self.window.steps.len();
+        let capacity = self.window.capacity();
         loop {
             let command = match self.next() {
                 Some(Ok(ParsedCommand::Keys(command))) if self.can_share(&command) => command,
@@ -208,7 +209,7 @@ impl<S: Connection> Pipeline<'_, S> {
             let open = steps.range_mut(closed..).next_back();
             if let Some(step) = open.filter(|step| step.can_take(&command)) {
                 step.push(command);
-            } else if steps.len() < self.window.width.steps() {
+            } else if steps.len() < capacity {
                 steps.push_back(Step::new(command, self.client.protocol));
             } else {
                 self.ahead = Some(Ok(ParsedCommand::Keys(command)));
@@ -222,6 +223,9 @@ impl<S: Connection> Pipeline<'_, S> {
         let overlaps_writes = self.client.front.config.overlaps_writes;
         let has_run =
             self.window.may_run_round(overlaps_writes) && Box::pin(self.run_round()).await;
+        if !has_run && self.window.should_announce() {
+            Box::pin(self.announce()).await;
+        }
         if !has_run && let Some(step) = self.window.steps.pop_front() {
             self.run_alone(step).await;
         }
@@ -249,6 +253,18 @@ impl<S: Connection> Pipeline<'_, S> {
         self.link.send_during(round, true).await
     }
 
+    async fn announce(&mut self) {
+        let client = &self.client;
+        if !self.is_in_doubt
+            && !client.arrival.is_late()
+            && let Some(access) = client.granted_access()
+        {
+            let keyspace = client.keyspace(&access);
+            let announced = pin!(self.window.announce(&keyspace));
+            self.link.send_during(announced, true).await;
+        }
+    }
+
     async fn run_alone(&mut self, step: Step) {
         let mut program = step.program;
         if self.is_in_doubt || self.client.database.may_keep_siblings() {
@@ -265,6 +281,9 @@ impl<S: Connection> Pipeline<'_, S> {
             }
             Err(fault) => Err(fault),
         };
+        if step.is_write {
+            self.window.creates_keys = answered.as_ref().is_ok_and(|answer| answer.is_new_key);
+        }
         match &answered {
             Ok(answer) => self.window.width.record_success(1, length(&answer.replies)),
             Err(fault) if program.is_pipeline && fault.may_spare_some() => {

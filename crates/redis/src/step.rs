@@ -14,6 +14,8 @@ pub(crate) struct Step {
     pub(crate) program: Program,
     pub(crate) is_write: bool,
     pub(crate) state: State,
+    /// Whether the store was told that this write will come.
+    pub(crate) is_announced: bool,
     words: usize,
     bytes: usize,
 }
@@ -35,6 +37,7 @@ impl Step {
             program: Program::new(Vec::with_capacity(1), protocol),
             is_write: first.spec().is_write,
             state: State::Waiting,
+            is_announced: false,
             words: 0,
             bytes: 0,
         };

@@ -1,7 +1,7 @@
 //! How many steps of a pipeline, or keys of a snapshot, run together. It adapts like the congestion
 //! window of TCP.
 
-const STEPS_MAX: usize = 128;
+pub(crate) const STEPS_MAX: usize = 128;
 /// The width after a step that has run alone.
 const FIRST_STEPS: usize = 8;
 const GROWTH: usize = 4;

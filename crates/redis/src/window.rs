@@ -6,19 +6,20 @@
 //! first read needs no validation, since it has taken effect before. The next round reads the
 //! changed keys again, and validates all that are left.
 //!
-//! Writes join a round only if they may overlap.
+//! Writes join a round only if they may overlap. Otherwise they run one by one, and once one has
+//! created its key, the others are *announced*, so that the store can prepare their keys together.
 //!
 //! Invariant: the reads of a connection take effect in their order, and so do its steps on one key.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use dynamokv_redis_core::Program;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::batch::KeyProgram;
 use crate::keyspace::Keyspace;
 use crate::step::{State, Step, length};
-use crate::width::Width;
+use crate::width::{STEPS_MAX, Width};
 
 /// Fewer reads take no more round trips one by one.
 const READS_MIN: usize = 3;
@@ -29,6 +30,8 @@ const ROUNDS_PER_TIMEOUT: u32 = 8;
 pub(crate) struct Window {
     pub(crate) steps: VecDeque<Step>,
     pub(crate) width: Width,
+    /// Whether the last write has created its key, and an announcement would have made it quicker.
+    pub(crate) creates_keys: bool,
 }
 
 impl Window {
@@ -36,7 +39,39 @@ impl Window {
         Self {
             steps: VecDeque::new(),
             width: Width::new(),
+            creates_keys: false,
         }
+    }
+
+    /// The number of steps that it takes from the connection.
+    pub(crate) fn capacity(&self) -> usize {
+        match self.creates_keys {
+            true => STEPS_MAX,
+            false => self.width.steps(),
+        }
+    }
+
+    /// Returns whether several writes wait that are likely to create their keys, and the next of
+    /// them is not announced.
+    pub(crate) fn should_announce(&self) -> bool {
+        let is_due = |step: &Step| step.is_write && !step.is_announced;
+        self.creates_keys
+            && self.steps.front().is_some_and(is_due)
+            && self.steps.iter().skip(1).any(is_due)
+    }
+
+    /// Announces all writes.
+    pub(crate) async fn announce(&mut self, keyspace: &Keyspace<'_>) {
+        let mut keys = Vec::with_capacity(self.steps.len());
+        for step in self.steps.iter_mut().filter(|step| step.is_write) {
+            if !std::mem::replace(&mut step.is_announced, true) && !step.is_done() {
+                keys.push(&step.key);
+            }
+        }
+
+        // The writes do not depend on it, so it holds them up no longer than a quick round would.
+        let patience = keyspace.front.config.timeout / ROUNDS_PER_TIMEOUT;
+        let _ = timeout(patience, keyspace.announce(keys)).await;
     }
 
     /// Returns `false` if a round cannot help. A lone command pays only for this check.

@@ -113,13 +113,15 @@ fn the_fields_in_message_are_stable() {
            1a 050a01ff1a00 = action: Some(Prepare({ key: b"\xff"
            22 050a01ff1a00 = action: Some(Accept({ key: b"\xff"
            2a 050a0308ac02 = action: Some(Survey({ standings: [{ partition: 300
-           32 050a030a01ff = action: Some(Forget({ registers: [{ key: b"\xff""#,
+           32 050a030a01ff = action: Some(Forget({ registers: [{ key: b"\xff"
+           8201 050a01ff1a00 = action: Some(Splice({ key: b"\xff""#,
     );
 
     check_fields::<Proposal>(
         r#"0a 01ff       = key: b"\xff"
            10 8080808010 = ballot: 4294967296
-           1a 020801     = register: { version: 1"#,
+           1a 020801     = register: { version: 1
+           20 8080808010 = base: 4294967296"#,
     );
 
     check_fields::<Survey>(
@@ -142,7 +144,8 @@ fn the_fields_in_message_are_stable() {
            12 0408011a00 = slot: { promised: 1
            1a 0308ac02   = standings: [{ partition: 300
            22 030a01ff   = listed: [{ key: b"\xff"
-           28 01         = more: true"#,
+           28 01         = more: true
+           30 01         = lacks_base: true"#,
     );
 }
 

@@ -1,6 +1,7 @@
 //! Messages to an acceptor, and its answers. Keys are [encoded](dynamokv_storage::ObjectKey::encode).
 
 use bytes::Bytes;
+use dynamokv_storage::Splices;
 use prost::{Message, Oneof};
 
 use crate::{Register, Slot, Standing};
@@ -16,7 +17,7 @@ pub struct Request {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
     /// `None` for an action of a later release.
-    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 16")]
     pub action: Option<Action>,
 }
 
@@ -38,6 +39,9 @@ pub enum Action {
     /// Deletes records.
     #[prost(message, tag = "6")]
     Forget(Forget),
+    /// Phase 2 for a [spliced](Proposal::spliced) value.
+    #[prost(message, tag = "16")]
+    Splice(Proposal),
 }
 
 /// A ballot for a key.
@@ -52,6 +56,23 @@ pub struct Proposal {
     /// The value, in phase 2.
     #[prost(message, required, tag = "3")]
     pub register: Register,
+    /// The ballot at which the sender expects the owner to have accepted its present value.
+    #[prost(uint64, tag = "4")]
+    pub base: u64,
+}
+
+impl Proposal {
+    /// Returns the same proposal with splices in place of the body. They make it from the body in
+    /// `base`, and have its checksum. Returns `None` if that saves little. O(size).
+    pub fn spliced(&self, base: &Slot) -> Option<Self> {
+        let body = self.register.body.as_ref()?;
+        let splices = Splices::between(base.register.body.as_ref()?, body)?;
+
+        let mut spliced = self.clone();
+        spliced.register.body = Some(splices.encode());
+        spliced.base = base.accepted;
+        Some(spliced)
+    }
 }
 
 /// Requests a page of the registers of some partitions.
@@ -111,4 +132,7 @@ pub struct Response {
     /// Whether further pages may follow.
     #[prost(bool, tag = "5")]
     pub more: bool,
+    /// Whether it has refused splices only because it lacks their base, and needs the whole value.
+    #[prost(bool, tag = "6")]
+    pub lacks_base: bool,
 }

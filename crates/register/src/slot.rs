@@ -7,10 +7,10 @@
 //! That is why a ballot can be a plain number, without the id of its proposer.
 
 use bytes::Bytes;
-use dynamokv_storage::planted;
+use dynamokv_storage::{Splices, planted};
 use prost::Message;
 
-use crate::Listed;
+use crate::{Listed, Proposal};
 
 /// The value on which the owners of a key agree.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
@@ -120,6 +120,20 @@ impl Slot {
         }
         // A message that arrives twice is granted twice.
         self.accepted == ballot
+    }
+
+    /// As [`accept`](Self::accept), for a [spliced](Proposal::spliced) proposal. Returns `None`,
+    /// and changes nothing, if that needs the whole value. O(size).
+    pub fn accept_spliced(&mut self, proposal: &Proposal) -> Option<bool> {
+        let mut register = proposal.register.clone();
+
+        // An outbid proposal and a duplicate are answered without their value.
+        if proposal.ballot >= self.promised {
+            let has_base = self.accepted == proposal.base || planted::is("splice-base-ignored");
+            let base = self.register.body.as_ref().filter(|_| has_base)?;
+            register.body = Some(Splices::decode(&register.body?)?.apply(base)?);
+        }
+        Some(self.accept(proposal.ballot, &register))
     }
 
     pub(crate) fn listed(&self, key: Bytes) -> Listed {

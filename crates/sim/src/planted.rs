@@ -171,6 +171,8 @@ bugs! {
     UndecidedValueRead = "undecided-value-read",
     /// An owner returns its copy of a register although another owner has not confirmed it.
     DigestIgnored = "digest-ignored",
+    /// An owner applies the splices of an accept to whichever value it has.
+    SpliceBaseIgnored = "splice-base-ignored",
     /// An interrupted write to a register does not notice that it was applied.
     OwnWriteOverlooked = "own-write-overlooked",
     /// A deleted register is forgotten together with its promise.

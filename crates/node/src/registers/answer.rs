@@ -17,8 +17,9 @@ use dynamokv_storage::{ObjectKey, Usage, WriteSeq, planted};
 use prost::Message;
 
 use super::electorate::epoch;
-use super::message::{Digests, Question, Subject};
-use super::{Registers, fast_path, forward, lost_votes, salvage};
+use super::fast_path::Phase;
+use super::message::{Digests, Entries, Question, Subject};
+use super::{Registers, ahead, fast_path, forward, lost_votes, salvage};
 use crate::base::keyspaces::OTHER_INCARNATION;
 use crate::base::stalled;
 
@@ -56,6 +57,9 @@ async fn answer_question(
 ) -> Result<Bytes, ReplicaError> {
     let ring = Arc::clone(&registers.cluster.view().current);
     let admit = |partition| admit(registers, fence, question.epoch, partition);
+    let vote_on = |phase, list: Entries| {
+        fast_path::serve_phase(registers, fence, question.epoch, phase, list.entries)
+    };
 
     Ok(match question.subject.ok_or_else(unknown)? {
         Subject::Submit(submit) => {
@@ -70,9 +74,12 @@ async fn answer_question(
             let votes = fast_path::serve_reads(registers, fence, question.epoch, list.entries);
             votes.await?.encode_to_vec().into()
         }
-        Subject::Accepts(list) => {
-            let votes = fast_path::serve_accepts(registers, fence, question.epoch, list.entries);
-            votes.await?.encode_to_vec().into()
+        Subject::Prepares(list) => vote_on(Phase::Prepare, list).await?.encode_to_vec().into(),
+        Subject::Accepts(list) => vote_on(Phase::Accept, list).await?.encode_to_vec().into(),
+        Subject::Ahead(list) => {
+            registers.cluster.fence().admit(&fence, 0)?;
+            ahead::serve(registers, &list.entries)?;
+            Bytes::new()
         }
         Subject::Kept(wanted) => {
             registers.cluster.fence().admit(&fence, 0)?;
@@ -141,7 +148,10 @@ async fn carry_out(
 
     let action = request.action.as_ref().ok_or_else(unknown)?;
     match action {
-        Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
+        Action::Read(proposal)
+        | Action::Prepare(proposal)
+        | Action::Accept(proposal)
+        | Action::Splice(proposal) => {
             let key = ObjectKey::decode(&proposal.key)?;
             registers.prefetch_register(&key).await;
             if !matches!(action, Action::Read(_)) {
@@ -196,6 +206,7 @@ pub(super) fn vote(
     let mut before = Usage::default();
     let content = |slot: &Slot| (slot.register.version, slot.register.expires_ms);
     let mut content_before = None;
+    let mut lacks_base = false;
     let (mut response, written) = registers.acceptor.update(partition, key, |slot| {
         before = usage(slot);
         content_before = Some(content(slot));
@@ -204,9 +215,15 @@ pub(super) fn vote(
         Ok::<_, ReplicaError>(match action {
             Action::Prepare(_) => slot.prepare(ballot),
             Action::Accept(proposal) => slot.accept(ballot, &proposal.register),
+            Action::Splice(proposal) => {
+                let is_accepted = slot.accept_spliced(proposal);
+                lacks_base = is_accepted.is_none();
+                is_accepted == Some(true)
+            }
             _ => true,
         })
     })?;
+    response.lacks_base = lacks_base;
 
     registers
         .metadata

@@ -1,5 +1,5 @@
-//! The indexes of large Redis collections, which reads share while the record cache has one buffer
-//! for the value. A write makes a new buffer, so nothing has to invalidate an index.
+//! The indexes of large Redis collections, which programs share. An index is used only for the
+//! very bytes that it was made for, so nothing has to invalidate it.
 
 use std::sync::Arc;
 
@@ -27,11 +27,11 @@ impl Collections {
         if !SharedCollection::suits(entry) {
             return None;
         }
-        if let Some(known) = self.0.get(&token).filter(|it| it.is_of(&entry.body)) {
-            return Some(known);
-        }
-
-        let shared = Arc::new(SharedCollection::new(entry));
+        let shared = Arc::new(match self.0.get(&token) {
+            Some(known) if known.is_of(&entry.body) => return Some(known),
+            Some(known) => known.followed_by(entry),
+            None => SharedCollection::new(entry),
+        });
         self.0.insert(token, Arc::clone(&shared));
         Some(shared)
     }

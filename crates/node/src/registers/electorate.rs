@@ -4,7 +4,7 @@
 //! owners may lack values. Once reads move to it, it is *deciding*, as the current ring is until
 //! writes leave that. Requests carry an [`epoch`], by which owners refuse outdated quorums.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use dynamokv_coordinator::quorum::Wait;
@@ -63,10 +63,10 @@ fn live_among(me: NodeId, view: &View, nodes: &[NodeId]) -> Nodes {
     nodes.iter().copied().filter(is_live).collect()
 }
 
-/// A request, encoded once for all other owners.
+/// A request, encoded at most once for all other owners.
 pub(super) struct Outgoing {
     request: Request,
-    encoded: Bytes,
+    encoded: OnceLock<Bytes>,
 }
 
 impl Outgoing {
@@ -74,7 +74,7 @@ impl Outgoing {
     pub(super) fn wait(&self) -> Option<Wait> {
         match self.request.action.as_ref()? {
             Action::Read(_) => Some(Wait::Read),
-            Action::Prepare(_) | Action::Accept(_) => Some(Wait::Write),
+            Action::Prepare(_) | Action::Accept(_) | Action::Splice(_) => Some(Wait::Write),
             Action::Survey(_) | Action::Forget(_) => None,
         }
     }
@@ -126,7 +126,7 @@ impl<'a> Electorate<'a> {
         }
     }
 
-    /// Creates one that only asks [questions](Self::question).
+    /// Creates one that only sends messages, and counts no votes.
     pub(super) fn without_owners(registers: &'a Registers, view: Arc<View>) -> Self {
         Self {
             registers,
@@ -175,7 +175,7 @@ impl<'a> Electorate<'a> {
             epoch: epoch(&self.view),
             action: Some(action),
         };
-        let encoded = request.encode_to_vec().into();
+        let encoded = OnceLock::new();
         Outgoing { request, encoded }
     }
 
@@ -194,6 +194,8 @@ impl<'a> Electorate<'a> {
                 tokio::time::timeout_at(deadline, answer(registers, fence, request)).await;
             return answered.map_err(|_| ReplicaError::Lost("not synced in time".to_owned()))?;
         }
+
+        let encoded = encoded.get_or_init(|| request.encode_to_vec().into());
         self.send(to, encoded.clone(), deadline, outgoing.wait())
             .await
     }
@@ -207,7 +209,7 @@ impl<'a> Electorate<'a> {
     ) -> Result<R, ReplicaError> {
         let wait = match subject {
             Subject::Reads(_) => Some(Wait::Read),
-            Subject::Accepts(_) => Some(Wait::Write),
+            Subject::Prepares(_) | Subject::Accepts(_) => Some(Wait::Write),
             Subject::Submit(_) => Some(Wait::Relay),
             _ => None,
         };

@@ -1,8 +1,9 @@
-//! The usual read and the usual phase 2, in which requests share [lists](super::lists).
+//! The usual read and the usual phases of a round, in which requests share [lists](super::lists).
 //!
 //! An owner casts its own vote, and gets the [digests](dynamokv_register::ReadVote::digest) of the
 //! votes of other owners. If those of a majority are equal, these are proven voters that have
-//! accepted the same ballot, so its value is chosen.
+//! accepted the same ballot, so its value is chosen. In phase 1 an owner gives a digest only if it
+//! has the value that the proposer has, so no value travels.
 //!
 //! All else is left to the [proposer](super::proposer), which asks again for whole votes: at a node
 //! that is no owner, in a membership change, and if votes differ, are missing or are slow. Asking
@@ -16,7 +17,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Fence, Membership, ReplicaError, View};
 use dynamokv_handoff::repair::node::decode_request;
-use dynamokv_register::{Action, Proposal, ReadVote, StoredVote};
+use dynamokv_register::{Action, Proposal, ReadVote, Slot, StoredVote};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::{ObjectKey, RecordKind, Usage, planted};
 use futures_util::future::OptionFuture;
@@ -38,6 +39,13 @@ pub(super) enum Undecided {
     NoMajority,
     /// An owner has failed or is slow, so the read should not depend on it again.
     NoAnswer,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Phase {
+    /// The proposal has the ballot and the horizon of the proposer's value, without the rest.
+    Prepare,
+    Accept,
 }
 
 /// The owners of a key, where the fast path is open.
@@ -147,11 +155,12 @@ pub(super) async fn read(
     })
 }
 
-/// Sends an accept to all live owners. Returns their answers if its value is chosen.
-pub(super) async fn accept(
+/// Sends a proposal to all live owners. Returns their answers if a majority has granted it.
+pub(super) async fn run_phase(
     registers: &Arc<Registers>,
     view: &Arc<View>,
     key: &ObjectKey,
+    phase: Phase,
     proposal: Proposal,
     deadline: Instant,
 ) -> Option<Vec<Answer>> {
@@ -160,20 +169,17 @@ pub(super) async fn accept(
         return None;
     }
 
+    let kind = match phase {
+        Phase::Prepare => Kind::Prepares,
+        Phase::Accept => Kind::Accepts,
+    };
     let entry = proposal.encode_to_vec();
-    let places = lists::add(
-        registers,
-        view,
-        Kind::Accepts,
-        &voters.live[1..],
-        &entry,
-        voters.now,
-    )?;
+    let places = lists::add(registers, view, kind, &voters.live[1..], &entry, voters.now)?;
     let theirs =
         |place: Place| async move { (place.to, place.digest().await.and_then(NonZeroU64::new)) };
     let theirs: FuturesUnordered<_> = places.into_iter().map(theirs).collect();
     let own = pin!(stream::once(async {
-        let digests = accept_all(registers, view.fence, epoch(view), [(key, proposal)]);
+        let digests = vote_on_all(registers, view.fence, epoch(view), phase, [(key, proposal)]);
         let digest = digests.await.ok().and_then(|mut digests| digests.pop());
         (registers.me, digest.and_then(NonZeroU64::new))
     }));
@@ -235,10 +241,11 @@ pub(super) async fn serve_reads(
 }
 
 /// Answers a list of encoded proposals.
-pub(super) async fn serve_accepts(
+pub(super) async fn serve_phase(
     registers: &Registers,
     fence: Fence,
     senders_epoch: u64,
+    phase: Phase,
     entries: Vec<Bytes>,
 ) -> Result<Digests, ReplicaError> {
     let mut keys = Vec::with_capacity(entries.len());
@@ -250,16 +257,18 @@ pub(super) async fn serve_accepts(
     }
 
     OptionFuture::from(registers.begin_prefetch(RecordKind::Register, &keys)).await;
-    let digests = accept_all(registers, fence, senders_epoch, keys.iter().zip(proposals)).await?;
+    let proposals = keys.iter().zip(proposals);
+    let digests = vote_on_all(registers, fence, senders_epoch, phase, proposals).await?;
     Ok(Digests { digests })
 }
 
 /// Votes on the proposals, and returns the digests after one sync. A refusal or failure is left for
 /// the proposer to find and report.
-async fn accept_all<'a>(
+async fn vote_on_all<'a>(
     registers: &Registers,
     fence: Fence,
     senders_epoch: u64,
+    phase: Phase,
     proposals: impl IntoIterator<Item = (&'a ObjectKey, Proposal)>,
 ) -> Result<Vec<u64>, ReplicaError> {
     registers.admit_copy().await?;
@@ -267,13 +276,25 @@ async fn accept_all<'a>(
     let mut last_write = None;
     let digest = |(key, proposal): (&ObjectKey, Proposal)| {
         let ballot = proposal.ballot;
-        let action = Action::Accept(proposal);
+        let base = proposal.base;
+        let horizon = proposal.register.horizon;
+        let action = match phase {
+            Phase::Prepare => Action::Prepare(proposal),
+            Phase::Accept => Action::Accept(proposal),
+        };
         let Ok((response, written)) = vote(registers, fence, senders_epoch, key, &action, ballot)
         else {
             return 0;
         };
         last_write = last_write.max(written);
-        response.digest().map_or(0, NonZeroU64::get)
+
+        // Among slots without a value, phase 2 must continue from the highest horizon.
+        let is_expected = |slot: &Slot| match phase {
+            Phase::Prepare => slot.accepted == base && slot.register.horizon <= horizon,
+            Phase::Accept => true,
+        };
+        let digest = response.digest().filter(|_| is_expected(&response.slot));
+        digest.map_or(0, NonZeroU64::get)
     };
     let digests = proposals.into_iter().map(digest).collect();
 

@@ -20,6 +20,7 @@ use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::quorum::{PeerHealth, Silences, Wait};
 use dynamokv_coordinator::{Answer, Error, Membership, ReplicaError};
 use dynamokv_register::Command;
+use dynamokv_register::functions::{Function, Recover, Restore};
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_rpc::{less_response_time, pb};
 use dynamokv_storage::ObjectKey;
@@ -48,13 +49,9 @@ pub(super) async fn submit(
     let mut is_in_doubt = false;
     let mut ended = None;
 
-    // Try the near owner, which may be this node, and then the owners that come before this node.
-    let ranked = owners_before_me(registers, key);
-    let near = ranked
-        .first()
-        .and_then(|first| near_owner(registers, key, *first));
-    let near = near.into_iter().map(|node| (node, Role::Near));
-    for (node, role) in near.chain(ranked.into_iter().map(|node| (node, Role::Ranked))) {
+    let others =
+        (!is_first_load(registers, key, &command).await).then(|| proposers(registers, key));
+    for (node, role) in others.into_iter().flatten() {
         let result = if node == registers.me {
             Box::pin(queue::submit(
                 registers,
@@ -94,6 +91,33 @@ pub(super) async fn submit(
         _ if is_in_doubt => Err(Error::Interrupted),
         result => result,
     }
+}
+
+/// Returns the nodes to try before this one: the near owner, which may be this node, and then the
+/// owners that come before this node.
+pub(super) fn proposers(
+    registers: &Registers,
+    key: &ObjectKey,
+) -> impl Iterator<Item = (NodeId, Role)> + use<> {
+    let ranked = owners_before_me(registers, key);
+    let near = ranked
+        .first()
+        .and_then(|first| near_owner(registers, key, *first));
+    let near = near.into_iter().map(|node| (node, Role::Near));
+    near.chain(ranked.into_iter().map(|node| (node, Role::Ranked)))
+}
+
+/// Returns whether an import or a restore brings a key that this owner has no value of. No other
+/// node is likely to propose it, and the keys of a batch share their messages if they stay here.
+async fn is_first_load(registers: &Registers, key: &ObjectKey, command: &Command) -> bool {
+    let name = &command.call.name;
+    if name != Restore::NAME && name != Recover::NAME {
+        return false;
+    }
+
+    registers.prefetch_register(key).await;
+    let own = registers.own_slot(&registers.cluster.view(), key);
+    own.is_some_and(|own| own.accepted == 0)
 }
 
 /// Returns whether an owner has too much to do. Another proposer would only interrupt it.

@@ -12,7 +12,9 @@ fn the_fields_in_message_are_stable() {
            42 040a02ac02       = subject: Some(Compare({ partitions: [300]
            62 040a02ac02       = subject: Some(Lost({ partitions: [300]
            6a 030a01ff         = subject: Some(Reads({ entries: [b"\xff"]
-           72 030a01ff         = subject: Some(Accepts({ entries: [b"\xff"]"#,
+           72 030a01ff         = subject: Some(Accepts({ entries: [b"\xff"]
+           8a01 030a01ff       = subject: Some(Prepares({ entries: [b"\xff"]
+           9201 030a01ff       = subject: Some(Ahead({ entries: [b"\xff"]"#,
     );
 
     check_fields::<Submit>(

@@ -37,7 +37,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Reads,
+    Prepares,
     Accepts,
+    Ahead,
 }
 
 #[derive(Default)]
@@ -164,7 +166,9 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
     let entries = unsent.map(|unsent| unsent.entries).unwrap_or_default();
     let subject = match kind {
         Kind::Reads => Subject::Reads(Entries { entries }),
+        Kind::Prepares => Subject::Prepares(Entries { entries }),
         Kind::Accepts => Subject::Accepts(Entries { entries }),
+        Kind::Ahead => Subject::Ahead(Entries { entries }),
     };
 
     // The call is given up before its deadline, so that a slow owner does not count as down.
@@ -195,8 +199,8 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
     let _ = list.digests.set(votes.unwrap_or_default().digests);
 }
 
-/// Lets the reads of a list ask the other owners once its recipient is quiet. Accepts have asked
-/// all owners already.
+/// Lets the reads of a list ask the other owners once its recipient is quiet. The two phases have
+/// asked all owners already.
 async fn release_if_quiet(
     registers: &Registers,
     to: NodeId,
@@ -206,8 +210,8 @@ async fn release_if_quiet(
 ) -> ! {
     let coordinator = &registers.coordinator;
     let wait = match kind {
-        Kind::Reads => Wait::Read,
-        Kind::Accepts => Wait::Write,
+        Kind::Reads | Kind::Ahead => Wait::Read,
+        Kind::Prepares | Kind::Accepts => Wait::Write,
     };
     coordinator.until_quiet(to, wait, asked).await;
 

@@ -11,7 +11,7 @@ use prost::{Message, Oneof};
 pub(super) struct Question {
     #[prost(uint64, tag = "1")]
     pub(super) epoch: u64,
-    #[prost(oneof = "Subject", tags = "7, 8, 12, 13, 14, 15")]
+    #[prost(oneof = "Subject", tags = "7, 8, 12, 13, 14, 15, 17, 18")]
     pub(super) subject: Option<Subject>,
 }
 
@@ -35,6 +35,12 @@ pub(super) enum Subject {
     /// Answered by a [`KeptPage`].
     #[prost(message, tag = "15")]
     Kept(Kept),
+    /// Encoded proposals. Answered by the [`Digests`] of the promises.
+    #[prost(message, tag = "17")]
+    Prepares(Entries),
+    /// Encoded keys, to be prepared [ahead](super::ahead). The answer is empty.
+    #[prost(message, tag = "18")]
+    Ahead(Entries),
 }
 
 /// Requests a node's slots of ascending partitions, also those that it has only

@@ -6,7 +6,8 @@
 //! rules, and `docs/internals/registers.md` the reasons.
 //!
 //! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
-//! - [`fast_path`]: the usual reads and accepts, which share [`lists`] to the other owners.
+//! - [`fast_path`]: the usual reads and phases, which share [`lists`] to the other owners.
+//! - [`splices`]: accepts that carry only a change. [`ahead`]: the prepares of a pipeline.
 //! - [`programs`]: commands of Redis as a function of a register. Their reads share [`collections`].
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
 //! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
@@ -20,6 +21,7 @@
 //! Invariant: only a round writes a voter's register. Hints, anti-entropy and transfers never copy
 //! one, since a copy would count as a vote that its owner has never given.
 
+mod ahead;
 pub(crate) mod answer;
 mod ballots;
 mod batch;
@@ -45,6 +47,7 @@ mod queue;
 pub(crate) mod requests;
 pub(crate) mod restore;
 mod salvage;
+mod splices;
 mod survey;
 pub(crate) mod sweep;
 pub(crate) mod votes;
@@ -53,8 +56,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::Slots;
-use dynamokv_coordinator::{Membership, PauseDetector};
-use dynamokv_register::{Acceptor, Listed, Now};
+use dynamokv_coordinator::{Membership, PauseDetector, View};
+use dynamokv_register::{Acceptor, Listed, Now, Slot};
 use dynamokv_ring::{PartitionId, Placement};
 use dynamokv_serve::time_slices::TimeSlices;
 use dynamokv_storage::ObjectKey;
@@ -84,6 +87,8 @@ pub(crate) struct Registers {
     queues: Cache<u128, Arc<queue::Queue>>,
     collections: collections::Collections,
     lists: lists::Lists,
+    /// The room for [`splices`] that outlast their rounds.
+    lasting_bytes: Arc<Semaphore>,
     /// For the first attempts at programs.
     slices: TimeSlices,
     salvaged: salvage::Salvaged,
@@ -117,6 +122,7 @@ impl Registers {
             queues: Cache::new(QUEUES_MAX),
             collections: collections::Collections::new(store.options().cache_bytes),
             lists: lists::Lists::default(),
+            lasting_bytes: Arc::new(Semaphore::new(splices::LASTING_BYTES_MAX)),
             slices: TimeSlices::default(),
             salvaged: salvage::Salvaged::default(),
             catching_up: Mutex::default(),
@@ -141,6 +147,15 @@ impl Registers {
         self.blocking.holds_writes() && self.acceptor.is_locked(partition)
     }
 
+    /// This node's slot, which may be unsynced or outdated.
+    fn own_slot(&self, view: &View, key: &ObjectKey) -> Option<Slot> {
+        let partition = view.current.partition_of(key.token());
+        if !view.stores(self.me, key.token()) || self.would_stall(partition) {
+            return None;
+        }
+        self.acceptor.read(partition, key).ok()
+    }
+
     fn now(&self) -> Now {
         let reading = self.clock.read();
         let mut now = Now::default();
@@ -151,6 +166,11 @@ impl Registers {
         now.monotonic_us = self.ballots.micros();
         now.window_ms = self.config.idempotency_window().as_millis() as u64;
         now
+    }
+
+    /// Returns whether all members know splices and lists of prepares.
+    fn has_format_11(&self) -> bool {
+        self.store.format() >= 11
     }
 
     fn slow(&self) -> Duration {

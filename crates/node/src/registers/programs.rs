@@ -21,8 +21,8 @@ use prost::Message;
 use tokio::task::coop::consume_budget;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::Registers;
 use super::requests::{self, Wanted, applied, check_copies, command, decide};
+use super::{Registers, ahead};
 use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::objects::ProgramReply;
@@ -39,7 +39,7 @@ pub(crate) struct Input {
     pub(crate) entry: Option<Entry>,
     /// What `WATCH` compares. Only a register has one.
     pub(crate) stamp: Option<Stamp>,
-    /// The index of the value, for a program that only reads.
+    /// The index of the value.
     pub(crate) shared: Option<Arc<SharedCollection>>,
 }
 
@@ -48,6 +48,8 @@ pub(crate) struct Input {
 pub(crate) struct Runner {
     context: Context,
     keyspace: KeyspaceSettings,
+    /// Whether a pipeline may announce its writes. Each announcement would count against a quota.
+    takes_announcements: bool,
 }
 
 impl Runner {
@@ -70,7 +72,12 @@ impl Runner {
         context.runs_scripts = config.redis_scripts;
         context.seed = registers.ballots.random();
 
-        Self { context, keyspace }
+        Self {
+            context,
+            keyspace,
+            takes_announcements: registers.has_format_11()
+                && keyspace.requests_per_second.is_none(),
+        }
     }
 
     /// Returns the encoded answer, and the change.
@@ -108,6 +115,8 @@ impl Runner {
         let key = Key::new(name.clone(), found.entry, self.context).sharing(found.shared);
         let (mut answer, change) = program.run_within(key, found.stamp, allowance, work)?;
         answer.is_non_atomic = self.keyspace.non_atomic && program.commands.is_empty();
+        let is_new = found.stamp.is_some_and(|stamp| stamp.version == 0);
+        answer.is_new_key = is_new && change != Change::None && self.takes_announcements;
         Ok((answer.encode_to_vec().into(), change))
     }
 
@@ -142,7 +151,7 @@ impl Runner {
 }
 
 /// Returns what a program finds in a register.
-pub(crate) fn found(key: &ObjectKey, register: &Register, now: &Now) -> Input {
+fn found(registers: &Registers, key: &ObjectKey, register: &Register, now: &Now) -> Input {
     let entry = |body| Entry::new(body, register.content_type.clone(), register.expires_ms);
     let entry = register.value().map(entry);
 
@@ -153,10 +162,11 @@ pub(crate) fn found(key: &ObjectKey, register: &Register, now: &Now) -> Input {
     stamp.at_ms = now.ms;
     stamp.memory_ms = now.window_ms;
 
+    let share = |entry| registers.collections.share(key.token(), entry);
     Input {
+        shared: entry.as_ref().and_then(share),
         entry,
         stamp: Some(stamp),
-        shared: None,
     }
 }
 
@@ -186,10 +196,7 @@ pub(crate) async fn read(
     let by = registers.me;
     let ran = {
         let now = registers.now();
-        let mut found = found(key, &register, &now);
-        let share = |entry| registers.collections.share(key.token(), entry);
-        found.shared = found.entry.as_ref().and_then(share);
-
+        let found = found(registers, key, &register, &now);
         let runner = Runner::at(registers, *keyspace, &now);
         if let Some(answer) = runner.try_at_once(&program, key, &found) {
             return Ok(ProgramReply { answer, by });
@@ -210,6 +217,13 @@ pub(crate) async fn write(
 ) -> Result<ProgramReply, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
     check_copies(registers)?;
+
+    if program == Program::ANNOUNCEMENT && registers.has_format_11() {
+        ahead::announce(registers, key.clone());
+        let answer = Bytes::new();
+        let by = registers.me;
+        return Ok(ProgramReply { answer, by });
+    }
 
     let hash = xxh3_64(&program);
     let mut call = Call::default();
@@ -273,7 +287,7 @@ pub(super) fn apply(
 
     let keyspace = registers.keyspaces.get(key.keyspace());
     let runner = Runner::at(registers, keyspace, now);
-    let found = found(key, register, now);
+    let found = found(registers, key, register, now);
     let (answer, change) = runner.run_within(&program, key.key(), found, allowance, work)?;
 
     // Turn the change into an effect, if the keyspace allows its ttl and has room for it.

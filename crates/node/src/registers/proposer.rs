@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::quorum::Wait;
-use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
+use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership, ReplicaError};
 use dynamokv_handoff::Backoff;
 use dynamokv_register::{Action, Proposal, Register, Response, Slot, Verdict, Vote};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
@@ -33,8 +33,10 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::batch::QueuedOutcome;
-use super::electorate::{Electorate, Nodes, epoch};
+use super::electorate::{Electorate, Nodes, Outgoing, epoch};
+use super::fast_path::Phase;
 use super::queue::Queue;
+use super::splices::SplicedAccept;
 use super::{Registers, fast_path};
 use crate::base::lost;
 
@@ -47,13 +49,22 @@ const PAUSES: Backoff = Backoff {
 /// The near owner takes a key over from another proposer after so long without a round.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// A quorum has accepted this node's ballot, and so has promised it the next one.
+/// A quorum has promised this node a ballot: by accepting its last round, or [ahead](super::ahead).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Promise {
+    /// The ballot of the value that the quorum has; 0 if it has none.
     accepted: u64,
+    ballot: u64,
     /// The promise is void under other quorums, whose owners have not given it. `None` only with a
     /// planted bug.
     quorums: Option<Quorums>,
+}
+
+impl Promise {
+    /// Returns whether a slot has seen no other proposer since.
+    fn is_for(&self, slot: &Slot) -> bool {
+        slot.accepted == self.accepted && slot.promised == self.ballot
+    }
 }
 
 /// Identifies the quorums of one stage of a membership change.
@@ -68,8 +79,35 @@ struct Quorums {
 struct Prepared {
     /// The ballot that a quorum has promised.
     ballot: u64,
-    /// The value from which phase 2 must continue.
-    found: Register,
+    /// Has the value from which phase 2 must continue.
+    found: Slot,
+}
+
+/// What a phase asks of each owner.
+enum Asked {
+    Plain(Outgoing),
+    Spliced(Arc<SplicedAccept>),
+}
+
+impl Asked {
+    async fn send(
+        &self,
+        electorate: &Electorate<'_>,
+        to: NodeId,
+        deadline: Instant,
+    ) -> Result<Response, ReplicaError> {
+        match self {
+            Self::Plain(request) => electorate.ask(to, request, deadline).await,
+            Self::Spliced(accept) => Box::pin(Arc::clone(accept).ask(to, deadline)).await,
+        }
+    }
+
+    fn wait(&self) -> Option<Wait> {
+        match self {
+            Self::Plain(request) => request.wait(),
+            Self::Spliced(_) => Some(Wait::Write),
+        }
+    }
 }
 
 /// How many owners a phase asks and waits for.
@@ -201,7 +239,7 @@ impl<'a> Proposer<'a> {
             // Phase 1, unless the last round has left a promise.
             let prepared = match self.redeem(promise.take(), own) {
                 None => {
-                    let prepared = Box::pin(self.prepare()).await;
+                    let prepared = Box::pin(self.prepare_soon(registers)).await;
                     time_slice().await;
                     prepared
                 }
@@ -209,7 +247,9 @@ impl<'a> Proposer<'a> {
             };
 
             // Phase 2.
-            if let Some(Prepared { ballot, found }) = prepared {
+            if let Some(prepared) = prepared {
+                let found = prepared.found.register.clone();
+
                 // Phase 1 may have found a ttl. The commands that stay use its ballot, or a steady
                 // flow of declined ones would starve them.
                 if queue.may_decline() && queue.would_lease(registers, key, found.clone()) {
@@ -220,7 +260,9 @@ impl<'a> Proposer<'a> {
                 }
 
                 // A command with a ttl may arrive while a slow program runs.
-                let batch = queue.propose(registers, key, found, ballot).await?;
+                let batch = queue
+                    .propose(registers, key, found, prepared.ballot)
+                    .await?;
                 if batch.register.expires_ms.is_some() && queue.may_decline() {
                     queue.decline(registers.me);
                     return Ok(Vec::new());
@@ -231,7 +273,7 @@ impl<'a> Proposer<'a> {
                     refused.retain(|it| it.outcome.verdict() != Verdict::Applied);
                     queue.answer(refused, &[], registers.me);
                 }
-                *promise = self.accept_soon(registers, ballot, &batch.register).await;
+                *promise = self.accept_soon(registers, prepared, &batch.register).await;
                 if promise.is_some() {
                     return Ok(batch.outcomes);
                 }
@@ -259,8 +301,7 @@ impl<'a> Proposer<'a> {
         };
         let register = &own.register;
 
-        let has_proposed_last = promise.is_some_and(|promise| promise.accepted == own.accepted)
-            && own.promised == register.next_ballot(own.accepted);
+        let has_proposed_last = promise.is_some_and(|promise| promise.is_for(own));
 
         // Rounds without phase 1 draw no new ballot, so the time of the last write counts too.
         let since_write_ms = registers.clock.now_ms().abs_diff(register.time_ms);
@@ -331,15 +372,12 @@ impl<'a> Proposer<'a> {
             let began = Instant::now();
             let prepared = if planted::is("register-copied") {
                 let ballot = self.electorate.registers.ballots.next();
-                self.own_slot().map(|own| Prepared {
-                    ballot,
-                    found: own.register,
-                })
+                self.own_slot().map(|own| Prepared { ballot, found: own })
             } else {
                 self.prepare().await
             };
             if let Some(Prepared { ballot, found }) = prepared
-                && let Some(promise) = self.accept(ballot, &found, Reach::All).await
+                && let Some(promise) = self.accept(ballot, &found.register, Reach::All).await
                 && self.own_slot().is_some_and(|own| own.accepted >= ballot)
             {
                 return Ok(Some(promise));
@@ -393,27 +431,67 @@ impl<'a> Proposer<'a> {
         })
     }
 
+    /// Runs phase 1 for a key that has never had a value, unless a write has arrived already, and
+    /// keeps the promise for that write.
+    pub(super) async fn prepare_ahead(&mut self, registers: &Arc<Registers>, queue: &Queue) {
+        if !queue.has_commands()
+            && let Ok(mut promise) = queue.turn.try_lock()
+            && let Some(own) = self.own_slot()
+            && own.accepted == 0
+            && !promise.is_some_and(|promise| promise.is_for(&own))
+            && let Some(Prepared { ballot, .. }) = self.prepare_own(registers, own).await
+        {
+            *promise = Some(self.promise(0, ballot));
+        }
+    }
+
     /// Phase 1. Returns `None` if no quorum has promised the ballot.
     async fn prepare(&mut self) -> Option<Prepared> {
         let ballot = self.electorate.registers.ballots.next();
         let action = Action::Prepare(self.proposal(ballot, Register::default()));
         let votes = self.gather(action, Reach::Quorum).await?;
-        let found = self.electorate.owners.latest(&votes)?.register.clone();
+        let found = self.electorate.owners.latest(&votes)?.clone();
         Some(Prepared { ballot, found })
     }
 
-    /// Uses the promise from this node's last round in place of phase 1, unless its own slot shows
-    /// that another node has proposed since. If one has done so unnoticed, phase 2 is outbid.
+    /// As [`prepare`](Self::prepare), on the fast path if that decides it.
+    async fn prepare_soon(&mut self, registers: &Arc<Registers>) -> Option<Prepared> {
+        if let Some(own) = self.own_slot()
+            && let Some(prepared) = self.prepare_own(registers, own).await
+        {
+            return Some(prepared);
+        }
+        Box::pin(self.prepare()).await
+    }
+
+    /// Phase 1 on the fast path. It succeeds only if a majority has the value of this node.
+    async fn prepare_own(&mut self, registers: &Arc<Registers>, own: Slot) -> Option<Prepared> {
+        if !registers.has_format_11() {
+            return None;
+        }
+
+        registers.ballots.see(own.promised);
+        let ballot = registers.ballots.next();
+        let mut proposal = self.proposal(ballot, Register::default());
+        proposal.base = own.accepted;
+        proposal.register.horizon = own.register.horizon;
+
+        self.run_fast(registers, Phase::Prepare, proposal).await?;
+        Some(Prepared { ballot, found: own })
+    }
+
+    /// Uses the promise that this node has kept in place of phase 1, unless its own slot shows that
+    /// another node has proposed since. If one has done so unnoticed, phase 2 is outbid.
     fn redeem(&self, promise: Option<Promise>, own: Option<Slot>) -> Option<Prepared> {
-        let own = own.filter(|own| promise == Some(self.promise(own.accepted)))?;
-        let is_last = own.promised == own.register.next_ballot(own.accepted)
-            || planted::is("promise-outlives-stage");
+        let promise = promise.filter(|it| *it == self.promise(it.accepted, it.ballot))?;
+        let own = own.filter(|own| own.accepted == promise.accepted)?;
+        let is_last = promise.is_for(&own) || planted::is("promise-outlives-stage");
 
         // A write that is proposed without a live quorum would end as unknown, not as "not
         // applied".
         (is_last && self.electorate.has_live_quorum()).then_some(Prepared {
             ballot: own.promised,
-            found: own.register,
+            found: own,
         })
     }
 
@@ -421,25 +499,48 @@ impl<'a> Proposer<'a> {
     async fn accept(&mut self, ballot: u64, register: &Register, reach: Reach) -> Option<Promise> {
         let action = Action::Accept(self.proposal(ballot, register.clone()));
         self.gather(action, reach).await?;
-        Some(self.promise(ballot))
+        Some(self.promise(ballot, register.next_ballot(ballot)))
     }
 
-    /// As [`accept`](Self::accept) by a quorum, on the fast path if that decides it.
+    /// As [`accept`](Self::accept) by a quorum: as splices of what phase 1 has found if they are
+    /// worth it, and else on the fast path if that decides it.
     async fn accept_soon(
         &mut self,
         registers: &Arc<Registers>,
-        ballot: u64,
+        Prepared { ballot, found }: Prepared,
         register: &Register,
     ) -> Option<Promise> {
         let proposal = self.proposal(ballot, register.clone());
-        let view = &self.electorate.view;
-        match fast_path::accept(registers, view, self.key, proposal, self.deadline).await {
-            Some(answers) => {
-                self.answers = answers;
-                Some(self.promise(ballot))
-            }
-            None => Box::pin(self.accept(ballot, register, Reach::Quorum)).await,
+        if let Some(spliced) = SplicedAccept::new(registers, &self.electorate, &proposal, &found) {
+            Box::pin(self.gather_for(&Asked::Spliced(spliced), Reach::Quorum)).await?;
+        } else if self
+            .run_fast(registers, Phase::Accept, proposal)
+            .await
+            .is_none()
+        {
+            Box::pin(self.accept(ballot, register, Reach::Quorum)).await?;
         }
+        Some(self.promise(ballot, register.next_ballot(ballot)))
+    }
+
+    /// Runs a phase on the fast path. Returns `None` unless a majority has granted it there.
+    async fn run_fast(
+        &mut self,
+        registers: &Arc<Registers>,
+        phase: Phase,
+        proposal: Proposal,
+    ) -> Option<()> {
+        let view = &self.electorate.view;
+        let answers =
+            fast_path::run_phase(registers, view, self.key, phase, proposal, self.deadline);
+        self.answers = answers.await?;
+        Some(())
+    }
+
+    /// As [`gather_for`](Self::gather_for), with one request for all owners.
+    async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
+        let asked = Asked::Plain(self.electorate.request(action));
+        self.gather_for(&asked, reach).await
     }
 
     /// Asks the owners, and returns their votes if they are a quorum.
@@ -448,10 +549,9 @@ impl<'a> Proposer<'a> {
     /// copy, whose vote could undo a write. They count as a last resort, when the other owners have
     /// failed or are slow; otherwise one restart while another owner is down would stop the key.
     /// They never do with `require-catch-up`, and for [`Reach::All`] only to move a partition.
-    async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
+    async fn gather_for(&mut self, request: &Asked, reach: Reach) -> Option<Vec<Vote>> {
         let electorate = &self.electorate;
         let deadline = self.deadline;
-        let request = &electorate.request(action);
         let live = electorate.live();
 
         let unanswered = |node| {
@@ -479,7 +579,7 @@ impl<'a> Proposer<'a> {
             Reach::Quorum | Reach::All => live.len(),
         });
         let ask =
-            |&node: &NodeId| async move { (node, electorate.ask(node, request, deadline).await) };
+            |&node: &NodeId| async move { (node, request.send(electorate, node, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
 
         let asked = Instant::now();
@@ -601,24 +701,22 @@ impl<'a> Proposer<'a> {
         locked.map_err(|_| Error::TooLate)
     }
 
-    /// This node's slot, which may be unsynced or outdated.
     fn own_slot(&self) -> Option<Slot> {
-        let registers = self.electorate.registers;
-        if !self.electorate.view.stores(registers.me, self.key.token())
-            || registers.would_stall(self.partition)
-        {
-            return None;
-        }
-        registers.acceptor.read(self.partition, self.key).ok()
+        let electorate = &self.electorate;
+        electorate.registers.own_slot(&electorate.view, self.key)
     }
 
-    fn promise(&self, accepted: u64) -> Promise {
+    fn promise(&self, accepted: u64, ballot: u64) -> Promise {
         let quorums = Quorums {
             epoch: epoch(&self.electorate.view),
             writes: self.electorate.view.writes,
         };
         let quorums = (!planted::is("promise-outlives-stage")).then_some(quorums);
-        Promise { accepted, quorums }
+        Promise {
+            accepted,
+            ballot,
+            quorums,
+        }
     }
 
     fn proposal(&self, ballot: u64, register: Register) -> Proposal {
@@ -626,6 +724,7 @@ impl<'a> Proposer<'a> {
             key: self.encoded_key.clone(),
             ballot,
             register,
+            ..Proposal::default()
         }
     }
 

@@ -79,7 +79,8 @@ fn redis_answers() {
         r#"0a 01ff   = replies: [b"\xff"]
            10 01     = is_aborted: true
            1a 020801 = stamp: Some({ incarnation: 1
-           20 01     = is_non_atomic: true"#,
+           20 01     = is_non_atomic: true
+           28 01     = is_new_key: true"#,
     );
 }
 

@@ -85,6 +85,8 @@ pub(crate) struct Network {
     pub(crate) listed_reads: Arc<AtomicUsize>,
     /// The bytes of the messages of anti-entropy between sites.
     pub(crate) repair_bytes: Arc<AtomicUsize>,
+    /// The number of calls with one prepare or more.
+    pub(crate) prepare_calls: Arc<AtomicUsize>,
     /// What owners of registers were asked.
     pub(crate) actions: Arc<Mutex<Vec<Action>>>,
     /// The disks of the nodes, if they have [majorities](Self::with_majorities).

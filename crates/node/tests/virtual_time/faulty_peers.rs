@@ -31,17 +31,19 @@ pub(crate) struct FaultyPeers {
 
 type Answer<T> = Result<T, ReplicaError>;
 
-/// The part of a request to an owner that has a list of accepts, or a forwarded command.
+/// The part of a request to an owner that has a list of proposals, or a forwarded command.
 #[derive(prost::Message)]
 struct Question {
     #[prost(message, required, tag = "14")]
-    accepts: Accepts,
+    accepts: Proposals,
+    #[prost(message, required, tag = "17")]
+    prepares: Proposals,
     #[prost(bytes = "bytes", optional, tag = "7")]
     submit: Option<Bytes>,
 }
 
 #[derive(prost::Message)]
-struct Accepts {
+struct Proposals {
     #[prost(message, repeated, tag = "1")]
     entries: Vec<dynamokv_register::Proposal>,
 }
@@ -215,9 +217,14 @@ impl ReplicaTransport for FaultyPeers {
             return Err(ReplicaError::Lost("timed out".to_owned()));
         }
 
-        let listed = question.accepts.entries;
-        let accepts = listed.into_iter().map(Action::Accept);
-        let asked = action.clone().into_iter().chain(accepts);
+        let has_prepares =
+            matches!(action, Some(Action::Prepare(_))) || !question.prepares.entries.is_empty();
+        let accepts = question.accepts.entries.into_iter().map(Action::Accept);
+        let prepares = question.prepares.entries.into_iter().map(Action::Prepare);
+        let asked = action.into_iter().chain(accepts).chain(prepares);
+        self.network
+            .prepare_calls
+            .fetch_add(has_prepares.into(), Relaxed);
         self.network.actions.lock().extend(asked);
 
         self.travel_one_way(to).await;
@@ -226,7 +233,7 @@ impl ReplicaTransport for FaultyPeers {
             .ask_acceptor(to, fence, request, limit)
             .await;
         self.travel_one_way(to).await;
-        if let Some(Action::Prepare(_)) = action {
+        if has_prepares {
             delay(&self.network.delays, to).await;
         }
         answer

@@ -14,6 +14,7 @@ mod key_expiry;
 mod keyspace_words;
 mod listings;
 mod plain_calls;
+mod register_costs;
 mod registers;
 mod repair_traffic;
 mod restores;

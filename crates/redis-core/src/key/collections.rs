@@ -106,6 +106,12 @@ impl Key {
 
     /// Returns the collection, which it decodes on first use.
     fn open<T: Decode>(&mut self) -> Result<&mut T, Reply> {
+        if self.open_shared::<T>()? {
+            let collection = self.read::<T>()?.clone();
+            self.meter.charge(collection.passing_work())?;
+            self.value = Value::decoded(collection);
+        }
+
         match (self.kind(), &self.value) {
             (None, _) => self.value = Value::decoded(T::default()),
             (Some(kind), Value::Encoded(body, _)) if kind == T::KIND => {

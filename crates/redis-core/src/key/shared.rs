@@ -1,8 +1,8 @@
-//! A stored collection that many programs read.
+//! A stored collection that many programs read, and whose index outlasts their writes.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 
@@ -15,14 +15,24 @@ const BYTES_MIN: usize = 4 << 10;
 /// Decoding costs about so many scans. A value that changes sooner is never decoded for a look-up.
 const SCANS_MAX: u32 = 8;
 
-/// The index of one stored body. A store that keeps it lets reads search instead of scanning.
+/// The index of one stored body. A store that keeps it lets reads search instead of scanning,
+/// and spares writes the decoding.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct SharedCollection {
     body: Bytes,
     kind: Kind,
     scans: AtomicU32,
-    decoded: OnceLock<Box<dyn Collection>>,
+    decoded: OnceLock<Arc<dyn Collection>>,
+    /// What the last write has made of it. The store may or may not come to have that.
+    written: Mutex<Option<Written>>,
+}
+
+#[derive(Debug)]
+struct Written {
+    body: Bytes,
+    kind: Kind,
+    collection: Arc<dyn Collection>,
 }
 
 impl SharedCollection {
@@ -38,7 +48,31 @@ impl SharedCollection {
             kind: Kind::of(entry.media_type.as_deref()),
             scans: AtomicU32::new(0),
             decoded: OnceLock::new(),
+            written: Mutex::default(),
         }
+    }
+
+    /// Creates one for the next value of the same key. It has an index already if the entry has the
+    /// bytes of this one, or those that its last write has made. O(size).
+    #[must_use]
+    pub fn followed_by(&self, entry: &Entry) -> Self {
+        let mut next = Self::new(entry);
+        let is_same = |kind, body: &Bytes| kind == next.kind && *body == next.body;
+
+        let written = self.written.lock().ok().and_then(|mut it| it.take());
+        let written = written.filter(|it| is_same(it.kind, &it.body));
+        let unchanged = || {
+            self.decoded
+                .get()
+                .filter(|_| is_same(self.kind, &self.body))
+        };
+        if let Some(known) = written
+            .map(|it| it.collection)
+            .or_else(|| unchanged().cloned())
+        {
+            next.decoded = known.into();
+        }
+        next
     }
 
     /// Returns whether it was made for this very buffer. It keeps the buffer, so no other value can
@@ -47,7 +81,7 @@ impl SharedCollection {
         std::ptr::eq(&*self.body, body)
     }
 
-    /// About the most memory that it keeps: the body, and the index of very short elements.
+    /// About the most memory that it keeps: up to three versions of the body, and an index.
     pub fn memory_bytes(&self) -> usize {
         4 * self.body.len()
     }
@@ -67,12 +101,32 @@ impl SharedCollection {
 }
 
 impl Key {
-    /// Lets reads use `shared` while the key has the body for which that was made.
+    /// Lets commands use `shared` while the key has the body for which that was made.
     #[doc(hidden)]
     #[must_use]
     pub fn sharing(mut self, shared: Option<Arc<SharedCollection>>) -> Self {
         self.shared = shared;
         self
+    }
+
+    /// Returns the body and media type of the value, and leaves its index for the next write.
+    pub(super) fn into_encoded(self) -> Option<(Bytes, Option<String>)> {
+        let Some(shared) = &self.shared else {
+            return self.value.into_encoded();
+        };
+
+        let (body, media_type) = self.value.to_encoded()?;
+        if let Value::Decoded { kind, collection } = self.value
+            && collection.is_fresh()
+            && let Ok(mut written) = shared.written.lock()
+        {
+            *written = Some(Written {
+                body: body.clone(),
+                kind,
+                collection: collection.into(),
+            });
+        }
+        Some((body, media_type))
     }
 
     /// Returns the shared collection, if it is the present value and of this type.
@@ -90,7 +144,7 @@ impl Key {
 
         if shared.decoded.get().is_none() {
             let collection: T = self.decode_all(shared.body.clone())?;
-            shared.decoded.get_or_init(|| Box::new(collection));
+            shared.decoded.get_or_init(|| Arc::new(collection));
         }
         Ok(true)
     }
@@ -151,6 +205,59 @@ mod tests {
             assert_eq!(sharing.finish(), plain.finish());
         }
         assert!(shared.iter().all(|it| it.decoded.get().is_some()));
+    }
+
+    #[test]
+    fn an_index_that_outlasts_writes_changes_no_reply_and_no_effect() {
+        let changes = [
+            "SADD k m#,SADD k #,SREM k m#,SPOP k,SISMEMBER k m#",
+            "HSET k m# new,HSET k n# #,HDEL k m#,HDEL k n#,HGET k m#,HRANDFIELD k",
+            "ZINCRBY k # m#,ZADD k # n#,ZREM k m#,ZPOPMIN k,ZRANK k m#",
+            "LPOP k,RPOP k,LPUSH k #,RPUSH k #,LSET k # x,LINSERT k BEFORE m# y,LREM k 0 m#",
+        ];
+        let mut random = fastrand::Rng::with_seed(1);
+        for (write, changes) in WRITES.into_iter().zip(changes) {
+            let changes = Vec::from_iter(changes.split(','));
+            let mut entry = filled(write);
+            let mut shared = Arc::new(SharedCollection::new(&entry));
+            let mut inherited = 0;
+            for _ in 0..100 {
+                let mut plain = key_of(Some(&entry));
+                let mut sharing = key_of(Some(&entry)).sharing(Some(Arc::clone(&shared)));
+                for _ in 0..3 {
+                    let number = random.usize(..60).to_string();
+                    let line = random.choice(&changes).unwrap().replace('#', &number);
+                    assert_eq!(run(&mut sharing, &line), run(&mut plain, &line), "{line}");
+                }
+                let change = sharing.finish();
+                assert_eq!(change, plain.finish());
+
+                // A store has its own buffer, and may discard a write.
+                let body = match change {
+                    Change::Write { body, .. } if random.u8(..4) > 0 => body,
+                    _ => entry.body,
+                };
+                entry.body = Bytes::copy_from_slice(&body);
+                shared = Arc::new(shared.followed_by(&entry));
+                inherited += usize::from(shared.decoded.get().is_some());
+            }
+            assert!(inherited > 90, "{write}: {inherited}");
+        }
+    }
+
+    #[test]
+    fn a_write_after_a_write_decodes_nothing() {
+        let mut entry = filled(WRITES[1]);
+        let mut shared = Arc::new(SharedCollection::new(&entry));
+        let work = ["HSET k m7 a", "HSET k m8 b"].map(|line| {
+            let mut key = key_of(Some(&entry)).sharing(Some(Arc::clone(&shared)));
+            run(&mut key, line);
+            let work = key.work();
+            entry.body = key.into_encoded().unwrap().0;
+            shared = Arc::new(shared.followed_by(&entry));
+            work
+        });
+        assert!(work[1] * 20 < work[0], "{work:?}");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::sequence::Sequence;
 use super::{Collection, Decode, Kind};
 
 /// Fields with values, in the order in which they were added.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     /// A record has no head and two elements: the field and its value.
     records: Named<0, 2>,

@@ -9,7 +9,7 @@ use super::records::{Extent, Id, Record, Records};
 use super::{Collection, Decode, Kind};
 
 /// Items from left to right. The positions that its functions get must exist.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct List {
     records: Records<0, 1>,
     order: VecDeque<Id>,

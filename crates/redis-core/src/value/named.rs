@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::records::{Id, Records};
 use super::sequence::Sequence;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Named<const HEAD: usize, const ELEMENTS: usize> {
     records: Records<HEAD, ELEMENTS>,
     /// Sorted by the hash of the name and then by the name. So a search seldom reads a record, and
@@ -50,6 +50,11 @@ impl<const HEAD: usize, const ELEMENTS: usize> Named<HEAD, ELEMENTS> {
     pub(super) fn remove(&mut self, id: Id) {
         self.index.remove(self.rank(self.records.name(id)));
         self.records.remove(id);
+    }
+
+    /// See [`Records::note_order`].
+    pub(super) fn note_order(&mut self, ids: impl Iterator<Item = Id>) {
+        self.records.note_order(ids);
     }
 
     fn rank(&self, name: &[u8]) -> usize {

@@ -34,14 +34,31 @@ pub(crate) struct Extent {
     /// The number of added elements for which it has memory.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code))]
     pub(super) slots: usize,
+    /// The number of records that an encoding handles one by one. It copies the others in runs.
+    pub(super) edits: usize,
+    /// The bytes of the stored body that it keeps.
+    pub(super) stored_size: usize,
+}
+
+/// Records that lie side by side, and are copied at once.
+#[derive(Clone, Copy)]
+struct Run {
+    first: Id,
+    last: Id,
+    /// The next record of the collection continues the run if its id is below this.
+    limit: Id,
 }
 
 /// Each record has `HEAD` bytes and then `ELEMENTS` elements, of which the first is its name.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Records<const HEAD: usize, const ELEMENTS: usize> {
     stored: Bytes,
     added: Vec<Bytes>,
     free_slots: Vec<usize>,
+    /// The stored records that are removed.
+    removed: Vec<Id>,
+    /// Whether the collection has its stored records in another order than the body.
+    is_shuffled: bool,
     size: usize,
 }
 
@@ -71,7 +88,17 @@ impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
             len,
             size: self.size,
             slots: self.slots(),
+            edits: match self.is_shuffled {
+                true => len,
+                false => self.slots() + self.removed.len(),
+            },
+            stored_size: self.stored.len(),
         }
+    }
+
+    /// Takes note of the order that a collection has given the stored records by sorting them.
+    pub(super) fn note_order(&mut self, ids: impl Iterator<Item = Id>) {
+        self.is_shuffled = !ids.is_sorted();
     }
 
     /// The most added records that there have been at a time.
@@ -135,13 +162,42 @@ impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
         if let Some(slot) = self.slot(id) {
             self.added[slot] = Bytes::new();
             self.free_slots.push(slot);
+        } else {
+            self.removed.push(id);
         }
     }
 
     /// Returns the body that has all records in this order.
     pub(super) fn encode(&self, ids: impl Iterator<Item = Id>) -> Bytes {
+        let mut removed = self.removed.clone();
+        removed.sort_unstable();
+
+        let run_from = |first: Id| {
+            let next_gap = removed.get(removed.partition_point(|id| *id < first));
+            let limit = match self.is_shuffled || self.slot(first).is_some() {
+                true => 0,
+                false => next_gap.copied().unwrap_or(self.stored.len() as Id),
+            };
+            Run {
+                first,
+                last: first,
+                limit,
+            }
+        };
+
         let mut body = Vec::with_capacity(self.size);
-        ids.for_each(|id| body.extend_from_slice(self.record(id)));
+        let mut put = |run: Run| {
+            let len = (run.last - run.first) as usize + self.record(run.last).len();
+            body.extend_from_slice(&self.find(run.first).1[..len]);
+        };
+        let last_run = ids.fold(None, |run: Option<Run>, id| match run {
+            Some(run) if id < run.limit => Some(Run { last: id, ..run }),
+            ended => {
+                ended.into_iter().for_each(&mut put);
+                Some(run_from(id))
+            }
+        });
+        last_run.into_iter().for_each(put);
         body.into()
     }
 

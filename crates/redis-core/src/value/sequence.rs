@@ -1,22 +1,24 @@
 //! Items in order, which are found by rank or by binary search.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A chunk that grows to twice this many items is split.
 const CHUNK_LEN: usize = if cfg!(test) { 2 } else { 320 };
 
-/// A vector in chunks, so that an insertion or removal moves only the items of one.
-#[derive(Debug, Default)]
+/// A vector in chunks, so that an insertion or removal moves only the items of one. Clones
+/// share the chunks that neither has changed.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Sequence<T> {
     /// None is empty.
-    chunks: Vec<Vec<T>>,
+    chunks: Vec<Arc<Vec<T>>>,
     /// For each chunk, the number of items up to its end.
     ends: Vec<u32>,
 }
 
 impl<T: Copy> Sequence<T> {
     pub(super) fn new(items: &[T]) -> Self {
-        let chunks: Vec<_> = items.chunks(CHUNK_LEN).map(Vec::from).collect();
+        let chunks = Vec::from_iter(items.chunks(CHUNK_LEN).map(Vec::from).map(Arc::new));
         let ends = (1..=chunks.len()).map(|count| items.len().min(count * CHUNK_LEN) as u32);
         Self {
             ends: ends.collect(),
@@ -34,13 +36,13 @@ impl<T: Copy> Sequence<T> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = T> {
-        self.chunks.iter().flatten().copied()
+        self.chunks.iter().flat_map(|chunk| &**chunk).copied()
     }
 
     /// Returns the items with these ranks, which must exist.
     pub(super) fn range(&self, ranks: Range<usize>) -> impl Iterator<Item = T> {
         let (chunk, offset) = self.locate(ranks.start);
-        let items = self.chunks[chunk..].iter().flatten();
+        let items = self.chunks[chunk..].iter().flat_map(|chunk| &**chunk);
         items.skip(offset).take(ranks.len()).copied()
     }
 
@@ -59,19 +61,19 @@ impl<T: Copy> Sequence<T> {
         }
 
         let (chunk, offset) = self.locate(rank);
-        self.chunks[chunk].insert(offset, item);
+        Arc::make_mut(&mut self.chunks[chunk]).insert(offset, item);
         self.ends[chunk..].iter_mut().for_each(|end| *end += 1);
 
         if self.chunks[chunk].len() == 2 * CHUNK_LEN {
-            let upper = self.chunks[chunk].split_off(CHUNK_LEN);
-            self.chunks.insert(chunk + 1, upper);
+            let upper = Arc::make_mut(&mut self.chunks[chunk]).split_off(CHUNK_LEN);
+            self.chunks.insert(chunk + 1, Arc::new(upper));
             self.ends.insert(chunk, self.ends[chunk] - CHUNK_LEN as u32);
         }
     }
 
     pub(super) fn remove(&mut self, rank: usize) -> T {
         let (chunk, offset) = self.locate(rank);
-        let item = self.chunks[chunk].remove(offset);
+        let item = Arc::make_mut(&mut self.chunks[chunk]).remove(offset);
         self.ends[chunk..].iter_mut().for_each(|end| *end -= 1);
 
         if self.chunks[chunk].is_empty() {

@@ -10,7 +10,7 @@ use super::{Collection, Decode, Kind};
 use crate::number::whole;
 
 /// Distinct strings.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Set {
     records: Records<0, 1>,
     order: Sequence<Id>,
@@ -87,8 +87,9 @@ impl Decode for Set {
     }
 
     fn decode(body: Bytes, mut ids: Vec<Id>) -> Option<Self> {
-        let records = Records::new(body);
+        let mut records = Records::new(body);
         ids.sort_unstable_by_key(|&id| sort_key(records.name(id)));
+        records.note_order(ids.iter().copied());
 
         let is_distinct = ids
             .windows(2)

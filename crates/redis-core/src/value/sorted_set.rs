@@ -26,7 +26,7 @@ struct ScoredId {
 }
 
 /// Distinct members in the order of their scores, and then of their bytes.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {
     records: Named<SCORE_BYTES, 1>,
     /// With the scores, so that a search seldom reads a record.
@@ -155,6 +155,7 @@ impl Decode for SortedSet {
         }
 
         order.sort_unstable_by(|&left, &right| set.compare(left, right));
+        set.records.note_order(order.iter().map(|it| it.id));
         set.order = Sequence::new(&order);
         Some(set)
     }

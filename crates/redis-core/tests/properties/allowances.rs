@@ -89,7 +89,7 @@ fn what_grows_with_the_input_is_not_light() {
         (collection("list", 400_000), "llen k"),
         (collection("set", 300_000), "sismember k x"),
         (collection("set", 100_000), &["sismember k x"; 3].join("; ")),
-        (collection("list", 40_000), "lpop k"),
+        (collection("list", 50_000), "lpop k"),
         (None, "setrange k 4100000 x"),
         (None, "sadd k a; srandmember k -1000000"),
         (

@@ -7,4 +7,5 @@ mod interleavings;
 mod owners;
 mod restore;
 mod rounds;
+mod splices;
 mod tier;

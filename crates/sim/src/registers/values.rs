@@ -1,11 +1,13 @@
 //! Clients that put, delete and read. They fight for two keys, and touch the others seldom, so that
-//! owners change and lose their disks between two requests.
+//! owners change and lose their disks between two requests. Every second key has large values, which
+//! travel and are stored as splices.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::rpc::pb::PutRequest;
+use dynamokv::storage::Splices;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -51,10 +53,7 @@ impl Values {
         let record = cluster.record;
         let began = record.now();
         let reply = cluster.read(place, &name(key)).await?;
-        let value = reply.values.first().map(|value| {
-            let bytes = value.value.as_ref().try_into();
-            bytes.map_or(0, u64::from_be_bytes)
-        });
+        let value = reply.values.first().map(|it| number_in(key, &it.value));
         let version = cluster.version(&name(key), reply.version);
         record.count("register reads", 1);
         let event = Event::Read { version, value };
@@ -77,7 +76,7 @@ impl Values {
         let change = value.map_or(Change::Delete { if_version }, |value| {
             Change::Put(Box::new(PutRequest {
                 key: name(key),
-                value: Bytes::copy_from_slice(&value.to_be_bytes()),
+                value: bytes_of(key, value),
                 if_version,
                 ttl_ms: expires.then_some(TTL_MS),
                 ..PutRequest::default()
@@ -176,6 +175,26 @@ fn expiry_after(put: Outcome) -> Event {
         if_version,
         outcome,
     }
+}
+
+/// Returns the value that stands for a number. Two large ones differ in some of eight places, so
+/// splices that are applied to a third one make a value that no client has written.
+fn bytes_of(key: usize, number: u64) -> Bytes {
+    let mut bytes = number.to_be_bytes().to_vec();
+    if key % 2 == 1 {
+        let words = 0..(Splices::RESULT_BYTES_MIN / 2) as u16;
+        bytes.extend(words.flat_map(u16::to_be_bytes));
+        for bit in 0..8 {
+            bytes[500 * (bit + 1)] ^= (number >> bit) as u8 & 1;
+        }
+    }
+    bytes.into()
+}
+
+/// Returns the number that a value stands for; 0 if there is none.
+fn number_in(key: usize, bytes: &Bytes) -> u64 {
+    let number = bytes.first_chunk().copied().map(u64::from_be_bytes);
+    number.filter(|it| bytes_of(key, *it) == bytes).unwrap_or(0)
 }
 
 fn name(key: usize) -> Bytes {

@@ -1,7 +1,8 @@
-//! Redis clients that count and lock through the front end.
+//! Redis clients that count, lock and claim new keys through the front end.
 
 mod gateway;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,8 @@ struct Known {
     /// When the increments began that are in progress, or whose outcome is unknown.
     unknown: Vec<Duration>,
     leases: Vec<Lease>,
+    /// The keys that a client has created.
+    claimed: BTreeSet<String>,
 }
 
 struct Client<'a, K> {
@@ -105,8 +108,9 @@ impl<K: Kv> Client<'_, K> {
     async fn work(mut self) -> io::Result<()> {
         loop {
             self.cluster.await_beat(BEAT).await;
-            match self.dice.within(0, 5) {
+            match self.dice.within(0, 6) {
                 0..=2 => self.lock().await?,
+                6 => self.claim().await?,
                 more => drop(self.count(more as usize - 2).await?),
             }
         }
@@ -164,6 +168,23 @@ impl<K: Kv> Client<'_, K> {
 
         record.count("redis increments applied", applied as u64);
         Ok(applied == times)
+    }
+
+    /// Tries to create the keys of this second in one pipeline, whose prepares are sent ahead.
+    async fn claim(&mut self) -> io::Result<()> {
+        let record = self.cluster.record;
+        let second = record.now().as_secs();
+        let keys = [0, 1, 2, 3].map(|number| format!("redis-claim-{second}-{number}"));
+        let lines = keys.each_ref().map(|key| format!("SET {key} taken NX"));
+        let replies = self.send(&lines.each_ref().map(String::as_str)).await?;
+
+        for (key, reply) in keys.into_iter().zip(replies) {
+            if reply == Reply::OK && !self.known.lock().claimed.insert(key.clone()) {
+                self.cluster
+                    .broken(NAME, &key.into(), "it is created twice");
+            }
+        }
+        Ok(())
     }
 
     /// Takes the lock, and may release it, also after its end, when another client has it.
