@@ -65,6 +65,9 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::AttemptNotMarked, [3, 6, 15]),
     (Bug::DeadRunKept, [1, 2, 3]),
     (Bug::KeyNotIndexed, [1, 2, 3]),
+    (Bug::WrittenSpanKept, [1, 2, 3]),
+    (Bug::FirstSumTrusted, [1, 2, 3]),
+    (Bug::SpliceBaseIgnored, [1, 2, 3]),
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [3, 1, 2]),
     (Bug::HintsNotScanned, [1, 18, 27]),
@@ -233,7 +236,9 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::CatchUpSkipped | Bug::NextRingIgnored => {
             &[Fault::Registers, Fault::Join, Fault::Leave, Fault::NewPlace]
         }
-        Bug::UndecidedValueRead | Bug::DigestIgnored => &[
+        Bug::WrittenSpanKept => &[Fault::Crdts],
+        Bug::FirstSumTrusted => &[Fault::Crdts, Fault::Partition],
+        Bug::UndecidedValueRead | Bug::DigestIgnored | Bug::SpliceBaseIgnored => &[
             Fault::Registers,
             Fault::FullDisk,
             Fault::OneWayLoss,

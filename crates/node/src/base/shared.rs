@@ -54,6 +54,11 @@ macro_rules! deref_to_base {
 pub(crate) use deref_to_base;
 
 impl Base {
+    /// Returns whether the switch `format-11` is on, so that no member is of 0.1.1 any more.
+    pub(crate) fn has_format_11(&self) -> bool {
+        self.store.format() >= 11
+    }
+
     /// Returns whether this node is an owner of a key, or is becoming one.
     pub(crate) fn stores(&self, key: &ObjectKey) -> bool {
         self.cluster.view().stores(self.me, key.token())

@@ -168,11 +168,6 @@ impl Registers {
         now
     }
 
-    /// Returns whether all members know splices and lists of prepares.
-    fn has_format_11(&self) -> bool {
-        self.store.format() >= 11
-    }
-
     fn slow(&self) -> Duration {
         Duration::from_millis(self.config.slow_ms)
     }

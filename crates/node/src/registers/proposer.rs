@@ -84,12 +84,12 @@ struct Prepared {
 }
 
 /// What a phase asks of each owner.
-enum Asked {
-    Plain(Outgoing),
+enum Asked<'a> {
+    Plain(&'a Outgoing),
     Spliced(Arc<SplicedAccept>),
 }
 
-impl Asked {
+impl Asked<'_> {
     async fn send(
         &self,
         electorate: &Electorate<'_>,
@@ -539,8 +539,8 @@ impl<'a> Proposer<'a> {
 
     /// As [`gather_for`](Self::gather_for), with one request for all owners.
     async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
-        let asked = Asked::Plain(self.electorate.request(action));
-        self.gather_for(&asked, reach).await
+        let request = self.electorate.request(action);
+        self.gather_for(&Asked::Plain(&request), reach).await
     }
 
     /// Asks the owners, and returns their votes if they are a quorum.
@@ -549,7 +549,7 @@ impl<'a> Proposer<'a> {
     /// copy, whose vote could undo a write. They count as a last resort, when the other owners have
     /// failed or are slow; otherwise one restart while another owner is down would stop the key.
     /// They never do with `require-catch-up`, and for [`Reach::All`] only to move a partition.
-    async fn gather_for(&mut self, request: &Asked, reach: Reach) -> Option<Vec<Vote>> {
+    async fn gather_for(&mut self, request: &Asked<'_>, reach: Reach) -> Option<Vec<Vote>> {
         let electorate = &self.electorate;
         let deadline = self.deadline;
         let live = electorate.live();

@@ -115,7 +115,7 @@ impl Gate {
         after: Bytes,
     ) -> Result<Option<Count>, Failure> {
         let core = self.core.as_ref();
-        if !keys::index::is_allowed(core) {
+        if !core.has_format_11() {
             return Ok(None);
         }
 

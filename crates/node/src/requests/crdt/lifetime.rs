@@ -182,7 +182,7 @@ impl CrdtRequest<'_> {
 
     /// Returns whether all members heed the times at which the lives of a key have begun.
     pub(super) fn dates_lives(&self) -> bool {
-        self.core.store.format() >= 11
+        self.core.has_format_11()
     }
 
     /// Returns the present lifetime with another end.

@@ -11,24 +11,15 @@ use tokio::time::Instant;
 use crate::base::Base;
 use crate::base::workers::{Ended, Worker};
 
-/// The data format of the switch `format-11`.
-const FORMAT: u64 = 11;
-
 /// Longest interval between checks. The switch and damage wake the worker sooner.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The wait for a ring, for disk space, or for the repair of a record.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Returns whether no member is of 0.1.1 any more, which would neither keep the index nor know the
-/// requests that count keys.
-pub(crate) fn is_allowed(base: &Base) -> bool {
-    base.store.format() >= FORMAT
-}
-
 /// Keeps the index complete for as long as the node runs. Listings work without it, more slowly.
 pub(crate) async fn run(base: &Base, worker: &Worker) -> Ended {
     loop {
-        let is_done = !is_allowed(base) || build(base, worker).await;
+        let is_done = !base.has_format_11() || build(base, worker).await;
 
         let pause = if is_done { LOOK_EVERY } else { RETRY_AFTER };
         let woken = base.keyspaces.index_now.notified();

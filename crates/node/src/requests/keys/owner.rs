@@ -23,7 +23,6 @@ use dynamokv_storage::{
 };
 use prost::Message;
 
-use super::index;
 use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
@@ -157,7 +156,7 @@ impl<'a> Page<'a> {
             scan,
             items: ItemRange::default(),
             now_ms: expiry::hidden_until_ms(&core.clock).ok(),
-            lists_deleted: !index::is_allowed(core),
+            lists_deleted: !core.has_format_11(),
             states: KeyStates::default(),
             holds_until_ms: u64::MAX,
             decoded: 0,
