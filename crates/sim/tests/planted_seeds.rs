@@ -37,7 +37,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ExpiryNotAwaited, [1, 2, 3]),
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
-    (Bug::LogRemovedEarly, [19, 20, 33]),
+    (Bug::LogRemovedEarly, [36, 19, 20]),
     (Bug::VoteNotSynced, [13, 25, 26]),
     (Bug::LearnerCounted, [186, 63, 194]),
     (Bug::CatchUpSkipped, [15, 13, 19]),
@@ -66,8 +66,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::DeadRunKept, [1, 2, 3]),
     (Bug::KeyNotIndexed, [1, 2, 3]),
     (Bug::WrittenSpanKept, [1, 2, 3]),
-    (Bug::FirstSumTrusted, [1, 2, 3]),
-    (Bug::SpliceBaseIgnored, [1, 2, 3]),
+    (Bug::SpliceBaseIgnored, [13, 19, 25]),
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [3, 1, 2]),
     (Bug::HintsNotScanned, [1, 18, 27]),
@@ -130,7 +129,7 @@ const CAUGHT_ELSEWHERE: [Bug; 13] = [
 ];
 
 /// The tests in `fast/scripted` catch these.
-const CAUGHT_BY_SCRIPTS: [Bug; 39] = [
+const CAUGHT_BY_SCRIPTS: [Bug; 40] = [
     Bug::FullReplicaCounted,
     Bug::FullOwnersBypassed,
     Bug::CopyTrusted,
@@ -170,6 +169,7 @@ const CAUGHT_BY_SCRIPTS: [Bug; 39] = [
     Bug::SurvivorEndless,
     Bug::OwnEndIgnored,
     Bug::AnyHashAccepted,
+    Bug::FirstSumTrusted,
 ];
 
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.
@@ -237,7 +237,6 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
             &[Fault::Registers, Fault::Join, Fault::Leave, Fault::NewPlace]
         }
         Bug::WrittenSpanKept => &[Fault::Crdts],
-        Bug::FirstSumTrusted => &[Fault::Crdts, Fault::Partition],
         Bug::UndecidedValueRead | Bug::DigestIgnored | Bug::SpliceBaseIgnored => &[
             Fault::Registers,
             Fault::FullDisk,

@@ -3,7 +3,7 @@
 use dynamokv::UsageReport;
 use dynamokv_antientropy::HashTrees;
 use dynamokv_api::ListKeys;
-use dynamokv_redis::inquiry::{Description, Facts, Inquiry, Size};
+use dynamokv_redis::inquiry::{Count, Description, Facts, Inquiry, Size};
 use dynamokv_redis_core::{Answer, Program, Protocol, Stamp};
 use dynamokv_security::{Token, TokenRecord};
 use dynamokv_testkit::golden::{check_fields, from_hex};
@@ -92,7 +92,8 @@ fn redis_inquiries() {
            5a 0161 = refused: "a"
            62 0161 = keyspaces: ["a"]
            68 01   = counts_keys: true
-           70 01   = accepts_siblings: true"#,
+           70 01   = accepts_siblings: true
+           7a 01ff = count_after: Some(b"\xff")"#,
     );
 
     check_fields::<Facts>(
@@ -105,7 +106,13 @@ fn redis_inquiries() {
            8001 01     = is_created: true
            8801 01     = is_for_strings: true
            9001 01     = is_linearizable: true
-           9801 01     = refuses_writes: true"#,
+           9801 01     = refuses_writes: true
+           a201 020801 = count: Some({ keys: 1"#,
+    );
+
+    check_fields::<Count>(
+        r#"08 8080808010 = keys: 4294967296
+           12 01ff       = next: Some(b"\xff")"#,
     );
 
     check_fields::<Description>(

@@ -145,6 +145,23 @@ fn a_removal_that_reads_after_its_deadline_takes_nothing() {
     check!(scenario, LateReadRemoved);
 }
 
+#[test]
+fn a_size_counts_a_field_that_one_of_its_owners_has_missed() {
+    async fn scenario() -> bool {
+        let shop = Shop::open().await;
+        let world = &shop.cluster.world;
+        shop.put(shop.owner, "milk").await;
+
+        world.network(|network| network.isolate(&[shop.owner]));
+        shop.put(shop.stand_ins[0], "eggs").await;
+        world.network(|network| network.isolate(&[]));
+
+        let size = Crdt::new(Kind::Map, Action::Size { from: Bytes::new() });
+        shop.send(shop.owner, size).await.unwrap().count == 2
+    }
+    check!(scenario, FirstSumTrusted);
+}
+
 /// Five nodes with one cart, which each write extends.
 struct Shop {
     cluster: Cluster,
