@@ -346,17 +346,19 @@ class Failures(Scripted):
         polled = methods(problem(503, "too_many_watches"), Answer(200), Answer(404))
         self.assertEqual(polled, "PUT POST GET GET PUT")
 
-    def test_the_waiters_of_a_lock_wait_in_turn_at_one_node(self) -> None:
+    def test_the_waiters_of_a_lock_wait_in_turn_and_not_all_at_one_node(self) -> None:
         answers = [problem(412, "version_differs"), changed(key={"values": []})]
         script = cycle([*answers, TAKEN, Answer(204)])
-        addresses = [self.serve(lambda _: next(script)) for _ in range(2)]
+        addresses = [self.serve(lambda _: next(script)) for _ in range(3)]
+        client = kv.Client(addresses, timeout=PATIENCE_S)
         for _ in range(8):
-            with kv.Client(addresses, timeout=PATIENCE_S).lock("k"):
+            with client.lock("k"):
                 pass
 
         watches = [sent for sent in self.seen if sent.command == "POST"]
         self.assertEqual([sent.headers["prefer"] for sent in watches], ["in-turn"] * 8)
-        self.assertEqual(len({sent.server for sent in watches}), 1)
+        # A frozen node holds its waiters until their watches end.
+        self.assertEqual(len({sent.server for sent in watches}), 3)
 
     def test_a_lock_waits_while_a_balancer_has_no_nodes(self) -> None:
         answers = [Answer(404), TAKEN, Answer(204)] * 2

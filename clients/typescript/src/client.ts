@@ -170,7 +170,7 @@ export class Client {
     });
   }
 
-  /** Lists all keys, in no order. Nodes scan all keys, whatever the prefix. */
+  /** Lists the keys with a prefix, in no order. */
   keys(prefix: Key = ""): AsyncGenerator<string> {
     return this.#listing({ op: "keys", prefix: keyBytes(prefix) }, keysOf);
   }

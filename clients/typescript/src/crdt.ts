@@ -198,7 +198,7 @@ abstract class Collection<T> extends Handle {
     await this.requests.count("remove", parts(names));
   }
 
-  /** Counts the members or fields. The nodes read all of them. */
+  /** Counts the members or fields. The nodes read only those that have changed. */
   size(): Promise<number> {
     return this.requests.count("size");
   }

@@ -192,8 +192,6 @@ export class Lease implements Lock {
     const { fields, result } = ops.get(this.#key);
     const cluster = this.#cluster.with({ signal });
     const watcher = new Watcher(cluster, { ...fields, in_turn: true }, result);
-    // Each node wakes one of its waiters, so those of a key gather at one.
-    watcher.address = cluster.network.addressOf(fields.key!);
     do {
       const entry = await watcher.ask(deadline);
       if (entry && !entry.values.length) return true;

@@ -73,11 +73,6 @@ export class Network {
     return order.sort((a, b) => this.health.rank(a) - this.health.rank(b));
   }
 
-  /** Returns the same address for a key in all clients that have the same addresses. */
-  addressOf(key: Uint8Array): string {
-    return this.#addresses[key.reduce((sum, byte) => sum + byte, 0) % this.#addresses.length]!;
-  }
-
   after(address: string): string {
     return this.#addresses[(this.#addresses.indexOf(address) + 1) % this.#addresses.length]!;
   }

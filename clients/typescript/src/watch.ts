@@ -26,9 +26,8 @@ export class Watcher<T> {
   token?: string;
   /** Whether the node of the last answer lacks a write that the token has seen. */
   isBehind = false;
-  /** Where the next request goes first. */
-  address?: string;
   #tokenClusterId?: string;
+  #address?: string;
   #quietWaits = 0;
 
   constructor(
@@ -50,17 +49,17 @@ export class Watcher<T> {
     }
 
     // The node of the last answer still has its subscription.
-    call.address = this.address;
-    this.address = undefined;
+    call.address = this.#address;
+    this.#address = undefined;
     // A watch takes no turn, or other calls would wait behind it.
     await cluster.send([call]);
     call.end();
 
-    this.address = call.address;
+    this.#address = call.address;
     if (!call.reply.changed) this.#quietWaits++;
     this.isBehind = call.reply.behind === true;
     if (this.#quietWaits === QUIET_WAITS_MAX || this.isBehind) {
-      this.address = cluster.network.after(call.address!);
+      this.#address = cluster.network.after(call.address!);
       this.#quietWaits = 0;
     }
 

@@ -244,16 +244,23 @@ void test("a lock waits by a watch, and polls if that fails", async () => {
   assert.equal(polled, "PUT POST POST GET GET PUT");
 });
 
-void test("the waiters of a lock wait in turn at one node", async () => {
-  const watches = new Set<string>();
+void test("the waiters of a lock wait in turn, and not all at one node", async () => {
+  const answers: Response[] = [];
+  const { client, seen } = scripted(() => answers.shift()!);
   for (let waiter = 0; waiter < 8; waiter++) {
     const free = changed({ key: { values: [] } });
-    const answers = [problem(UNREADABLE, 412), free, answer(204, { etag: '"7"' }), answer(204)];
-    const { client, seen } = scripted(() => answers.shift()!);
+    answers.push(problem(UNREADABLE, 412), free, answer(204, { etag: '"7"' }), answer(204));
     await client.lock("k", () => 0);
-    watches.add(`${new URL(seen[1]!.url).host} ${seen[1]!.headers.get("prefer")}`);
+
+    // The addresses take turns, so an odd number of calls lets the next watch go to another one.
+    answers.push(answer(204));
+    await client.put("other", "");
   }
-  assert.deepEqual([...watches], ["b:8080 in-turn"]);
+
+  // A frozen node holds its waiters until their watches end.
+  const watches = seen.filter((sent) => sent.headers.get("prefer") === "in-turn");
+  assert.equal(watches.length, 8);
+  assert.ok(new Set(watches.map((sent) => new URL(sent.url).host)).size > 1);
 });
 
 void test("a watch stays at a node until that is quiet for long", async () => {

@@ -89,8 +89,7 @@ impl<T: Transport> Client<T> {
         self.keys_with_prefix(Bytes::new())
     }
 
-    /// Streams the keys of the keyspace that start with `prefix`. Keys are not sorted, so the nodes
-    /// scan all of them.
+    /// Streams the keys of the keyspace that start with `prefix`, in no order.
     pub fn keys_with_prefix<P: Into<Bytes>>(
         &self,
         prefix: P,

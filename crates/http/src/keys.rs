@@ -15,7 +15,7 @@ use crate::query::query;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListOptions {
-    /// Only keys that start with these percent-encoded bytes. The nodes still scan all keys.
+    /// Only keys that start with these percent-encoded bytes.
     prefix: Option<String>,
     /// Greatest number of keys; 1,000 by default.
     limit: Option<u32>,

@@ -428,7 +428,7 @@ pub struct ListKeysRequest {
     /// Greatest number of keys in all pages together, at least 1; unset lists all keys.
     #[prost(uint32, optional, tag = "3")]
     pub limit: ::core::option::Option<u32>,
-    /// Only keys that start with these bytes. Keys are not sorted, so the nodes scan all of them.
+    /// Only keys that start with these bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub prefix: ::prost::bytes::Bytes,
     /// Number of replicas that must list each key, 1 to N; by default as configured for the keyspace

@@ -52,10 +52,6 @@ class Addresses:
         turn = self._all.index(preferred) if preferred else next(self._turns) % len(self._all)
         return sorted(self._all[turn:] + self._all[:turn], key=self._health.__getitem__)
 
-    def of_key(self, key: bytes) -> Address:
-        """Returns the same address for a key in all clients that have the same addresses."""
-        return self._all[sum(key) % len(self._all)]
-
     def after(self, address: Address) -> Address:
         return self._all[(self._all.index(address) + 1) % len(self._all)]
 

@@ -145,7 +145,7 @@ def ttl_(handle: Handle[Cluster]) -> Plan[float | None]:
 
 
 def size(handle: Handle[Cluster]) -> Plan[int]:
-    """Counts the members or fields. The nodes read all of them."""
+    """Counts the members or fields. The nodes read only those that have changed."""
     return _count(handle, "size", [None])
 
 

@@ -157,7 +157,7 @@ def create_keyspace(
 
 
 def keys(cluster: Cluster, prefix: Key = "") -> Pages[str]:
-    """Lists all keys, in no order. Nodes scan all keys, whatever the prefix."""
+    """Lists the keys with a prefix, in no order."""
     return _listing(cluster, {"op": "keys", "prefix": key_bytes(prefix)}, _keys)
 
 

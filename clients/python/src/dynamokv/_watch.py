@@ -15,7 +15,7 @@ from ._call import Call
 from ._cluster import Cluster, Plan, pause
 from ._connection import Address
 from ._errors import Error, NotAppliedError
-from ._http import WRONG_SERVER, Fields, Reply, key_bytes
+from ._http import WRONG_SERVER, Fields, Reply
 from ._plans import Page
 from ._values import Entry, Item
 from .ops import Key
@@ -39,8 +39,7 @@ class Watcher(Generic[T]):
         self._state = state
         self._token: str | None = None
         self._token_cluster_id: str | None = None
-        # Where the next request goes first.
-        self.address: Address | None = None
+        self._address: Address | None = None
         self._quiet_waits = 0
 
     def next(self, deadline: float) -> Plan[T | None]:
@@ -76,17 +75,17 @@ class Watcher(Generic[T]):
             call.waits_until = min(deadline, monotonic() + wait)
 
         # The node of the last answer still has its subscription.
-        call.address = self.address
-        self.address = None
+        call.address = self._address
+        self._address = None
         yield from cluster._send([call])
         if error := call.end():
             raise error
 
         reply = call.reply
-        self.address = call.address
+        self._address = call.address
         self._quiet_waits += not reply.body["changed"]
-        if self.address and (self._quiet_waits == QUIET_WAITS_MAX or reply.body["behind"]):
-            self.address = self._cluster._addresses.after(self.address)
+        if self._address and (self._quiet_waits == QUIET_WAITS_MAX or reply.body["behind"]):
+            self._address = self._cluster._addresses.after(self._address)
             self._quiet_waits = 0
 
         state = (yield from self._state(reply)) if reply.body["changed"] else None
@@ -126,8 +125,6 @@ def watch_in_turn(cluster: Cluster, key: Key) -> Watcher[Entry]:
     """Watches the key of a lock. A node shows that it is free to one such watch at a time."""
     watcher = watch(cluster, key)
     watcher.fields["in_turn"] = True
-    # Each node wakes one of its waiters, so those of a key gather at one.
-    watcher.address = cluster._addresses.of_key(key_bytes(key))
     return watcher
 
 
