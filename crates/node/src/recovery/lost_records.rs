@@ -105,6 +105,11 @@ impl Mender {
             }
         }
 
+        // A register that the record cache has reads well, although its loss remains. If that
+        // counted, the same records would be taken again and again without a pause.
+        let remaining = base.store.engine().losses().len();
+        let mended = mended.min(losses.len().saturating_sub(remaining));
+
         let is_last = records.len() < AT_ONCE;
         self.passed = if is_last {
             0
