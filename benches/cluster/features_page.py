@@ -206,6 +206,14 @@ def part(results: Results) -> str:
     )
 
     return f"""\
+## What does each feature cost?
+
+Each feature is timed through each interface, with small and large values, batches, collections or
+numbers of clients. A row has the CPU time of one operation in all servers; for a batch or a range,
+that of one key or item. Redis and Kvrocks have two replicas, sync their logs, and wait for one
+replica, except under `redis-benchmark`. They read on one server, where DynamoKV asks two. etcd has
+three members, and is called at its leader. A peer has only the rows for which it has a counterpart.
+
 {tally(results)} Each cell has the median of a group's rows, and their range. Above 1, DynamoKV
 costs more. {trial}
 
