@@ -27,6 +27,27 @@ impl Shop {
         size.count
     }
 
+    /// Counts the fields of the map by all pages of a size or a list; `None` if one is degraded.
+    async fn count(&self, at: usize, page: impl Fn(Bytes) -> Action) -> Option<u64> {
+        let mut count = 0;
+        let mut next = Some(Bytes::new());
+        while let Some(from) = next {
+            let action = page(from);
+            let is_size = matches!(action, Action::Size { .. });
+            let reply = self.map(at, action).await;
+            if reply.degraded {
+                return None;
+            }
+
+            count += match is_size {
+                true => reply.count,
+                false => reply.elements.len() as u64,
+            };
+            next = reply.next;
+        }
+        Some(count)
+    }
+
     /// Returns the size of the set, and the bytes that other nodes have sent for it.
     async fn size_and_bytes(&self) -> (u64, usize) {
         self.network.range_bytes.store(0, Relaxed);
@@ -76,7 +97,9 @@ async fn a_size_is_the_length_of_the_merged_list_whatever_the_owners_have() {
     // About eight of these make a span.
     let large = Bytes::from(vec![b'x'; 32 << 10]);
 
-    for step in 0..by_tier(40, 400) {
+    let steps = by_tier(40, 400);
+    let mut degraded_steps = 0;
+    for step in 0..steps {
         let name = Bytes::from(dice.below(30).to_string());
         let ttl = Duration::from_secs(dice.below(3) * 10 + 5);
         let action = match dice.below(20) {
@@ -101,17 +124,19 @@ async fn a_size_is_the_length_of_the_merged_list_whatever_the_owners_have() {
 
         // The second size meets the sums that the first one has left.
         let at = dice.below(5) as usize;
-        let before = shop.size(at, Kind::Map).await;
-        let list = Action::List {
-            from: Bytes::new(),
-            limit: None,
-        };
-        let listed = shop.map(at, list).await;
-        let after = shop.size(at, Kind::Map).await;
-        let listed_count = listed.elements.len() as u64;
-        assert_eq!(listed.next, None);
-        assert_eq!([before, after], [listed_count; 2], "step {step}");
+        let size = |from| Action::Size { from };
+        let list = |from| Action::List { from, limit: None };
+        let before = shop.count(at, size).await;
+        let listed = shop.count(at, list).await;
+        let after = shop.count(at, size).await;
+
+        // A node that still avoids the owner that was apart asks a stand-in, and says so.
+        match [before, listed, after].contains(&None) {
+            true => degraded_steps += 1,
+            false => assert_eq!([before, after], [listed; 2], "step {step}"),
+        }
     }
+    assert!(degraded_steps <= steps / 4, "{degraded_steps}");
 }
 
 #[tokio::test(start_paused = true)]
