@@ -72,7 +72,7 @@ pub(super) async fn differing(
 }
 
 /// Returns the partitions in which an owner of the page has another digest than this node.
-async fn compare(
+pub(super) async fn compare(
     electorate: &Electorate<'_>,
     page: &Page,
     ids: &[PartitionId],

@@ -25,7 +25,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
-use super::digests::OtherDigests;
+use super::digests::{self, OtherDigests};
 use super::electorate::{Electorate, epoch};
 use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
@@ -169,7 +169,7 @@ async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
     }
 }
 
-/// Compares the registers of partitions whose digests differ, page by page.
+/// Compares the registers of partitions page by page, for as long as their digests differ.
 async fn repair(
     mut survey: Survey<'_>,
     all_owners: usize,
@@ -197,13 +197,29 @@ async fn repair(
             worker.failed(format_args!("linearizable key not repaired: {error}"));
         }
 
-        after = page.next;
+        after = page.next.clone();
         if after.is_none() {
             return Ok(());
         }
         worker
             .pause(PAGE_PAUSE * idle as u32 / page.keys.len().max(1) as u32)
             .await;
+
+        // Under load, most digests differ only by the writes that are on their way. Without this,
+        // the owners would go on to list all their registers long after the load has ended.
+        let ids = Vec::from_iter(
+            survey
+                .standings
+                .iter()
+                .map(|own| PartitionId(own.partition)),
+        );
+        let unequal = digests::compare(electorate, &page, &ids).await?;
+        survey
+            .standings
+            .retain(|own| unequal.contains(&PartitionId(own.partition)));
+        if unequal.is_empty() {
+            return Ok(());
+        }
     }
 }
 

@@ -158,3 +158,33 @@ async fn the_keys_of_an_import_share_their_prepares() {
         assert!(calls <= 6, "{keys} keys: {calls}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_lists_no_further_page_once_the_owners_agree() {
+    let network = Network::with_majorities();
+    let nodes: [Node; 3] = members(3, &network).await;
+    let mut redis = connect(&network, &nodes).await;
+
+    // The first partition gets more keys than a page has.
+    let keys = (0..).map(|number| ObjectKey::new("redis", number.to_string()).unwrap());
+    let mut keys = Vec::from_iter(keys.filter(|key| key.token().0 >> 58 == 0).take(520));
+    keys.sort();
+    let set = |key: &ObjectKey| format!("SET {} v", key.key().escape_ascii());
+    let sets = Vec::from_iter(keys.iter().map(set));
+    assert_eq!(redis.say(&sets.join(";")).await, vec!["+OK"; keys.len()]);
+    sleep(Duration::from_secs(30)).await;
+
+    network.apart.lock().insert(nodes[1].id());
+    redis.check(&sets[0], "+OK").await;
+    let first = |node: &Node| node.store().register(&keys[0]).unwrap();
+    assert_ne!(first(&nodes[0]), first(&nodes[1]));
+    sleep(Duration::from_secs(2)).await;
+
+    network.actions.lock().clear();
+    network.apart.lock().clear();
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(first(&nodes[0]), first(&nodes[1]));
+
+    let is_further = |it: &Action| matches!(it, Action::Survey(page) if page.after.is_some());
+    assert!(!network.actions.lock().iter().any(is_further));
+}
