@@ -1,7 +1,9 @@
 //! Answers what the front end for Redis asks about a keyspace.
 
 use bytes::Bytes;
-use dynamokv_api::{Caller, Failure, KeyspaceQuorum, KeyspaceSettings, ListKeys, Outcome, Request};
+use dynamokv_api::{
+    Caller, Failure, KeyspaceQuorum, KeyspaceSettings, ListKeys, Method, Outcome, Request,
+};
 use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Error, Membership};
 use dynamokv_redis::inquiry::{Count, Description, Facts, Inquiry};
@@ -36,14 +38,19 @@ impl Gate {
         let outcome: Outcome = answered.await;
 
         // Metrics count what quotas count.
-        if inquiry.commands == 0 {
+        let is_listing = inquiry.count_after.is_some() && self.core.has_format_11();
+        if inquiry.commands == 0 && !is_listing {
             return outcome.map_err(|mut failure| {
                 self.name_nodes(&mut failure);
                 failure
             });
         }
         let label = self.requests.arrived(&request, true);
-        self.conclude(Arrival::of(&request, label, arrived), outcome)
+        let mut arrival = Arrival::of(&request, label, arrived);
+        if is_listing {
+            arrival.method = Method::ListKeys;
+        }
+        self.conclude(arrival, outcome)
     }
 
     async fn facts(
