@@ -120,6 +120,12 @@ impl Summary {
         Some(present)
     }
 
+    /// See [`Acceptor::last_delete`](crate::Acceptor::last_delete).
+    pub(crate) fn last_delete(&self) -> u64 {
+        let ballots = self.deleted.values().map(|ballots| ballots.accepted);
+        ballots.max().unwrap_or(0)
+    }
+
     /// Adds a register to the digest or takes it out, and returns its place in an index.
     fn toggle(&mut self, listed: &Listed) -> Option<(&mut Index, TimedKey)> {
         let of_key = xxh3_64_with_seed(&listed.key, listed.promised);

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
-use dynamokv_coordinator::{Fence, ReplicaError, View};
-use dynamokv_register::{Response, Standing};
+use dynamokv_coordinator::{Fence, View};
+use dynamokv_register::{Response, Slot, Standing};
 use dynamokv_ring::{PartitionId, Placement};
 use dynamokv_storage::{Error as StorageError, ObjectKey};
 use prost::Message;
@@ -40,11 +40,10 @@ pub(crate) fn readers_epoch(view: &View) -> Option<u64> {
     view.next.is_none().then(|| epoch(view))
 }
 
-/// A walk over ascending partitions.
+/// A walk over some partitions.
 pub(crate) struct Walk<'a> {
     registers: &'a Registers,
     ring: &'a dyn Placement,
-    partitions: &'a [PartitionId],
     fence: Fence,
     readers_epoch: Option<u64>,
     /// Of each partition, before the first page.
@@ -56,7 +55,7 @@ impl<'a> Walk<'a> {
     pub(crate) fn begin(
         registers: &'a Registers,
         ring: &'a dyn Placement,
-        partitions: &'a [PartitionId],
+        partitions: &[PartitionId],
         fence: Fence,
         readers_epoch: Option<u64>,
     ) -> Result<Self, StorageError> {
@@ -68,23 +67,14 @@ impl<'a> Walk<'a> {
         Ok(Self {
             registers,
             ring,
-            partitions,
             fence,
             readers_epoch,
             standings,
         })
     }
 
-    /// Returns the registers after a key, up to about `bytes_max` bytes; none at the end. Blocks on
-    /// the disk.
-    pub(crate) fn page(
-        &self,
-        after: Option<&ObjectKey>,
-        bytes_max: usize,
-    ) -> Result<Vec<Walked>, ReplicaError> {
-        let acceptor = &self.registers.acceptor;
-        let slots = acceptor.copies(self.ring, self.partitions, after, bytes_max)?;
-
+    /// Casts the votes on slots that were read from its partitions since it began.
+    pub(crate) fn votes(&self, slots: Vec<(ObjectKey, Slot)>) -> Result<Vec<Walked>, StorageError> {
         let mut walked = Vec::with_capacity(slots.len());
         let mut partition = None;
         let mut vote = Response::default();

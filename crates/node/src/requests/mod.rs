@@ -45,6 +45,7 @@ mod programs;
 pub(crate) mod records;
 pub(crate) mod refusals;
 mod room;
+mod search;
 mod sizes;
 mod time_left;
 mod typed_keys;

@@ -1,15 +1,19 @@
-//! A listing costs what it returns, and a count costs nothing for each key.
+//! A listing or a backup costs what it returns, and a count costs nothing for each key.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv::storage::FaultEngine;
+use dynamokv::api::Trusted;
+use dynamokv::rpc::pb::{ReadRecordsRequest, Record};
+use dynamokv::storage::{FaultEngine, ObjectKey};
 use dynamokv_testkit::Redis;
 use tokio::time::sleep;
 
-use super::cluster::{Network, Node, members, order, set_keyspace, until, upgraded_members};
+use super::cluster::{
+    Network, Node, delete, members, order, put, set_keyspace, until, upgraded_members,
+};
 
 const KINDS: [&str; 2] = ["linearizable non-atomic", "redis-siblings non-atomic"];
 
@@ -50,20 +54,9 @@ impl<const NODES: usize> Cluster<NODES> {
         self.redis.check(&format!("DEL{keys}"), &count).await;
     }
 
-    /// Returns the least number of entries that the disks read for a command, which leaves out
-    /// background work, and what only the first command reads.
     async fn reads(&mut self, command: &str, reply: &str) -> u64 {
-        sleep(Duration::from_millis(100)).await;
-        let disks = self.network.disks.lock().clone();
-        let total = || disks.iter().map(FaultEngine::reads).sum::<u64>();
-
-        let mut least = u64::MAX;
-        for _ in 0..3 {
-            let before = total();
-            self.redis.check(command, reply).await;
-            least = least.min(total() - before);
-        }
-        least
+        let redis = &mut self.redis;
+        least_reads(&self.network, async || redis.check(command, reply).await).await
     }
 
     async fn keys(&mut self, pattern: &str) -> BTreeSet<String> {
@@ -72,6 +65,130 @@ impl<const NODES: usize> Cluster<NODES> {
             .split(' ')
             .filter(|word| !word.starts_with(['*', '$']));
         words.map(str::to_owned).collect()
+    }
+}
+
+/// Returns the least number of entries that the disks read for a call, which leaves out background
+/// work, and what only the first call reads.
+async fn least_reads(network: &Network, mut call: impl AsyncFnMut()) -> u64 {
+    sleep(Duration::from_millis(100)).await;
+    let disks = network.disks.lock().clone();
+    let total = || disks.iter().map(FaultEngine::reads).sum::<u64>();
+
+    let mut least = u64::MAX;
+    for _ in 0..3 {
+        let before = total();
+        call().await;
+        least = least.min(total() - before);
+    }
+    least
+}
+
+/// Reads all pages of all shards, and returns their records and their highest version floor.
+async fn records(through: &Node, mut request: ReadRecordsRequest) -> (Vec<Record>, u64) {
+    let mut records = Vec::new();
+    let mut floor = 0;
+    let service = through.service();
+    while request.shard < request.shards.max(1) {
+        let page = service.read_records(&Trusted, request.clone());
+        let page = page.await.unwrap();
+        assert_eq!(page.lost, []);
+
+        records.extend(page.records);
+        floor = floor.max(page.version_floor);
+        request.shard += u32::from(page.next.is_empty());
+        request.cursor = page.next;
+    }
+    (records, floor)
+}
+
+fn backup_of_shop() -> ReadRecordsRequest {
+    ReadRecordsRequest {
+        keyspaces: vec!["shop".to_owned()],
+        states: true,
+        ..ReadRecordsRequest::default()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_reads_no_more_beside_other_keyspaces() {
+    for settings in KINDS {
+        let mut cluster = Cluster::<3>::start(settings).await;
+        cluster.set("k", 0..5).await;
+        cluster.redis.check("SELECT other", "+OK").await;
+
+        let mut reads = Vec::new();
+        for others in [0..1_000, 1_000..2_500] {
+            cluster.set("k", others).await;
+            let back_up = async || {
+                let (records, _) = records(&cluster.nodes[0], backup_of_shop()).await;
+                assert_eq!(records.len(), 5);
+            };
+            reads.push(least_reads(&cluster.network, back_up).await);
+        }
+        assert!(reads[1] < reads[0] + 500, "{settings}: {reads:?}");
+    }
+}
+
+/// The oracle is a read of all keyspaces, which never uses the index. One owner has missed the deletes.
+#[tokio::test(start_paused = true)]
+async fn a_backup_by_the_index_has_the_records_of_a_walk() {
+    for settings in KINDS {
+        let mut cluster = Cluster::<5>::start(settings).await;
+        cluster.redis.check("SELECT other", "+OK").await;
+        cluster.set("k", 0..600).await;
+        cluster.delete("k", 0..50).await;
+
+        cluster.redis.check("SELECT shop", "+OK").await;
+        cluster.set("k", 0..20).await;
+        let sets = "SADD k-set a b c d e f g h; SADD set a";
+        cluster.redis.check(sets, ":8; :1").await;
+        let mut plain = Vec::new();
+        for number in 0..10 {
+            let key = ObjectKey::new("shop", format!("k-plain{number}")).unwrap();
+            plain.push((put(&cluster.nodes[0], &key, "v").await.context, key));
+        }
+
+        cluster.network.keeps_hints.store(true, Relaxed);
+        cluster.network.apart.lock().insert(cluster.nodes[1].id());
+        sleep(Duration::from_secs(10)).await;
+        cluster.delete("k", 0..10).await;
+        cluster.redis.check("SREM k-set b g", ":2").await;
+        for (context, key) in plain.into_iter().take(7) {
+            delete(&cluster.nodes[0], &key, context).await;
+        }
+        cluster.network.apart.lock().clear();
+
+        let through = &cluster.nodes[1];
+        until(async || {
+            let service = through.service();
+            let page = service.read_records(&Trusted, backup_of_shop()).await;
+            page.is_ok_and(|page| page.absent.is_empty())
+        })
+        .await;
+
+        let everything = ReadRecordsRequest {
+            keyspaces: Vec::new(),
+            ..backup_of_shop()
+        };
+        let (mut walked, _) = records(through, everything).await;
+        walked.retain(|record| record.keyspace == "shop");
+        assert!(walked.len() >= 15, "{settings}");
+
+        for (prefix, shards, bytes_max) in [("", 1, 0), ("", 3, 1 << 13), ("k-", 1, 1 << 14)] {
+            let request = ReadRecordsRequest {
+                prefix: prefix.into(),
+                shards,
+                bytes_max,
+                ..backup_of_shop()
+            };
+            let mut expected = walked.clone();
+            expected.retain(|record| record.key.starts_with(prefix.as_bytes()));
+
+            let (found, floor) = records(through, request).await;
+            assert_eq!(found, expected, "{settings}: {prefix} {shards} {bytes_max}");
+            assert!(found.iter().all(|record| record.version <= floor));
+        }
     }
 }
 

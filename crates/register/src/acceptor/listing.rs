@@ -127,6 +127,16 @@ impl Acceptor {
         })
     }
 
+    /// Returns the highest ballot of the deleted registers of a partition, or 0; `None` if it has a
+    /// damaged record. Reads the registers when [`outline`](Self::outline) would; otherwise
+    /// O(deleted registers).
+    pub fn last_delete(&self, ring: &dyn Placement, id: PartitionId) -> Result<Option<u64>> {
+        self.locked(id, |partition| {
+            self.summarize(partition, ring.range_of(id))?;
+            Ok(partition.summary.as_ref().map(Summary::last_delete))
+        })
+    }
+
     /// Makes the summary of a partition that has none, unless a record is damaged. Returns the number
     /// of records that it has read.
     fn summarize(&self, partition: &mut Partition, range: TokenRange) -> Result<usize> {

@@ -1,9 +1,4 @@
-//! Lists the keys that this node has, for one page of a listing.
-//!
-//! The page begins as a *walk* over the records, which decodes only those of matching keys. That is
-//! the cheapest way while many records match. Once most do not, the page goes on in the store's key
-//! index, and reads the record of each key that it finds there. A partition with many pages of
-//! matches is walked all the same, since each of these pages would have to sort all of them.
+//! Lists the keys that this node has, for one page of a listing. A [`search`] finds them.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -18,29 +13,20 @@ use dynamokv_ring::{PartitionId, Placement, Token};
 use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
 use dynamokv_storage::crdt::{Lifetime, is_counter, is_element, is_lifetime};
 use dynamokv_storage::{
-    Error as StorageError, ItemRange, Keyspace, ObjectKey, RecordKind, ScannedRecord, State,
-    StateHash, Value, lives_until, next_expiry, visible_values,
+    Error as StorageError, ItemRange, KeyIndexSnapshot, Keyspace, ObjectKey, RecordKind,
+    ScannedRecord, State, StateHash, Value, lives_until, next_expiry, visible_values,
 };
 use prost::Message;
 
 use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
+use crate::requests::search::{self, MATCHES_MAX, SKIPS_PER_DECODE, Search, Skips, Stop};
 
 /// Limits of what one page reads. So many bytes take about 50 ms. With fewer, owners of large values
 /// would often stop at different keys, and read some twice.
 const RECORDS_MAX: usize = 4_096;
 const BYTES_MAX: usize = 32 << 20;
-
-/// A walk passes so many other records for the cost of decoding one, and of finding one by the index.
-const SKIPS_PER_DECODE: usize = 4;
-/// A record of so many bytes costs a walk as much as two small ones.
-const SKIP_BYTES: usize = 1 << 10;
-/// A walk passes so many records before it judges how many match.
-const SKIPS_ON_TRIAL: usize = 16;
-
-/// A partition with more matches in the index is walked.
-const MATCHES_MAX: usize = 8_192;
 
 const UNKNOWN_KEYS: &str =
     "records are damaged here, and their keys are unknown: restore a snapshot";
@@ -129,17 +115,8 @@ pub(super) struct Page<'a> {
     pub(super) holds_until_ms: u64,
 
     decoded: usize,
-    /// The records that were met and not listed. Large ones count several times.
-    skipped: usize,
+    skips: Skips,
     bytes: usize,
-}
-
-/// Why a walk has ended before its last record.
-enum Stop {
-    Full,
-    /// Few records match. The index takes over after this key.
-    Sparse(ObjectKey),
-    Failed(ReplicaError),
 }
 
 impl<'a> Page<'a> {
@@ -160,7 +137,7 @@ impl<'a> Page<'a> {
             states: KeyStates::default(),
             holds_until_ms: u64::MAX,
             decoded: 0,
-            skipped: 0,
+            skips: Skips::default(),
             bytes: 0,
         }
     }
@@ -170,13 +147,8 @@ impl<'a> Page<'a> {
         let store = &self.core.store;
         let damaged_before = store.counters().damaged_records;
 
-        let has_index = store.has_key_index(self.ring().partitions());
         let after = self.scan.after.as_ref();
-        if let Some(Stop::Sparse(reached)) = self.walk(partitions, after, has_index)? {
-            let reached_partition = self.ring().partition_of(reached.token());
-            let passed = partitions.partition_point(|id| *id < reached_partition);
-            self.seek(&partitions[passed..], &reached)?;
-        }
+        search::run(self, self.core, self.ring(), partitions, after)?;
 
         // These checks follow the listing, which may find damage, and then demotes a voter.
         if self.settings.linearizable {
@@ -193,98 +165,11 @@ impl<'a> Page<'a> {
     /// Returns how much the page has read, in decoded records.
     pub(super) fn cost(&self) -> usize {
         let of_bytes = self.bytes / (BYTES_MAX / RECORDS_MAX);
-        of_bytes.max(self.decoded + self.skipped / SKIPS_PER_DECODE)
+        of_bytes.max(self.decoded + self.skips.0 / SKIPS_PER_DECODE)
     }
 
     fn ring(&self) -> &'a dyn Placement {
         self.view.current.as_ref()
-    }
-
-    /// Walks the records after a key. With `may_seek`, only for as long as many of them match.
-    fn walk(
-        &mut self,
-        partitions: &[PartitionId],
-        after: Option<&ObjectKey>,
-        may_seek: bool,
-    ) -> Result<Option<Stop>, ReplicaError> {
-        let core = self.core;
-        let ring = self.ring();
-        let mut stop = None;
-        let mut go_on = |page: &mut Self, key: &ObjectKey, taken: Result<(), ReplicaError>| {
-            stop = match taken {
-                Err(error) => Some(Stop::Failed(error)),
-                Ok(()) if page.ends_at(key) => Some(Stop::Full),
-                Ok(()) if may_seek && page.is_sparse() => Some(Stop::Sparse(key.representative())),
-                Ok(()) => return ControlFlow::Continue(()),
-            };
-            ControlFlow::Break(())
-        };
-
-        if self.settings.linearizable {
-            let acceptor = &core.registers.acceptor;
-            acceptor.visit(ring, partitions, after, |key, record| {
-                let taken = self.meet(&key, record.len(), |page| page.add_register(&key, record));
-                go_on(self, &key, taken)
-            })?;
-        } else {
-            let snapshot = core.store.snapshot();
-            let ranges = partitions.iter().map(|id| ring.range_of(*id));
-            for range in Ranges::union(ranges.collect()).iter() {
-                let mut flow = ControlFlow::Continue(());
-                snapshot.skim_first_items(range, after, |record| {
-                    let key = record.key.clone();
-                    let taken = self.meet(&key, record.bytes(), |page| match record.decode() {
-                        Some(record) => page.add_object(record),
-                        None => Ok(()),
-                    });
-                    flow = go_on(self, &key, taken);
-                    flow
-                })?;
-                if flow.is_break() {
-                    break;
-                }
-            }
-        }
-
-        match stop {
-            Some(Stop::Failed(error)) => Err(error),
-            stop => Ok(stop),
-        }
-    }
-
-    /// Lists the keys after a key by the index.
-    fn seek(&mut self, partitions: &[PartitionId], after: &ObjectKey) -> Result<(), ReplicaError> {
-        let store = &self.core.store;
-        let KeyScan {
-            keyspace, prefix, ..
-        } = self.scan;
-        let kind = match self.settings.linearizable {
-            true => RecordKind::Register,
-            false => RecordKind::Object,
-        };
-        let Some(index) = store.key_index(self.ring().partitions()) else {
-            return self.walk(partitions, Some(after), false).map(drop);
-        };
-
-        for &id in partitions {
-            let Some(keys) = index.keys(kind, id, keyspace, prefix, MATCHES_MAX)? else {
-                if !store.has_key_index(self.ring().partitions()) {
-                    self.core.keyspaces.index_now.notify_one();
-                }
-                match self.walk(&[id], Some(after), false)? {
-                    Some(_) => return Ok(()),
-                    None => continue,
-                }
-            };
-
-            for key in keys.iter().filter(|key| *key > after) {
-                self.meet(key, 0, |page| page.read(id, key))?;
-                if self.ends_at(key) {
-                    return Ok(());
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Counts a record of so many bytes, and lets `add` decode it if its key is asked for.
@@ -302,7 +187,7 @@ impl<'a> Page<'a> {
             add(self)?;
         }
         if self.states.keys.len() == listed_before {
-            self.skipped += 1 + bytes / SKIP_BYTES;
+            self.skips.add(bytes);
         }
         Ok(())
     }
@@ -321,10 +206,6 @@ impl<'a> Page<'a> {
             self.states.next = Some(key.representative());
         }
         ends
-    }
-
-    fn is_sparse(&self) -> bool {
-        self.skipped > SKIPS_ON_TRIAL + SKIPS_PER_DECODE * self.states.keys.len()
     }
 
     /// Adds a key of the index. The store counts a damaged record, and [`fill`](Self::fill) sees that.
@@ -476,6 +357,82 @@ impl<'a> Page<'a> {
             states.next = states.keys.last().map(|state| state.key.clone());
         }
         Ok(())
+    }
+}
+
+impl Search for Page<'_> {
+    fn walk(
+        &mut self,
+        partitions: &[PartitionId],
+        after: Option<&ObjectKey>,
+        may_seek: bool,
+    ) -> Result<Option<Stop>, ReplicaError> {
+        let core = self.core;
+        let ring = self.ring();
+        let mut stop = None;
+        let mut go_on = |page: &mut Self, key: &ObjectKey, taken: Result<(), ReplicaError>| {
+            let is_sparse = may_seek && page.skips.outweigh(page.states.keys.len());
+            stop = match taken {
+                Err(error) => Some(Err(error)),
+                Ok(()) if page.ends_at(key) => Some(Ok(Stop::Full)),
+                Ok(()) if is_sparse => Some(Ok(Stop::Sparse(key.representative()))),
+                Ok(()) => return ControlFlow::Continue(()),
+            };
+            ControlFlow::Break(())
+        };
+
+        if self.settings.linearizable {
+            let acceptor = &core.registers.acceptor;
+            acceptor.visit(ring, partitions, after, |key, record| {
+                let taken = self.meet(&key, record.len(), |page| page.add_register(&key, record));
+                go_on(self, &key, taken)
+            })?;
+        } else {
+            let snapshot = core.store.snapshot();
+            let ranges = partitions.iter().map(|id| ring.range_of(*id));
+            for range in Ranges::union(ranges.collect()).iter() {
+                let mut flow = ControlFlow::Continue(());
+                snapshot.skim_first_items(range, after, |record| {
+                    let key = record.key.clone();
+                    let taken = self.meet(&key, record.bytes(), |page| match record.decode() {
+                        Some(record) => page.add_object(record),
+                        None => Ok(()),
+                    });
+                    flow = go_on(self, &key, taken);
+                    flow
+                })?;
+                if flow.is_break() {
+                    break;
+                }
+            }
+        }
+        stop.transpose()
+    }
+
+    fn seek(
+        &mut self,
+        index: &KeyIndexSnapshot<'_>,
+        partition: PartitionId,
+        after: &ObjectKey,
+    ) -> Result<Option<ControlFlow<()>>, ReplicaError> {
+        let KeyScan {
+            keyspace, prefix, ..
+        } = self.scan;
+        let kind = match self.settings.linearizable {
+            true => RecordKind::Register,
+            false => RecordKind::Object,
+        };
+        let Some(keys) = index.keys(kind, partition, keyspace, prefix, MATCHES_MAX)? else {
+            return Ok(None);
+        };
+
+        for key in keys.iter().filter(|key| *key > after) {
+            self.meet(key, 0, |page| page.read(partition, key))?;
+            if self.ends_at(key) {
+                return Ok(Some(ControlFlow::Break(())));
+            }
+        }
+        Ok(Some(ControlFlow::Continue(())))
     }
 }
 

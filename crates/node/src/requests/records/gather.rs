@@ -19,9 +19,9 @@ use dynamokv_storage::{ObjectKey, planted};
 use futures_util::future::join_all;
 use smallvec::SmallVec;
 
-use super::TIMEOUT;
 use super::quorums::ScanQuorums;
-use super::scan::{self, Scan, ScanRecords, Scanned};
+use super::scan::{Scan, ScanRecords, Scanned};
+use super::{TIMEOUT, member};
 use crate::base::merged_page::MergedPage;
 use crate::base::question::Question;
 use crate::requests::data_path::DataPath;
@@ -53,7 +53,7 @@ pub(super) type Copies = SmallVec<GatheredCopy, 1>;
 pub(super) struct GatheredCopy {
     /// Its place in the order of arrival.
     pub(super) number: usize,
-    /// As in [`OwnCopy`](scan::OwnCopy).
+    /// As in [`OwnCopy`](super::scan::OwnCopy).
     pub(super) state: Bytes,
 }
 
@@ -164,7 +164,7 @@ async fn ask(
 
     // The scan blocks this task, so the requests to the others are sent first.
     tokio::task::yield_now().await;
-    let own = |current: &View| scan::own(core, current, view.fence, &scan);
+    let own = |current: &View| member::scan(core, current, view.fence, &scan);
     core.scan_own(view, own).await
 }
 

@@ -33,7 +33,8 @@ fn the_fields_in_scan_are_stable() {
            3a 01ff             = until: Some(b"\xff")
            42 01ff             = known: b"\xff"
            48 8080808010       = bytes_max: 4294967296
-           50 8080808010       = readers_epoch: Some(4294967296)"#,
+           50 8080808010       = readers_epoch: Some(4294967296)
+           5a 0161             = incarnations: ["a"]"#,
     );
 
     check_fields::<Scanned>(

@@ -1,6 +1,6 @@
 //! Reads and writes of records in bulk, for export, import, backup and restore.
 //!
-//! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members, of which
+//! - [`read`] returns pages. Each is [`gather`]ed from a [`scan`] on each live [`member`], of which
 //!   [`quorums`] must answer. [`registers`] on which they do not agree are read one by one.
 //! - [`write`] [`join`]s stored states, or [`overwrite`]s keys by ordinary writes.
 //! - [`lifetimes`] and [`span`]s are what a record says of its whole counter, set or map.
@@ -11,6 +11,7 @@ mod gather;
 mod golden;
 mod join;
 mod lifetimes;
+pub(crate) mod member;
 mod overwrite;
 mod quorums;
 mod read;

@@ -250,6 +250,7 @@ impl Reading<'_> {
             after: at.after.clone(),
             bytes_max,
             readers_epoch: readers_epoch(&view).filter(|_| at.is_linearizable),
+            incarnations: self.incarnations(),
             ..Scan::default()
         };
 
@@ -326,6 +327,17 @@ impl Reading<'_> {
                 lifetime: None,
             }),
         })
+    }
+
+    /// Returns the stored names of the keyspaces that are read; none if all are.
+    fn incarnations(&self) -> Vec<String> {
+        let present = |named| self.core.keyspaces.present(named);
+        let read = self
+            .named
+            .iter()
+            .map(|named| self.late.clone().unwrap_or_else(|| present(named)));
+        read.map(|keyspace| keyspace.stored_name().to_owned())
+            .collect()
     }
 
     /// Returns whether a wanted keyspace may be of this kind.

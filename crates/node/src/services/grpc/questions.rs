@@ -19,7 +19,8 @@ use crate::membership::verdict::joiners::{self, ReportStage};
 use crate::registers::restore::raise_floor;
 use crate::requests::crdt::size::SumElements;
 use crate::requests::keys::count::sums::{self, SumKeys};
-use crate::requests::records::scan::{self, ScanRecords};
+use crate::requests::records::member;
+use crate::requests::records::scan::ScanRecords;
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
 /// The questions that never wait for the disk, or that have a thread of their own for it.
@@ -81,7 +82,7 @@ impl Services {
             ScanRecords::NUMBER => {
                 let ScanRecords(scan) = decode_request(request)?;
                 let view = self.admit(&fence)?;
-                ScanRecords::answer(&scan::own(core, &view, fence, &scan)?)
+                ScanRecords::answer(&member::scan(core, &view, fence, &scan)?)
             }
             SumElements::NUMBER => {
                 let SumElements(range) = decode_request(request)?;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
 use super::bounds::{Bounds, Cursor};
+use super::walk::decoding;
 use super::{EncodedRecord, ScannedRecord, StoreSnapshot};
 use crate::Result;
 use crate::engine::Family;
@@ -103,12 +104,9 @@ impl StoreSnapshot<'_> {
         &self,
         range: TokenRange,
         after: Option<&ObjectKey>,
-        mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+        look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<()> {
-        self.skim_first_items(range, after, |record| match record.decode() {
-            Some(record) => look(record),
-            None => ControlFlow::Continue(()),
-        })
+        self.skim_first_items(range, after, decoding(look))
     }
 
     /// As [`walk_first_items`](Self::walk_first_items), but `look` decides which records it decodes.

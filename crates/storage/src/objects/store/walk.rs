@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
-use super::ObjectStore;
 use super::bounds::{Bounds, Cursor};
+use super::{ItemRange, ObjectStore};
 use crate::engine::{Entries, Family, Snapshot};
 use crate::objects::hash::StateHash;
 use crate::objects::key::ObjectKey;
@@ -79,7 +79,7 @@ impl<'a> EncodedRecord<'a> {
 
 /// Read snapshot of the store, which later writes do not change.
 pub struct StoreSnapshot<'a> {
-    store: &'a ObjectStore,
+    pub(super) store: &'a ObjectStore,
     pub(super) snapshot: Box<dyn Snapshot + 'a>,
 }
 
@@ -126,23 +126,63 @@ impl StoreSnapshot<'_> {
         after: Option<&ObjectKey>,
         look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<()> {
+        self.skim_after(range, after, decoding(look))
+    }
+
+    /// As [`walk_after`](Self::walk_after), but `look` decides which records it decodes.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    #[doc(hidden)]
+    pub fn skim_after(
+        &self,
+        range: TokenRange,
+        after: Option<&ObjectKey>,
+        look: impl FnMut(&mut EncodedRecord<'_>) -> ControlFlow<()>,
+    ) -> Result<()> {
         let after = after.map(|after| Cursor(after.encode()));
         let bounds = Bounds::of(range);
         let rest = bounds.after(after.as_ref());
         let entries = self.snapshot.range(&Family::OBJECTS, rest)?;
-        self.pass_readable(entries, look).map(|_| ())
+        self.pass_encoded(entries, look).map(drop)
+    }
+
+    /// As [`walk_after`](Self::walk_after), for the records that have this
+    /// [representative](ObjectKey::representative): one object, or all items of a partition key.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    #[doc(hidden)]
+    pub fn walk_key(
+        &self,
+        key: &ObjectKey,
+        after: &ObjectKey,
+        look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+    ) -> Result<()> {
+        let all = ItemRange::default();
+        let walked = match (key.sort(), after.sort()) {
+            (Some(_), _) if key > after => self.walk_items(key, &all, look),
+            (Some(_), Some(sort)) if *key == after.representative() => {
+                self.walk_items(key, &all.behind(sort), look)
+            }
+            (None, _) if key > after => {
+                let engine_key = key.encode();
+                let found = self.snapshot.get(&Family::OBJECTS, &engine_key).transpose();
+                let entry = found.map(|stored| Ok((engine_key, stored?)));
+                self.pass_readable(Box::new(entry.into_iter()), look)
+            }
+            _ => Ok(0),
+        };
+        walked.map(drop)
     }
 
     /// Passes the readable records among some entries. Returns the number of damaged ones.
     pub(super) fn pass_readable(
         &self,
         entries: Entries<'_>,
-        mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+        look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<u64> {
-        self.pass_encoded(entries, |record| match record.decode() {
-            Some(record) => look(record),
-            None => ControlFlow::Continue(()),
-        })
+        self.pass_encoded(entries, decoding(look))
     }
 
     /// Passes the entries whose keys are readable. Returns the number of those found damaged.
@@ -173,4 +213,11 @@ impl StoreSnapshot<'_> {
         }
         Ok(damaged)
     }
+}
+
+/// Makes a skim decode each record, and pass the readable ones to `look`.
+pub(super) fn decoding(
+    mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+) -> impl FnMut(&mut EncodedRecord<'_>) -> ControlFlow<()> {
+    move |record| record.decode().map_or(ControlFlow::Continue(()), &mut look)
 }

@@ -20,10 +20,11 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::entry::Partitions;
+use super::bounds::Bounds;
 use super::items::successor;
 use super::meta::{self, Owner};
-use super::{ItemRange, ObjectStore, RecordKind};
-use crate::engine::{Batch, Engine, Family, Snapshot};
+use super::{ItemRange, ObjectStore, RecordKind, StoreSnapshot};
+use crate::engine::{Batch, Engine, Family};
 use crate::objects::key::keyspace_in;
 use crate::{Error, Keyspace, ObjectKey, Result, planted};
 
@@ -191,16 +192,15 @@ impl ObjectStore {
         let _no_step = has_index().then(|| self.key_index.built_until.lock())?;
 
         has_index().then(|| KeyIndexSnapshot {
-            store: self,
-            snapshot: self.engine().snapshot(),
+            records: self.snapshot(),
         })
     }
 }
 
 /// The complete key index of a store at one moment.
 pub struct KeyIndexSnapshot<'a> {
-    store: &'a ObjectStore,
-    snapshot: Box<dyn Snapshot + 'a>,
+    /// The records at the same moment.
+    pub records: StoreSnapshot<'a>,
 }
 
 impl KeyIndexSnapshot<'_> {
@@ -225,14 +225,14 @@ impl KeyIndexSnapshot<'_> {
         let range = (Bound::Included(&*first), Bound::Excluded(&*end));
 
         let mut keys = Vec::new();
-        for entry in self.snapshot.range(&Family::TOMBSTONES, range)? {
+        for entry in self.records.snapshot.range(&Family::TOMBSTONES, range)? {
             let key = match entry {
                 Ok((entry, _)) => entry::key_of(entry, keyspace),
                 Err(Error::Corrupted { .. }) => None,
                 Err(error) => return Err(error),
             };
             let Some(key) = key else {
-                self.store.discard_key_index();
+                self.records.store.discard_key_index();
                 return Ok(None);
             };
 
@@ -246,6 +246,29 @@ impl KeyIndexSnapshot<'_> {
         }
 
         keys.sort_unstable();
+        Ok(Some(keys))
+    }
+
+    /// Returns the representatives of the deleted objects of a range, whatever their keyspace, in the
+    /// order of records. Returns `None` if there are more than `limit` tombstones, or if an entry
+    /// is damaged. O(log n + tombstones).
+    ///
+    /// # Errors
+    /// The engine's failure.
+    pub fn deleted_keys(&self, range: TokenRange, limit: usize) -> Result<Option<Vec<ObjectKey>>> {
+        let bounds = Bounds::of(range);
+        let snapshot = &self.records.snapshot;
+
+        let mut keys = Vec::new();
+        for entry in snapshot.range(&Family::TOMBSTONES, bounds.after(None))? {
+            match entry.map(|(engine_key, _)| ObjectKey::decode(&engine_key)) {
+                Ok(Ok(key)) if keys.len() < limit => keys.push(key.representative()),
+                Ok(_) | Err(Error::Corrupted { .. }) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+
+        keys.dedup();
         Ok(Some(keys))
     }
 }

@@ -54,6 +54,13 @@ fn recorded(store: &ObjectStore, kind: RecordKind) -> (BTreeSet<ObjectKey>, BTre
     (live, allowed)
 }
 
+fn collect_keys(keys: &mut Vec<ObjectKey>) -> impl FnMut(crate::ScannedRecord) -> ControlFlow<()> {
+    |record| {
+        keys.push(record.key);
+        ControlFlow::Continue(())
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Put(ObjectKey),
@@ -179,6 +186,29 @@ proptest! {
                 prop_assert!(live.iter().filter(matches).all(|key| found.contains(key)));
             }
         }
+    }
+
+    #[test]
+    fn its_keys_and_the_deleted_ones_lead_to_each_object_after_a_key(
+        steps in prop::collection::vec(step(true), 0..60),
+        first in any::<prop::sample::Index>(),
+    ) {
+        let store = run(steps);
+        let mut all = Vec::new();
+        store.snapshot().walk(TokenRange::ALL, collect_keys(&mut all)).unwrap();
+        if all.is_empty() {
+            return Ok(());
+        }
+        let first = first.index(all.len());
+
+        let index = store.key_index(PARTITIONS).unwrap();
+        let deleted = index.deleted_keys(TokenRange::ALL, usize::MAX).unwrap().unwrap();
+        let live = KEYSPACES.iter().flat_map(|name| indexed(&store, RecordKind::Object, name, b""));
+        let mut found = Vec::new();
+        for key in BTreeSet::from_iter(live.chain(deleted)) {
+            index.records.walk_key(&key, &all[first], collect_keys(&mut found)).unwrap();
+        }
+        prop_assert_eq!(&found, &all[first + 1..]);
     }
 
     #[test]
