@@ -7,11 +7,9 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynamokv_api::KeyspaceSettings;
 use dynamokv_proto::pb::ReadRecordsRequest;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::manifest::CERTIFICATE;
 use crate::{Backup, Cluster, Draft, Error, Found, Manifest, Repository, SHARDS, Shard};
 
 /// An unfinished backup is continued, and is not pruned, for so long after its last progress. A
@@ -157,17 +155,7 @@ impl<C: Cluster> Creation<'_, C> {
 
         let selection = &plan.selection;
         if !selection.is_empty() {
-            let catalog = &mut plan.catalog;
-            catalog.keyspaces.retain(|name, _| selection.contains(name));
-            catalog
-                .incarnations
-                .retain(|name, _| selection.contains(name));
-            catalog
-                .settings
-                .retain(|name, _| match KeyspaceSettings::keyspace_of_part(name) {
-                    Some(keyspace) => selection.contains(keyspace),
-                    None => name.starts_with(CERTIFICATE),
-                });
+            plan.catalog.select(selection);
             plan.restoring.retain(|name| selection.contains(name));
         }
         Ok(plan)

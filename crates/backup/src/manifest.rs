@@ -67,6 +67,9 @@ pub struct Base {
     pub ended_ms: u64,
 }
 
+/// The switch that a cluster turns on once it has no node of 0.1.1.
+const FORMAT_11: &str = "format-11";
+
 /// The entries of the catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -100,8 +103,23 @@ impl Catalog {
             .unwrap_or(0)
     }
 
+    /// Leaves out what concerns only other keyspaces, and the settings of the cluster. The switches
+    /// stay, because a restore reads the settings of keyspaces by them.
+    pub(crate) fn select(&mut self, selection: &BTreeSet<String>) {
+        self.keyspaces.retain(|name, _| selection.contains(name));
+        self.incarnations.retain(|name, _| selection.contains(name));
+
+        let is_switch =
+            |name: &str| [FORMAT_11, ClusterSettings::REQUIRE_KEYSPACES].contains(&name);
+        self.settings
+            .retain(|name, _| match KeyspaceSettings::keyspace_of_part(name) {
+                Some(keyspace) => selection.contains(keyspace),
+                None => name.starts_with(CERTIFICATE) || is_switch(name),
+            });
+    }
+
     pub(crate) fn has_format_11(&self) -> bool {
-        self.is_on("format-11")
+        self.is_on(FORMAT_11)
     }
 
     /// Returns whether each keyspace has to be created, and needs a setting for Redis clients if it

@@ -383,6 +383,28 @@ async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_is_restored_with_its_settings_from_a_whole_or_a_partial_backup() {
+    let (_folder, place) = place();
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    run(&shell, "keyspace create carts").await;
+    run(&shell, "put -k carts cart tea").await;
+
+    for (name, choice) in [("whole", ""), ("partial", " --keyspaces carts")] {
+        run(
+            &shell,
+            &format!("backup create --to {place}/{name}{choice}"),
+        )
+        .await;
+        let restore = format!("backup restore --from {place}/{name} --keyspaces carts={name}");
+        run(&shell, &format!("{restore} --yes")).await;
+
+        let restored = run(&shell, &format!("keyspace show {name}")).await;
+        assert_eq!(restored["keyspaces"][0]["redis_siblings"], false, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
     let (_folder, place) = place();
     let node = single().await;
