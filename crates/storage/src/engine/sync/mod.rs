@@ -399,8 +399,14 @@ impl Shared {
         if queue.poison.is_none() {
             self.sync_failures.fetch_add(1, Ordering::AcqRel);
         }
-        let poison = queue.poison.get_or_insert_with(|| Poison {
-            reason: error.to_string().into(),
+
+        // A refusal says again that the disk is full, and what to do.
+        let reason = match error {
+            Error::DiskFull { reason, .. } => Arc::clone(reason),
+            other => other.to_string().into(),
+        };
+        let poison = queue.poison.get_or_insert(Poison {
+            reason,
             is_disk_full,
         });
         poison.is_disk_full &= is_disk_full;
