@@ -5,6 +5,7 @@ mod connection;
 mod convert;
 mod deadline;
 mod envelope;
+mod executor;
 mod framing;
 mod gossiped_addresses;
 mod keys;

@@ -17,6 +17,7 @@ use super::failure::unreachable;
 use super::stream::{SendQueue, Stream};
 use crate::Envelope;
 use crate::endpoint;
+use crate::executor::StreamExecutor;
 use crate::pb::dynamo_rpc_client::DynamoRpcClient;
 use crate::pb::peer_client::PeerClient;
 
@@ -145,6 +146,7 @@ impl ConnectionPool {
         let endpoint = endpoint(address)
             .map_err(|error| unreachable(error.to_string()))?
             .connect_timeout(self.config.connect_timeout)
+            .executor(StreamExecutor)
             .tcp_nodelay(true)
             // Late responses to cancelled calls count against this limit, and the nodes are
             // trusted.

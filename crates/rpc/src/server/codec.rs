@@ -13,7 +13,7 @@ use futures_util::future::{Either, FutureExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request};
@@ -28,10 +28,11 @@ use super::pulses::Pulses;
 use super::routes::Routes;
 use super::traced::traced;
 use super::{KvFrontEnd, Load, http1, late, panics};
+use crate::executor::StreamExecutor;
 use crate::{RequestIds, deadline, status_of};
 
 pub(super) struct Grpc {
-    http2: http2::Builder<TokioExecutor>,
+    http2: http2::Builder<StreamExecutor>,
     routes: Routes,
     front_end: Option<KvFrontEnd>,
     load: Arc<Load>,
@@ -47,7 +48,7 @@ impl Grpc {
         streams_max: u32,
         http_address: Option<&str>,
     ) -> Self {
-        let mut http2 = http2::Builder::new(TokioExecutor::new());
+        let mut http2 = http2::Builder::new(StreamExecutor);
         http2
             .timer(TokioTimer::new())
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
