@@ -2,49 +2,35 @@
 
 use std::time::Duration;
 
-const TIME_MAX_S: u64 = 36_500 * 24 * 3_600;
+const TIME_MAX: Duration = Duration::from_hours(36_500 * 24);
 
-/// Parses a time such as `90d`, `12h`, `30m` or `45s`.
+/// Parses a time of whole seconds, such as `90d`, `1h30m` or `45s`.
 pub(super) fn time(text: &str) -> Result<Duration, String> {
-    let wrong = || "write a number and a unit: `90d`, `12h`, `30m` or `45s`".to_owned();
-    let unit = text.chars().next_back().ok_or_else(wrong)?;
-    let seconds: u64 = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3_600,
-        'd' => 24 * 3_600,
-        _ => return Err(wrong()),
-    };
-    let number = text.strip_suffix(unit).unwrap_or_default().parse::<u32>();
-    let number = number.map_err(|_| wrong())?;
-    match seconds * u64::from(number) {
-        0 => Err("must be more than 0".to_owned()),
-        seconds if seconds > TIME_MAX_S => Err("must be at most 36500d".to_owned()),
-        seconds => Ok(Duration::from_secs(seconds)),
+    match age(text)? {
+        Duration::ZERO => Err("must be more than 0".to_owned()),
+        time if time.subsec_nanos() > 0 => Err("must be whole seconds".to_owned()),
+        time => Ok(time),
     }
 }
 
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     match text {
         "never" => Ok(Duration::ZERO),
-        text => match span(text)? {
+        text => match age(text)? {
             Duration::ZERO => Err("must be more than 0, or `never`".to_owned()),
             ttl => Ok(ttl),
         },
     }
 }
 
+/// Parses a time of whole milliseconds, which may be 0.
 pub(super) fn age(text: &str) -> Result<Duration, String> {
-    match text {
-        "0s" => Ok(Duration::ZERO),
-        text => span(text),
-    }
-}
-
-fn span(text: &str) -> Result<Duration, String> {
-    match text.strip_suffix("ms").map(str::parse) {
-        Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-        _ if text.ends_with(['s', 'm', 'h', 'd']) => time(text),
+    match humantime::parse_duration(text) {
+        // The library reads `30M` as months, where most would mean minutes.
+        Ok(time) if !text.contains('M') && time.subsec_nanos().is_multiple_of(1_000_000) => (time
+            <= TIME_MAX)
+            .then_some(time)
+            .ok_or_else(|| "must be at most 36500d".to_owned()),
         _ => Err("write a number and a unit: `90d`, `12h`, `30m`, `45s` or `300ms`".to_owned()),
     }
 }
@@ -54,17 +40,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_has_a_number_and_a_unit() {
+    fn a_time_has_numbers_and_units() {
         for (text, seconds) in [
             ("45s", 45),
             ("2m", 120),
             ("12h", 43_200),
             ("90d", 7_776_000),
+            ("1h30m", 5_400),
+            ("90min", 5_400),
+            ("2w", 1_209_600),
         ] {
             assert_eq!(time(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        for wrong in ["", "d", "90", "9 d", "-1d", "0d", "5dd", "1y", "40000d"] {
+        for wrong in ["", "d", "90", "-1d", "0d", "5dd", "30M", "300ms", "40000d"] {
             assert!(time(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_ttl_is_never_rounded_to_none() {
+        assert_eq!(ttl("300ms"), Ok(Duration::from_millis(300)));
+        assert!(ttl("500us").is_err() && ttl("0ms").is_err());
     }
 }

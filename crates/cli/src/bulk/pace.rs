@@ -1,46 +1,43 @@
 //! Keeps work below a rate.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
+use dynamokv_outbox::RateLimiter;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// Time that was not used is made up for up to this, so that no burst follows a stall.
 const CREDIT_MAX: Duration = Duration::from_millis(100);
 
-pub(crate) struct Pace {
-    /// `None` without a limit.
-    bytes_per_second: Option<f64>,
-    /// When the work so far is paid for.
-    due: Mutex<Instant>,
-}
+/// The rate in bytes per second with its limiter; `None` without a limit.
+pub(crate) struct Pace(Option<(NonZeroU64, Mutex<RateLimiter>)>);
 
 impl Pace {
     /// A rate of 0 means no limit.
     pub(crate) fn new(mib_per_second: f64) -> Self {
-        Self {
-            bytes_per_second: Some(mib_per_second * f64::from(1 << 20)).filter(|rate| *rate > 0.0),
-            due: Mutex::new(Instant::now()),
-        }
+        let rate = NonZeroU64::new((mib_per_second * f64::from(1 << 20)) as u64);
+        Self(rate.map(|rate| (rate, Mutex::new(RateLimiter::new(rate)))))
     }
 
     /// Returns how many bytes may be moved in a time; `None` without a limit.
     pub(crate) fn bytes_in(&self, time: Duration) -> Option<u32> {
-        self.bytes_per_second
-            .map(|rate| (rate * time.as_secs_f64()) as u32)
+        let (rate, _) = self.0.as_ref()?;
+        Some((rate.get() as f64 * time.as_secs_f64()) as u32)
     }
 
     /// Waits for as long as work of this size may take.
     pub(crate) async fn pay(&self, bytes: u64) {
-        let Some(rate) = self.bytes_per_second else {
+        let Some((_, limiter)) = &self.0 else {
             return;
         };
-        let mut due = self.due.lock().await;
-        let now = Instant::now();
-        *due = (*due).max(now.checked_sub(CREDIT_MAX).unwrap_or(now));
-        *due += Duration::from_secs_f64(bytes as f64 / rate);
-        if *due > now {
-            sleep_until(*due).await;
+
+        let mut limiter = limiter.lock().await;
+        let now = Instant::now().into_std();
+        limiter.reserve(bytes, now.checked_sub(CREDIT_MAX).unwrap_or(now));
+        let free_at = limiter.free_at(now);
+        if free_at > now {
+            sleep_until(free_at.into()).await;
         }
     }
 }
