@@ -1,11 +1,11 @@
 //! Spells bytes as a cell that a spreadsheet keeps as text, and reads such cells.
 
-use std::{borrow::Cow, time::UNIX_EPOCH};
+use std::borrow::Cow;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 
-use crate::{Expiry, error::quoted, split::Split};
+use crate::{Expiry, expiry, split::Split};
 
 const BASE64: &str = "base64:";
 const MONTHS: [&str; 12] = [
@@ -127,19 +127,8 @@ pub(crate) fn expiry(cell: &str) -> Result<Expiry, String> {
     if text.is_empty() {
         return Ok(Expiry::Never);
     }
-    let date = || {
-        let time = humantime::parse_rfc3339(text).ok()?;
-        time.duration_since(UNIX_EPOCH)
-            .ok()?
-            .as_millis()
-            .try_into()
-            .ok()
-    };
-    let ms = text
-        .strip_suffix("ms")
-        .map_or_else(date, |ms| ms.parse().ok());
-    ms.map(Expiry::At).ok_or_else(|| {
-        let text = quoted(text);
-        format!("the expiry {text} is not a time in UTC; write it as 2030-01-31T12:00:00.000Z")
-    })
+    match text.strip_suffix("ms").and_then(|ms| ms.parse().ok()) {
+        Some(ms) => Ok(Expiry::At(ms)),
+        None => expiry::of_date(text),
+    }
 }

@@ -8,8 +8,9 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    Expiry, Options, Record, Value,
+    Expiry, Options, Record, TimeUnit, Value,
     error::quoted,
+    expiry,
     limits::{BoundedValue, MAX_ROW_BYTES},
 };
 
@@ -17,6 +18,8 @@ use crate::{
 pub(crate) trait Field {
     /// Returns the text that serves as a key, or `None` if the field cannot be one.
     fn as_key(&self) -> Option<String>;
+    /// Returns the text that may be a time; it is empty if the field has none.
+    fn as_time(&self) -> String;
     /// Returns the field as a value of its own.
     fn as_value(&self) -> Result<Value, String>;
     /// Appends the field as JSON.
@@ -26,8 +29,10 @@ pub(crate) trait Field {
 /// The places of the columns that the options name.
 pub(crate) struct Columns {
     key: usize,
-    sort: Option<usize>,
+    pub(crate) sort: Option<usize>,
     value: Option<usize>,
+    expires: Option<usize>,
+    expires_unit: Option<TimeUnit>,
     /// The columns that an object has only where they have content.
     pub(crate) unnamed: BTreeSet<usize>,
 }
@@ -36,18 +41,15 @@ impl Columns {
     pub(crate) fn new(names: &[String], key: &str, options: &Options) -> Result<Self, String> {
         let place =
             |name: &str, option| find(names, name).ok_or_else(|| missing(names, name, option));
+        let optional = |name: &Option<String>, option| {
+            name.as_deref().map(|name| place(name, option)).transpose()
+        };
         Ok(Self {
             key: place(key, "--key")?,
-            sort: options
-                .sort
-                .as_deref()
-                .map(|name| place(name, "--sort"))
-                .transpose()?,
-            value: options
-                .value
-                .as_deref()
-                .map(|name| place(name, "--value"))
-                .transpose()?,
+            sort: optional(&options.sort, "--sort")?,
+            value: optional(&options.value, "--value")?,
+            expires: optional(&options.expires, "--expires")?,
+            expires_unit: options.expires_unit,
             unnamed: BTreeSet::new(),
         })
     }
@@ -82,13 +84,18 @@ impl Columns {
             .sort
             .map(|column| key_of(column, "sort key"))
             .transpose()?;
-        let value = match self.value {
+
+        let mut value = match self.value {
             Some(column) => fields[column].as_value()?,
             None => json_value(
                 self.object(names, fields)
                     .map_err(|error| error.to_string())?,
             ),
         };
+        if let Some(column) = self.expires {
+            value.expiry = expiry::of_field(&fields[column].as_time(), self.expires_unit)?;
+        }
+
         Ok(Record {
             element: None,
             key,
@@ -175,8 +182,8 @@ pub(crate) fn missing(names: &[String], wanted: &str, option: &str) -> String {
 
 pub(crate) fn not_an_export(names: &[String]) -> String {
     format!(
-        "the file is not in the format of an export; found {}; \
-         pass --key COLUMN to name the key",
+        "the file is not in the format of an export; found {}; if it was one, restore its names, \
+         and otherwise pass --key COLUMN to name the key",
         list(names)
     )
 }

@@ -5,10 +5,10 @@ use std::io::{Read, Write};
 use bytes::Bytes;
 
 use crate::{
-    BOM, Error, Options, Row, Value, cell,
+    Error, Options, Row, Value, cell,
     columns::{self, Columns, Field},
     element_csv::ElementColumns,
-    header::{HEADER_REACH, Header},
+    header::{HEADER_REACH, Header, Title},
     limits::{MAX_ROW_BYTES, MAX_SIBLINGS},
     own_csv::{self, OwnColumns, Siblings},
     source::Source,
@@ -32,7 +32,7 @@ pub(crate) struct Table {
     /// The row that was read to see whether it is a further sibling.
     ahead: Option<Result<Cells, Error>>,
     /// What must precede rows for them to be read as they are here.
-    pub(crate) preamble: Bytes,
+    pub(crate) preamble: Vec<u8>,
     pub(crate) skipped_lines: u64,
 }
 
@@ -60,13 +60,15 @@ impl Table {
             source.line_bytes_max = 2 * limit.min(MAX_ROW_BYTES) + (1 << 20);
         }
 
-        let mut preamble = BOM.as_bytes().to_vec();
+        let mut preamble = Vec::new();
+        let mut title = Title::default();
         let mut delimiter = options.delimiter.map(char::from);
         let mut skipped_lines = 0;
         // The likeliest header, which is shown if no row has the key: the widest row, up to the first
         // one that a later row fits.
         let mut widest: Option<(u64, Header, Split)> = None;
         let mut is_fitted = false;
+        let mut line_with_key = None;
 
         while skipped_lines <= MAX_TITLE_LINES
             && let Some(line) = source.peek_filled()?
@@ -75,7 +77,7 @@ impl Table {
                 delimiter.get_or_insert(declared);
                 let (_, text) = source.take(line.end, 1);
                 // Only the first of these lines has an effect.
-                if preamble == BOM.as_bytes() {
+                if preamble.is_empty() {
                     preamble.extend_from_slice(&text);
                 }
                 continue;
@@ -89,6 +91,11 @@ impl Table {
 
             let (header, split) = Header::peek(source, 0, HEADER_REACH, delimiter, options)?;
             if header.has_key(options) && !header.is_title(source, &split, delimiter, options)? {
+                if !title.is_narrower_than(&header) {
+                    line_with_key = Some(source.line);
+                    break;
+                }
+
                 let (line, text) = source.take(split.end, split.lines);
                 preamble.extend_from_slice(&text);
                 if header.dialect.spaced {
@@ -99,10 +106,15 @@ impl Table {
                     Some(fault) => Err(fault),
                     None => Self::new(header, preamble, skipped_lines, options),
                 };
-                return table.map(Some).map_err(|cause| Error::at(line, cause));
+                let table = table.map_err(|cause| Error::at(line, cause))?;
+                if table.is_export && table.header.names.len() > own_csv::HEADER.len() {
+                    source.warnings.add(line, warning::EXTRA_COLUMNS);
+                }
+                return Ok(Some(table));
             }
 
             let (line, _) = source.take(line.end, 1);
+            title.add(&header);
             skipped_lines += u64::from(!header.names.is_empty());
             let width = widest.as_ref().map_or(0, |(_, other, _)| other.names.len());
             is_fitted |= width > 1 && header.cells.len() == width;
@@ -115,9 +127,16 @@ impl Table {
             return Ok(None);
         };
         let cause = match &options.key {
-            Some(key) => columns::missing(&header.columns, key, "--key"),
+            Some(key) if !header.has_key(options) => {
+                columns::missing(&header.columns, key, "--key")
+            }
+            Some(_) => "this row or a later one may be the header".to_owned(),
             None => columns::not_an_export(&header.names),
         };
+        if let Some(below) = line_with_key {
+            let remedy = format!("if line {below} is the header, remove the lines above it");
+            return Err(Error::at(line, format!("{cause}; {remedy}")));
+        }
         Err(Error::at(
             line,
             match split.fault {
@@ -150,14 +169,14 @@ impl Table {
         };
 
         Ok(Self {
-            is_export: options.key.is_none() && header.names.iter().eq(own_csv::HEADER),
+            is_export: options.key.is_none() && own_csv::has_all_columns(&header.names),
             header,
             layout,
             reach: options
                 .quoted_bytes_max
                 .map_or(Reach::Lines(u64::MAX), Reach::Bytes),
             ahead: None,
-            preamble: preamble.into(),
+            preamble,
             skipped_lines,
         })
     }
@@ -315,21 +334,16 @@ impl Table {
     }
 
     /// Returns whether the lines that quotes have joined are more likely rows than the text of a cell.
+    /// Only tab-separated text leaves that open, since RFC 4180 does not cover it.
     fn are_rows(&self, text: &str) -> bool {
         let header = &self.header;
-        if self.is_export || header.has_quotes {
+        if self.is_export || header.has_quotes || header.dialect.delimiter != '\t' {
             return false;
         }
 
-        // A space after a comma is a sign of prose, and a doubled quote one of correct quoting.
-        let delimiter = header.dialect.delimiter;
-        let allows_spaces = header.dialect.spaced || delimiter == '\t';
-        let is_row = |line: &str| {
-            let mut cells = line.split(delimiter);
-            cells.clone().count() == header.cells.len()
-                && (allows_spaces || !cells.any(|cell| cell.starts_with(' ')))
-                && !line.contains("\"\"")
-        };
+        // A doubled quote is a sign of correct quoting.
+        let is_row =
+            |line: &str| line.split('\t').count() == header.cells.len() && !line.contains("\"\"");
 
         // One row in ten may be invalid by itself.
         let lines = text.split(['\n', '\r']).filter(|line| !line.is_empty());
@@ -373,6 +387,10 @@ fn declared_delimiter(line: &str) -> Option<char> {
 impl Field for String {
     fn as_key(&self) -> Option<String> {
         Some(self.trim().to_owned())
+    }
+
+    fn as_time(&self) -> String {
+        self.clone()
     }
 
     fn as_value(&self) -> Result<Value, String> {

@@ -20,6 +20,19 @@ pub enum Error {
         /// What is wrong, and the remedy.
         cause: String,
     },
+    /// A JSON number would be out of order as a sort key. The caller can read the file again with
+    /// other [`SortNumbers`](crate::SortNumbers), and should discard the rows so far.
+    #[error(
+        "line {line}: the number {} would be out of order, since sort keys are compared as text; \
+         pass --sort-digits N to pad all numbers with zeros, or --sort-as-text to keep their text",
+        quoted(number)
+    )]
+    SortOrder {
+        /// The line of the file, from 1.
+        line: u64,
+        /// Its text.
+        number: String,
+    },
 }
 
 impl Error {

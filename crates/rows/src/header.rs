@@ -1,6 +1,9 @@
 //! The header of CSV: its delimiter, its columns, and what tells it from a title.
 
-use std::{collections::BTreeSet, io::Read};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+};
 
 use crate::{
     BOM, Error, Options, columns,
@@ -98,8 +101,8 @@ impl Header {
         columns::find(&self.columns, options.key.as_deref().unwrap_or("key")).is_some()
     }
 
-    /// Returns whether this row only mentions the key's column, as `Sorted by,id` does, and the
-    /// header follows. If both rows could be the header, this one is, with a warning.
+    /// Returns whether this row is a label that only mentions the key's column, as `Sorted by,id`
+    /// does. Any other row is the header, with a warning if one of the next could be it too.
     pub(crate) fn is_title<R: Read>(
         &self,
         source: &mut Source<R>,
@@ -123,11 +126,9 @@ impl Header {
             let is_rival = other.names != self.names
                 && columns::find(&other.names, key).is_some()
                 && !other.names[0].starts_with(|c: char| c.is_ascii_digit());
-            if is_rival {
-                let is_bad_row = row.fault.is_some() || self.misfit(&row.cells).is_some();
-                if self.is_label() || is_bad_row && other.names.len() > self.names.len() {
-                    return Ok(true);
-                }
+            if is_rival && self.is_label() {
+                return Ok(true);
+            } else if is_rival {
                 source.warnings.add(number, warning::SECOND_HEADER);
                 break;
             }
@@ -173,6 +174,26 @@ impl Header {
     /// Returns the places of the columns that the file gives no name.
     pub(crate) fn unnamed(&self) -> impl Iterator<Item = usize> {
         (0..self.columns.len()).filter(|&column| self.cells[column].is_empty())
+    }
+}
+
+/// The rows above the header. They are a title only if the header has more columns than each. A row
+/// of data has no more than its own header, so it is never taken for one.
+#[derive(Default)]
+pub(crate) struct Title {
+    /// The most columns of a row, by its delimiter.
+    widths: BTreeMap<char, usize>,
+}
+
+impl Title {
+    pub(crate) fn add(&mut self, row: &Header) {
+        let width = self.widths.entry(row.dialect.delimiter).or_default();
+        *width = row.columns.len().max(*width);
+    }
+
+    pub(crate) fn is_narrower_than(&self, header: &Header) -> bool {
+        let width = self.widths.get(&header.dialect.delimiter);
+        width.is_none_or(|width| *width < header.columns.len())
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     columns::{self, Columns, Field},
     error::describe,
     limits::{MAX_CELLS, MAX_FIELDS},
-    own_json,
+    other_formats, own_json,
     source::Source,
     warning,
 };
@@ -45,9 +45,7 @@ pub(crate) fn resembles(line: &str) -> bool {
 pub(crate) fn check_first(line: &str, options: &Options) -> Result<(), String> {
     let line = line.trim();
     if line.starts_with('[') {
-        return Err(
-            "the file is a JSON array, not JSON Lines; convert it with `jq -c '.[]'`".into(),
-        );
+        return Err(other_formats::of_array());
     }
     if !line.starts_with('{') {
         return Err(
@@ -61,28 +59,33 @@ pub(crate) fn check_first(line: &str, options: &Options) -> Result<(), String> {
                 .into(),
         ),
         (Ok(object), Some(key)) => Columns::new(&object.names, key, options).map(drop),
-        (Ok(object), None) if !own_json::resembles(&object.names) => {
-            Err(columns::not_an_export(&object.names))
-        }
+        (Ok(Object { names, .. }), None) => match other_formats::of_fields(&names) {
+            Some(cause) => Err(cause),
+            None if own_json::resembles(&names) => Ok(()),
+            None => Err(columns::not_an_export(&names)),
+        },
         _ => Ok(()),
     }
 }
 
+/// Returns the next row, and whether its sort key is a JSON number.
 pub(crate) fn next<R: Read>(
     source: &mut Source<R>,
     options: &Options,
-) -> Result<Option<Row>, Error> {
+) -> Result<Option<(Row, bool)>, Error> {
     let Some(line) = source.peek_filled()? else {
         return Ok(None);
     };
     let (text, fault) = source.text(&line);
-    let record = fault.map_or_else(|| record(&text, options), Err);
+    let read = fault.map_or_else(|| record(&text, options), Err);
+    let is_number = matches!(read, Ok((_, true)));
+    let record = read.map(|(record, _)| record);
     let (line, text) = source.take(line.end, 1);
 
     if options.key.is_some() && record.as_ref().is_ok_and(has_spaced_key) {
         source.warnings.add(line, warning::KEY_SPACED);
     }
-    Ok(Some(Row { line, text, record }))
+    Ok(Some((Row { line, text, record }, is_number)))
 }
 
 fn has_spaced_key(record: &Record) -> bool {
@@ -90,16 +93,20 @@ fn has_spaced_key(record: &Record) -> bool {
     keys.any(|key| str::from_utf8(key).is_ok_and(columns::is_spaced))
 }
 
-fn record(text: &str, options: &Options) -> Result<Record, String> {
+/// Returns the record of a row, and whether its sort key is a number.
+fn record(text: &str, options: &Options) -> Result<(Record, bool), String> {
     if !text.trim_start().starts_with('{') {
         return Err("the row is not a JSON object; write one object a line".into());
     }
     let Some(key) = &options.key else {
-        return own_json::record(text);
+        return Ok((own_json::record(text)?, false));
     };
+
     let Object { names, fields } = Object::parse(text, options).map_err(describe)?;
     columns::check_distinct(&names)?;
-    Columns::new(&names, key, options)?.record(&names, &fields)
+    let columns = Columns::new(&names, key, options)?;
+    let is_number = columns.sort.is_some_and(|sort| is_number(fields[sort]));
+    Ok((columns.record(&names, &fields)?, is_number))
 }
 
 /// The fields of an object in their order, each with its exact text.
@@ -113,9 +120,14 @@ impl<'a> Object<'a> {
     /// Parses a row. Each nested field that the options name is added under its path.
     fn parse(text: &'a str, options: &Options) -> serde_json::Result<Self> {
         let mut object: Self = serde_json::from_str(text)?;
-        for path in [&options.key, &options.sort, &options.value]
-            .into_iter()
-            .flatten()
+        for path in [
+            &options.key,
+            &options.sort,
+            &options.value,
+            &options.expires,
+        ]
+        .into_iter()
+        .flatten()
         {
             if columns::find(&object.names, path).is_none()
                 && let Some(field) = object.get(path)
@@ -174,11 +186,15 @@ impl<'de> Visitor<'de> for Object<'de> {
     }
 }
 
+fn is_number(field: &RawValue) -> bool {
+    matches!(field.get().as_bytes(), [b'-' | b'0'..=b'9', ..])
+}
+
 /// Returns the text of a string or a number.
 fn scalar(field: &RawValue) -> Option<String> {
-    match field.get().as_bytes() {
-        [b'-' | b'0'..=b'9', ..] => Some(field.get().to_owned()),
-        _ => serde_json::from_str(field.get()).ok(),
+    match is_number(field) {
+        true => Some(field.get().to_owned()),
+        false => serde_json::from_str(field.get()).ok(),
     }
 }
 
@@ -189,6 +205,13 @@ impl Field for &RawValue {
             let wrapped = WRAPPERS.iter().find_map(|path| scalar(object.get(path)?));
             wrapped.filter(|_| object.names.len() == 1)
         })
+    }
+
+    fn as_time(&self) -> String {
+        match self.get() {
+            "null" => String::new(),
+            json => self.as_key().unwrap_or_else(|| json.to_owned()),
+        }
     }
 
     fn as_value(&self) -> Result<Value, String> {

@@ -1,5 +1,7 @@
 //! What the caller knows about a file.
 
+use crate::SortNumbers;
+
 /// A file format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -9,6 +11,16 @@ pub enum Format {
     JsonLines,
     /// A header, and rows of delimited cells.
     Csv,
+}
+
+/// What a number counts since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TimeUnit {
+    /// As in a TTL attribute of DynamoDB.
+    Seconds,
+    /// As in JavaScript and Java.
+    Milliseconds,
 }
 
 /// The options of a [`Reader`](crate::Reader). The default reads an export.
@@ -23,7 +35,13 @@ pub struct Options {
     pub sort: Option<String>,
     /// The column or field of the value; all others as a JSON object if `None`. Needs `key`.
     pub value: Option<String>,
-    /// The WHATWG label of the encoding; UTF-8 or UTF-16, as detected, if `None`.
+    /// How numbers in the column `sort` become sort keys.
+    pub sort_numbers: SortNumbers,
+    /// The column or field with the time at which the value expires. Needs `key`.
+    pub expires: Option<String>,
+    /// The unit of numbers in the column `expires`; without one, they are bad.
+    pub expires_unit: Option<TimeUnit>,
+    /// The WHATWG label of the encoding of an input without a byte-order mark; UTF-8 if `None`.
     pub encoding: Option<String>,
     /// The ASCII delimiter of CSV; detected from the header if `None`.
     pub delimiter: Option<u8>,

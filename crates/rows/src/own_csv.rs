@@ -12,12 +12,11 @@ use crate::{
     columns::{are_among, find},
     element_csv,
     error::quoted,
+    expiry::END_OF_DATES_MS,
     split::Split,
 };
 
 pub(crate) const HEADER: [&str; 6] = ["key", "sort", "value", "content_type", "expires", "sibling"];
-/// The start of the year 10000, which RFC 3339 cannot spell.
-const END_OF_DATES_MS: u64 = 253_402_300_800_000;
 
 pub(crate) fn write(
     out: &mut impl Write,
@@ -79,6 +78,10 @@ fn write_rows<'a>(
     Ok(())
 }
 
+pub(crate) fn has_all_columns(names: &[String]) -> bool {
+    HEADER.iter().all(|column| find(names, column).is_some())
+}
+
 /// The places of the columns of an export.
 #[derive(Clone, Copy)]
 pub(crate) struct OwnColumns {
@@ -91,9 +94,9 @@ pub(crate) struct OwnColumns {
 }
 
 impl OwnColumns {
-    /// Returns `None` if a required column is missing, or one is unknown.
+    /// Returns `None` if a required column is missing. Only a whole export may have unknown ones.
     pub(crate) fn new(names: &[String]) -> Option<Self> {
-        are_among(names, &HEADER).then_some(Self {
+        (are_among(names, &HEADER) || has_all_columns(names)).then_some(Self {
             key: find(names, "key")?,
             sort: find(names, "sort"),
             value: find(names, "value")?,

@@ -5,7 +5,8 @@ use std::io::Read;
 use bytes::Bytes;
 
 use crate::{
-    Error, Format, Options, Row, Warning, csv::Table, decoder::Decoder, json, source::Source,
+    BOM, Error, Format, Options, Record, Row, Warning, csv::Table, decoder::Decoder, json,
+    sort_numbers::whole_digits, source::Source, warning,
 };
 
 /// An iterator over the rows of a file or pipe. It buffers the input, and ends after an error.
@@ -15,18 +16,22 @@ pub struct Reader<R> {
     format: Format,
     /// `None` for JSON Lines, and for an input without rows.
     table: Option<Table>,
+    needs_mark: bool,
     failed: bool,
 }
 
 impl<R: Read> Reader<R> {
-    /// Detects the encoding and the format, and reads up to the first row.
+    /// Detects the format, and reads up to the first row.
     ///
     /// # Errors
     ///
     /// Fails if an option is wrong, or the beginning of the input does not fit the options.
     pub fn new(input: R, options: &Options) -> Result<Self, Error> {
         check(options).map_err(|cause| Error::Options(cause.into()))?;
-        let mut source = Source::new(Decoder::new(input, options.encoding.as_deref())?);
+        let decoder = Decoder::new(input, options.encoding.as_deref())?;
+        let needs_mark = decoder.needs_mark();
+        let mut source = Source::new(decoder);
+
         let mut format = options.format.unwrap_or_default();
         let mut table = None;
         if let Some(line) = source.peek_filled()? {
@@ -45,8 +50,50 @@ impl<R: Read> Reader<R> {
             options: options.clone(),
             format,
             table,
+            needs_mark,
             failed: false,
         })
+    }
+
+    fn next_row(&mut self) -> Result<Option<Row>, Error> {
+        let next = match &mut self.table {
+            Some(table) => table.next(&mut self.source)?.map(|row| (row, false)),
+            None => json::next(&mut self.source, &self.options)?,
+        };
+        let Some((mut row, is_json_number)) = next else {
+            return Ok(None);
+        };
+
+        if self.options.sort.is_some() {
+            self.order_sort_key(&mut row, is_json_number)?;
+        }
+        Ok(Some(row))
+    }
+
+    /// Pads the sort key of a row, or checks that it keeps the order of numbers.
+    fn order_sort_key(&mut self, row: &mut Row, is_json_number: bool) -> Result<(), Error> {
+        let Ok(Record {
+            sort: Some(sort), ..
+        }) = &mut row.record
+        else {
+            return Ok(());
+        };
+
+        let numbers = &mut self.options.sort_numbers;
+        let is_number = is_json_number || whole_digits(sort).is_some();
+        if is_number && numbers.misorders(sort) {
+            let line = row.line;
+            if is_json_number {
+                let number = String::from_utf8_lossy(sort).into();
+                return Err(Error::SortOrder { line, number });
+            }
+            self.source.warnings.add(line, warning::SORT_ORDER);
+        }
+
+        if let Err(cause) = numbers.pad(sort) {
+            row.record = Err(cause);
+        }
+        Ok(())
     }
 }
 
@@ -56,13 +103,19 @@ impl<R> Reader<R> {
         self.format
     }
 
-    /// Returns what must precede the texts of rows to make a file of them: for CSV a byte-order
-    /// mark, the `sep=` line if there is one, and the header; for JSON Lines nothing.
+    /// Returns what must precede the texts of rows to make a file of them: a byte-order mark if the
+    /// input has one or was converted, and for CSV its `sep=` line and its header.
     pub fn header(&self) -> Bytes {
-        self.table
-            .as_ref()
-            .map(|table| table.preamble.clone())
-            .unwrap_or_default()
+        let mark = if self.needs_mark { BOM } else { "" };
+        let preamble = self.table.as_ref().map(|table| &table.preamble[..]);
+        [mark.as_bytes(), preamble.unwrap_or_default()]
+            .concat()
+            .into()
+    }
+
+    /// Returns the options for a further file, whose sort keys must fit those so far.
+    pub fn options(&self) -> &Options {
+        &self.options
     }
 
     /// Returns the number of lines above the header that are not empty, such as a title.
@@ -83,10 +136,7 @@ impl<R: Read> Iterator for Reader<R> {
         if self.failed {
             return None;
         }
-        let row = match &mut self.table {
-            Some(table) => table.next(&mut self.source),
-            None => json::next(&mut self.source, &self.options),
-        };
+        let row = self.next_row();
         self.failed = row.is_err();
         row.transpose()
     }
@@ -97,8 +147,9 @@ fn needs_csv(options: &Options) -> bool {
 }
 
 fn check(options: &Options) -> Result<(), &'static str> {
-    if options.key.is_none() && (options.sort.is_some() || options.value.is_some()) {
-        return Err("--sort and --value need the key's column too; pass --key COLUMN");
+    let columns = [&options.sort, &options.value, &options.expires];
+    if options.key.is_none() && columns.iter().any(|column| column.is_some()) {
+        return Err("--sort, --value and --expires need the key's column too; pass --key COLUMN");
     }
     if matches!(options.delimiter, Some(b'"' | b'\r' | b'\n' | 0x80..)) {
         return Err("--delimiter must be an ASCII character other than a quote or a line end");

@@ -3,7 +3,6 @@
 use std::{borrow::Cow, io::Read, mem, ops::Range};
 
 use bytes::{Buf, Bytes, BytesMut};
-use encoding_rs::UTF_8;
 
 use crate::{
     BOM, Error,
@@ -108,22 +107,14 @@ impl<R: Read> Source<R> {
     /// Returns the text of a line without its end, and the cause if it is not properly encoded.
     pub(crate) fn text(&self, line: &Line) -> (Cow<'_, str>, Option<String>) {
         let bytes = &self.buffer[line.content.clone()];
-        if let Ok(text) = str::from_utf8(bytes) {
-            return (text.into(), None);
+        match str::from_utf8(bytes) {
+            Ok(text) => (text.into(), None),
+            // This text only shows where the bad row ends.
+            Err(_) => (
+                String::from_utf8_lossy(bytes),
+                Some(self.decoder.invalid_row()),
+            ),
         }
-        let encoding = self.decoder.encoding;
-        if self.decoder.is_fallback
-            && let Some(text) = encoding.decode_without_bom_handling_and_without_replacement(bytes)
-        {
-            return (text, None);
-        }
-        let remedy = if encoding == UTF_8 {
-            "pass the file's encoding, such as --encoding windows-1252"
-        } else {
-            "correct it, or pass another --encoding"
-        };
-        let cause = format!("the row is not valid {}; {remedy}", encoding.name());
-        (String::from_utf8_lossy(bytes), Some(cause))
     }
 
     /// Returns the characters that end a line.

@@ -6,6 +6,10 @@ use std::{io::Read, mem};
 
 use crate::{Error, Options, limits::MAX_CELLS, source::Source};
 
+const NO_QUOTES: &str = "pass --no-quotes if all quotes in this file are plain text";
+const BACKSLASH: &str = "has a quote after a backslash, but such escapes are not read; write the \
+    quote twice instead, or export the data as JSON Lines";
+
 #[derive(Clone, Copy)]
 pub(crate) struct Dialect {
     pub(crate) delimiter: char,
@@ -85,7 +89,7 @@ impl Split {
         }
 
         if let Some(cell) = split.open.take() {
-            split.fail("opens a quote that is not closed; close it, or pass --no-quotes");
+            split.fail_for_quotes(&cell, "opens a quote that is not closed; close it");
             split.cells.push(cell);
         }
         Ok(split)
@@ -121,8 +125,8 @@ impl Split {
 
             let next = rest.split_once(dialect.delimiter);
             let bare = next.map_or(rest, |(bare, _)| bare);
-            if quoted.is_some() && !bare.is_empty() {
-                self.fail("has a stray quote; write it twice, or pass --no-quotes");
+            if let Some(cell) = quoted.as_ref().filter(|_| !bare.is_empty()) {
+                self.fail_for_quotes(cell, "has a stray quote; write it twice");
             }
             if self.cells.len() < MAX_CELLS {
                 self.cells.push(quoted.unwrap_or_else(|| bare.to_owned()));
@@ -134,6 +138,14 @@ impl Split {
                 Some((_, after)) => rest = after,
                 None => return,
             }
+        }
+    }
+
+    /// With `--no-quotes`, a file that escapes its quotes would be stored with the backslashes.
+    fn fail_for_quotes(&mut self, cell: &str, cause: &str) {
+        match cell.ends_with('\\') || cell.contains("\\\"") {
+            true => self.fail(BACKSLASH),
+            false => self.fail(&format!("{cause}, or {NO_QUOTES}")),
         }
     }
 
@@ -171,9 +183,8 @@ fn find_cell_end<R: Read>(
         // A doubled quote is one byte of the cell.
         length += usize::from(!is_after_quote);
         if length > limit {
-            let cause = format!(
-                "a quote is not closed within {limit} bytes; close it, or pass --no-quotes"
-            );
+            let cause =
+                format!("a quote is not closed within {limit} bytes; close it, or {NO_QUOTES}");
             return Err(Error::at(opened_in, cause));
         }
         Ok(false)

@@ -65,6 +65,9 @@ pub(crate) const UNNAMED_KEPT: &str = "a column without a name is kept under its
     \"column1\"; to change that, name or remove the column";
 pub(crate) const UNNAMED_LEFT_OUT: &str =
     "a column without a name is left out; to keep it, pass --key COLUMN";
+pub(crate) const EXTRA_COLUMNS: &str = "the columns that an export does not have are left out";
+pub(crate) const SORT_ORDER: &str = "sort keys are compared as text, so this number is out of \
+    order; --sort-digits N pads all numbers with zeros";
 pub(crate) const KEY_TRIMMED: &str = "the spaces around the key or sort key are removed";
 pub(crate) const KEY_SPACED: &str = "the key or sort key has spaces around it, which are kept";
 pub(crate) const TOTAL: &str = "the row is read as data; if it is a sum of other rows, remove it";

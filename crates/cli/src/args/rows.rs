@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, ValueEnum, ValueHint};
-use dynamokv_rows::Format;
+use dynamokv_rows::{Format, SortNumbers, TimeUnit};
 
 use super::backup::{Owners, rate};
 use super::time::ttl;
@@ -93,6 +93,14 @@ impl ExportArgs {
     }
 }
 
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum ExpiryUnit {
+    /// Seconds
+    S,
+    /// Milliseconds
+    Ms,
+}
+
 #[derive(Debug, Clone)]
 pub(crate) enum ImportSource {
     File(PathBuf),
@@ -106,7 +114,7 @@ pub(crate) struct ImportArgs {
     /// Keyspace to write into [default: `default`; for Redis, the keyspace of each database]
     #[arg(short, long, value_name = "NAME", env = "DYNAMOKV_KEYSPACE")]
     pub(crate) keyspace: Option<String>,
-    /// A file from `dynamokv export`, any CSV or JSON Lines file (with --key), or a Redis server as
+    /// Files from `dynamokv export`, any CSV or JSON Lines files (with --key), or one Redis server as
     /// `redis[s]://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`; `-` is standard input
     #[arg(
         value_name = "FILE_OR_URL",
@@ -114,7 +122,7 @@ pub(crate) struct ImportArgs {
         default_value = "-",
         value_parser = PathBufValueParser::new().try_map(source)
     )]
-    pub(crate) source: ImportSource,
+    pub(crate) sources: Vec<ImportSource>,
     /// The column or field that has the key, such as `id` or `user.id`; the rest of a row becomes a
     /// JSON object
     #[arg(long, value_name = "COLUMN")]
@@ -122,16 +130,28 @@ pub(crate) struct ImportArgs {
     /// The column that has the sort key; each row is then an item
     #[arg(long, value_name = "COLUMN", requires = "key")]
     sort: Option<String>,
+    /// Pad the numbers in the --sort column with zeros to N digits, so that 9 comes before 10
+    #[arg(long, value_name = "N", requires = "sort", value_parser = clap::value_parser!(u8).range(1..=64))]
+    sort_digits: Option<u8>,
+    /// Keep the numbers in the --sort column as they are written, even if 10 then comes before 9
+    #[arg(long, requires = "sort", conflicts_with = "sort_digits")]
+    sort_as_text: bool,
     /// The column that is the value, instead of the rest of the row
     #[arg(long, value_name = "COLUMN", requires = "key")]
     value: Option<String>,
+    /// The column that says when the value expires, as in 2030-01-31T12:00:00Z, or as a number
+    #[arg(long, value_name = "COLUMN", requires = "key")]
+    expires: Option<String>,
+    /// What the numbers in the --expires column count since 1970
+    #[arg(long, value_name = "UNIT", value_enum, requires = "expires")]
+    expires_unit: Option<ExpiryUnit>,
     /// TTL for values that have no expiry in the source [default: the keyspace's TTL]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
     /// Format of the file [default: detected from its content]
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
-    /// Encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
+    /// Encoding of a file without a byte-order mark, such as windows-1252 or utf-16le [default: utf-8]
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
     /// The character between cells, or `tab` [default: detected from the header]
@@ -162,7 +182,17 @@ impl ImportArgs {
         options.delimiter = self.delimiter;
         options.key = self.key.clone();
         options.sort = self.sort.clone();
+        options.sort_numbers = match self.sort_digits {
+            Some(digits) => SortNumbers::Padded(digits.into()),
+            None if self.sort_as_text => SortNumbers::Text,
+            None => SortNumbers::Checked,
+        };
         options.value = self.value.clone();
+        options.expires = self.expires.clone();
+        options.expires_unit = self.expires_unit.map(|unit| match unit {
+            ExpiryUnit::S => TimeUnit::Seconds,
+            ExpiryUnit::Ms => TimeUnit::Milliseconds,
+        });
         options.encoding = self.encoding.clone();
         options.columns = self.columns.clone();
         options.no_quotes = self.no_quotes;

@@ -305,7 +305,7 @@ impl Tally {
 pub(crate) struct Imported {
     pub(crate) keyspace: String,
     pub(crate) records: Tally,
-    /// The file of the rejected rows, if there are any.
+    /// The file of the rejected rows of the first input that has any.
     pub(crate) rejects: Option<String>,
 }
 

@@ -361,7 +361,7 @@ async fn a_password_is_used_and_never_printed() {
         ("redis://:secret@SOURCE/one", 2, "database"),
         ("redis://SOURCE?password=secret", 2, "options"),
         ("rdis://:secret@SOURCE", 2, "redis://"),
-        ("from redis://:secret@SOURCE", 2, "unexpected"),
+        ("from redis://:secret@SOURCE", 2, "the only source"),
         ("redis://:secret@SOURCE --key id", 2, "--key"),
     ] {
         let output = scene.import(arguments, code).await;

@@ -125,6 +125,72 @@ async fn rows_that_the_file_or_the_cluster_refuses_can_be_imported_later() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn several_files_read_like_one_and_each_keeps_its_own_rejected_rows() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let [first, second, rejects] = ["a.csv", "b.jsonl", "a.rejected.csv"].map(path);
+    fs::write(&first, "id,v\n1,old\n2,x\n,y\n").unwrap();
+    fs::write(&second, "{\"id\":1,\"v\":\"new\"}\n{\"id\":3}\n").unwrap();
+    let import = async |further: &[&str]| {
+        let options = ["import", "--key=id", "--value=v", &first];
+        let output = shell.run(&[&options, further].concat()).await;
+        (exit(&output), String::from_utf8(output.stderr).unwrap())
+    };
+
+    for wrong in [&path("typo.csv"), "redis://127.0.0.1:1"] {
+        assert_ne!(import(&[wrong]).await.0, 0);
+    }
+    assert_eq!(import(&[&second, "--rejects", &rejects]).await.0, 2);
+    assert_eq!(shell.text(&["export"]).await, "");
+
+    let (code, said) = import(&[&second]).await;
+    assert!(
+        code == 2 && said.contains("b.jsonl, line 1: duplicate"),
+        "{said}"
+    );
+    assert_eq!(shell.text(&["get", "1"]).await, "new\n");
+    assert_eq!(fs::read_to_string(&rejects).unwrap(), "id,v\n,y\n");
+    let of_second = fs::read_to_string(path("b.rejected.jsonl")).unwrap();
+    assert_eq!(of_second, "{\"id\":3}\n");
+
+    // A pattern such as `*.csv` now names the corrected rows too.
+    fs::write(&rejects, "id,v\n4,y\n").unwrap();
+    let (code, said) = import(&[&rejects]).await;
+    assert!(
+        code == 2 && said.contains("would replace this file"),
+        "{said}"
+    );
+    assert_eq!(fs::read_to_string(&rejects).unwrap(), "id,v\n4,y\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn numbers_that_would_be_out_of_order_write_nothing_until_they_are_padded() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let until = crate::support::now_ms() / 1_000 + 3_600;
+    let row = |no| format!("{{\"id\":\"ada\",\"no\":{no},\"until\":{until}}}\n");
+    let file = [9, 10].map(row).concat();
+    let import = "import --key=id --sort=no --expires=until --expires-unit=s --sort-digits=3";
+    let import = Vec::from_iter(import.split(' '));
+
+    let output = shell.run_with_input(&import[..5], file.as_bytes()).await;
+    assert_eq!(exit(&output), 2);
+    assert_eq!(shell.text(&["export"]).await, "");
+
+    let output = shell.run_with_input(&import, file.as_bytes()).await;
+    assert_eq!(exit(&output), 0, "{output:?}");
+    let export = shell.text(&["export"]).await;
+    let items = export.lines().map(|line| {
+        let item: serde_json::Value = serde_json::from_str(line).unwrap();
+        json!([item["sort"], item["values"][0]["expires_ms"]])
+    });
+    let expected = ["009", "010"].map(|sort| json!([sort, until * 1_000]));
+    assert_eq!(Vec::from_iter(items), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dry_run_warns_as_the_import_does_and_writes_nothing() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);

@@ -52,7 +52,7 @@ fn repeated_fields_end_a_line_early_and_distinct_ones_do_not() {
 fn only_the_first_declaration_of_a_delimiter_is_kept() {
     let file = "sep=;\n".repeat(100) + "id;a\n";
     let reader = Reader::new(file.as_bytes(), &keyed("id")).unwrap();
-    assert_eq!(reader.header(), "\u{feff}sep=;\nid;a\n");
+    assert_eq!(reader.header(), "sep=;\nid;a\n");
 }
 
 #[test]

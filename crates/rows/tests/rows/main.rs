@@ -2,11 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod elements;
+mod expiries;
 mod exports;
 mod limits;
 mod programs;
 mod properties;
 mod saved;
+mod sort_keys;
 mod tier;
 
 use dynamokv_rows::{Format, Options, Reader, Record, Row, Writer};

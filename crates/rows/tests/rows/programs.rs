@@ -30,8 +30,8 @@ fn quotes_that_may_be_text_are_named_and_can_be_kept() {
     check(
         &file.replace('\t', ","),
         &options,
-        &["2: the lines of a quoted cell", "3="],
-        &[],
+        &["1=", "3="],
+        &["line 2: quotes join"],
     );
 
     options.no_quotes = true;
@@ -53,6 +53,7 @@ fn cells_of_several_lines_are_read() {
         "id,a\n1,\"Main Street\nLondon\"\n",
         "id,a\n1,\"Main Street\nLondon, UK\"\n",
         "id,a\n1,\"x,y\n3,4\"\n",
+        "id,a\n1,\"Hill Road 4\nLyon,France\"\n",
         "id,a\n1,\"[\n1,\n2\n]\"\n",
         "id,a\n1,\"[\n\"\"x\"\",2]\"\n",
         "id\ta\n1\t\"Dear Ada,\nthanks\"\n",
@@ -146,16 +147,22 @@ fn the_options_can_stand_for_a_header() {
 
 #[test]
 fn a_title_may_mention_the_key() {
-    for title in [
-        "Sorted by,id",
-        "Order:;ID;\nDate:;today;\n",
-        "Index,id,",
-        "id",
-    ] {
+    for title in ["Sorted by,id", "Order:;ID;\nDate:;today;\n"] {
         let file = format!("{title}\nid,a,b\n1,x,y\n");
         check(&file, &keyed("id"), &[r#"1={"a":"x","b":"y"}"#], &[]);
     }
-    check("Sorted by,id\nid,a\n1,x\n", &keyed("id"), &["1="], &[]);
+
+    // These could be the header as well as the rows below them.
+    let error = read(&b"Sorted by,id\nid,a\n1,x\n"[..], &keyed("id")).unwrap_err();
+    assert!(error.contains("if line 2 is the header"), "{error}");
+    for title in ["Index,id,", "id"] {
+        check(
+            &format!("{title}\nid,a,b\n1,x,y\n"),
+            &keyed("id"),
+            &["2: too many", "3: too many"],
+            &["line 2: the row is read as data"],
+        );
+    }
     check(
         "Index,id\nid,a\n1,x\n",
         &keyed("id"),
@@ -173,6 +180,47 @@ fn data_may_mention_the_key() {
         &[],
     );
     check("id,a\n1,\"\nid;b;c\n\"\n", &keyed("id"), &["1="], &[]);
+}
+
+#[test]
+fn a_file_with_backslash_escapes_is_not_told_to_keep_its_quotes() {
+    for cell in [r#""{\"size\": \"L\"}""#, r#""5\"""#] {
+        let rows = shown(format!("id,a\n1,{cell}\n"), &keyed("id"));
+        assert_begin(&rows, &["2: cell 2 has a quote after a backslash"]);
+        assert!(!rows[0].contains("--no-quotes"));
+    }
+    check(
+        "id,a\n1,\"C:\\\"\n",
+        &keyed("id"),
+        &[r#"1={"a":"C:\\"}"#],
+        &[],
+    );
+}
+
+#[test]
+fn the_exports_of_other_stores_are_refused_with_their_recipe() {
+    for (file, store) in [
+        ("[\n\t{\n", "Consul"),
+        (r#"{"key":"a","flags":0,"value":"RVVS"}"#, "Consul"),
+        (r#"{"header":{},"kvs":[],"count":0}"#, "etcd"),
+        (r#"{"key":"YQ==","mod_revision":2,"value":"RVVS"}"#, "etcd"),
+        (r#"{"Item":{"id":{"S":"a"}}}"#, "DynamoDB"),
+    ] {
+        let error = read(file.as_bytes(), &Options::default()).unwrap_err();
+        assert!(error.contains(&format!("an export of {store},")), "{error}");
+        assert!(error.contains("docs/guides/backup.md") && !error.contains("--key"));
+    }
+}
+
+#[test]
+fn an_export_may_gain_columns_in_a_spreadsheet() {
+    let file = "note;Key;sort;Value;content_type;expires;sibling\nmine;k;;'42;;;1\n";
+    check(
+        file,
+        &Options::default(),
+        &["k=42"],
+        &["line 1: the columns that"],
+    );
 }
 
 #[test]

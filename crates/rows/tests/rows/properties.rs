@@ -157,7 +157,7 @@ proptest! {
         // The blank lines move the body past the sample, which is read whole.
         for mut file in [body.clone(), [vec![b'\n'; 1024], body].concat()] {
             if wide {
-                file = utf16(&String::from_utf8_lossy(&file), u16::to_le_bytes);
+                file = utf16(&format!("\u{feff}{}", String::from_utf8_lossy(&file)), u16::to_le_bytes);
             }
             for options in [Options::default(), keyed("key")] {
                 prop_assert_eq!(read(Trickle(&file), &options), read(&file[..], &options));

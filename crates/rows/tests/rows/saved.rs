@@ -31,7 +31,7 @@ fn saved_variants_read_as_the_clean_file() {
     .map(Vec::from)
     .to_vec();
     for order in [u16::to_le_bytes, u16::to_be_bytes] {
-        files.extend([utf16(CLEAN, order), utf16(&marked, order)]);
+        files.push(utf16(&marked, order));
     }
     let expected = [
         r#"007={"name":"Zoë","note":"a\nb"}"#,
@@ -80,7 +80,7 @@ fn bad_rows_have_their_line_and_cause() {
         "11: cell 2 opens",
     ];
     assert_begin(&shown(file, &keyed("id")), &causes);
-    let mut file = utf16("id,a\n1,", u16::to_le_bytes);
+    let mut file = utf16("\u{feff}id,a\n1,", u16::to_le_bytes);
     file.extend([0x00, 0xD8]);
     file.extend(utf16("\n2,x\n", u16::to_le_bytes));
     assert_begin(
@@ -89,19 +89,42 @@ fn bad_rows_have_their_line_and_cause() {
     );
 }
 
+/// Returns the file of the last row, as an import writes it for a rejected one.
+fn last_row_as_file(file: &[u8], options: &Options) -> Vec<u8> {
+    let reader = Reader::new(file, options).unwrap();
+    [reader.header(), reader.last().unwrap().unwrap().text].concat()
+}
+
 #[test]
-fn rejected_rows_can_be_read_again_with_their_encoding() {
-    let file = b"Title\n\nid;a\r\n1;x\r\n2;\x80\r\n";
+fn rejected_rows_can_be_read_again_with_the_encoding_of_their_file() {
+    let unnamed = keyed("id");
+    let mut named = unnamed.clone();
+    named.encoding = Some("windows-1252".into());
+
+    let csv = b"Title\n\nid;a\r\n1;x\r\n2;\x80\r\n";
+    let json = b"{\"id\":1}\n{\"id\":2,\"a\":\"\x80\"}";
+    for file in [&csv[..], json] {
+        assert!(shown(file, &unnamed)[1].ends_with("--encoding windows-1252"));
+        for first_options in [&unnamed, &named] {
+            let rejected = last_row_as_file(file, first_options);
+            assert_eq!(shown(rejected, &named), [r#"2={"a":"€"}"#]);
+        }
+    }
+}
+
+#[test]
+fn only_a_mark_or_the_option_names_an_encoding() {
     let mut options = keyed("id");
-    let mut reader = Reader::new(&file[..], &options).unwrap();
-    assert_eq!(reader.skipped_lines(), 1);
-    let row = reader.nth(1).unwrap().unwrap();
-    assert!(row.record.unwrap_err().contains("--encoding windows-1252"));
-    let rejected = [reader.header(), row.text].concat();
-    assert_eq!(rejected, b"\xEF\xBB\xBFid;a\r\n2;\x80\r\n");
+    options.encoding = Some("utf-16be".into());
+    let unmarked = utf16("id,a\n1,\u{fffd}", u16::to_be_bytes);
+    assert_eq!(shown(unmarked, &options), ["1={\"a\":\"\u{fffd}\"}"]);
+
     options.encoding = Some("windows-1252".into());
-    assert_eq!(shown(rejected, &options), [r#"2={"a":"€"}"#]);
-    assert_eq!(shown(file, &options)[1], r#"2={"a":"€"}"#);
+    let rows = shown(b"\xEF\xBB\xBFid,a\n1,\xC3\xA9\n2,\x80", &options);
+    assert_begin(&rows, &[r#"1={"a":"é"}"#, "3: the row is not valid UTF-8"]);
+
+    options.encoding = Some("utf-8".into());
+    assert_eq!(shown("id,a\n1,\0", &options), [r#"1={"a":"\u0000"}"#]);
 }
 
 #[test]
@@ -120,6 +143,7 @@ fn errors_name_the_cause() {
         (b"*2\r\n$6\r\nSELECT\r\n", "import redis://"),
         (b"\x28\xb5\x2f\xfd", "zstd"),
         (b"\xff\xfe\0\0i\0\0\0", "UTF-32"),
+        (b"i\0d\0\n\x001\0", "line 1: the line has a zero byte"),
         (b"[{\"id\":1}]", "jq -c '.[]'"),
         (b"[\n  {\"id\":1}\n]", "jq -c '.[]'"),
         (b"{\n  \"id\": 1\n}", "pretty-printed"),
@@ -145,6 +169,20 @@ fn a_mistyped_key_is_answered_with_the_header() {
     ] {
         let error = read(file.as_bytes(), &keyed("idd")).unwrap_err();
         assert!(error.contains(r#""id", "name""#), "{error}");
+    }
+}
+
+#[test]
+fn a_row_of_data_is_never_the_header() {
+    for file in [
+        "customer_id,name,state\n1,Mira,AK\n2,Tom,ID\n3,Lena,IA\n",
+        "Staff\nname;state\nTom;ID\nLena;IA\n",
+        ",name,state\n0,Tom,ID\n1,Lena,IA\n",
+        "state\nID\nIA\n",
+    ] {
+        let error = read(file.as_bytes(), &keyed("id")).unwrap_err();
+        let lists_columns = error.contains(r#""state"; pass one of them"#);
+        assert!(lists_columns && error.ends_with("above it"), "{error}");
     }
 }
 

@@ -1,12 +1,13 @@
-//! Shows what an import would make of a file. It needs no cluster, and writes no file.
+//! Shows what an import would make of its files. It needs no cluster, and writes no file.
 
 use std::path::Path;
 
 use dynamokv_rpc::pb::RecordValue;
 
 use super::NAMED_MAX;
-use super::input::Input;
+use super::inputs::Inputs;
 use super::limits::Limits;
+use super::row::Row;
 use crate::args::ImportArgs;
 use crate::bulk::Progress;
 use crate::command::{now_ms, printed};
@@ -14,52 +15,60 @@ use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 use crate::view::ImportPreview;
 
-pub(super) async fn show(path: &Path, args: &ImportArgs, screen: &Screen) -> Result<()> {
-    let mut input = Input::open(path, args).await?;
-    let name = input.name.clone();
-    let now_ms = now_ms()?;
-    let past = 1..=now_ms;
-    let has_expired = |value: &RecordValue| value.expires_ms.is_some_and(|ms| past.contains(&ms));
+pub(super) async fn show(paths: &[&Path], args: &ImportArgs, screen: &Screen) -> Result<()> {
+    let keyspace = super::keyspace(args);
+    let mut inputs = Inputs::open(paths, keyspace, args).await?;
 
-    let mut preview = ImportPreview::new(&input.keyspace);
-    let limits = Limits::fetch(args, &input.keyspace).await;
+    let mut preview = ImportPreview::new(keyspace);
+    let limits = Limits::fetch(args, keyspace).await;
     preview.unchecked = limits.as_ref().err().map(ToString::to_string);
     let limits = limits.unwrap_or_default();
 
+    let now_ms = now_ms()?;
     let progress = Progress::new("reading", screen);
-    while let Some(rows) = input.next().await {
-        progress.advance(rows.len(), None);
-        for row in rows {
-            let has_key_expired = row.key_expires_ms.is_some_and(|ms| past.contains(&ms));
-            let checked = row.record.and_then(|mut record| {
-                record
-                    .values
-                    .retain(|value| !has_key_expired && !has_expired(value));
-                limits.check(&record, now_ms).map(|()| record)
-            });
-
-            match checked {
-                Ok(record) if record.values.is_empty() => preview.records.expired += 1,
-                Ok(record) => preview.add(row.line, &record),
-                Err(cause) => {
-                    preview.records.rejected += 1;
-                    if preview.records.rejected <= NAMED_MAX {
-                        note(&format!("warning: {name}, line {}: {cause}", row.line));
-                    }
-                }
+    while let Some(input) = inputs.next().await {
+        while let Some(rows) = input.next().await {
+            progress.advance(rows.len(), None);
+            for row in rows {
+                count(&mut preview, &input.name, row, &limits, now_ms);
             }
         }
     }
     drop(progress);
 
-    preview.records.duplicates = input.duplicates.count;
+    let (duplicates, failure) = inputs.finish();
+    preview.records.duplicates = duplicates;
     printed(screen.show(&preview))?;
-    match (input.failure, preview.records.rejected) {
+    match (failure, preview.records.rejected) {
         (Some(failure), _) => Err(failure),
         (None, 0) => Ok(()),
         (None, rejected) => {
-            let message = format!("{name}: rows that would not be imported: {rejected}");
+            let message = format!("rows that would not be imported: {rejected}");
             Err(Error::Usage(message).with_hint("correct the lines that the warnings name"))
+        }
+    }
+}
+
+/// Adds a row to the preview as valid, expired or rejected.
+fn count(preview: &mut ImportPreview, input: &str, row: Row, limits: &Limits, now_ms: u64) {
+    let past = 1..=now_ms;
+    let has_expired = |value: &RecordValue| value.expires_ms.is_some_and(|ms| past.contains(&ms));
+    let has_key_expired = row.key_expires_ms.is_some_and(|ms| past.contains(&ms));
+    let checked = row.record.and_then(|mut record| {
+        record
+            .values
+            .retain(|value| !has_key_expired && !has_expired(value));
+        limits.check(&record, now_ms).map(|()| record)
+    });
+
+    match checked {
+        Ok(record) if record.values.is_empty() => preview.records.expired += 1,
+        Ok(record) => preview.add(row.line, &record),
+        Err(cause) => {
+            preview.records.rejected += 1;
+            if preview.records.rejected <= NAMED_MAX {
+                note(&format!("warning: {input}, line {}: {cause}", row.line));
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Names the rows that replace an earlier row of the same input.
+//! Names the rows that replace an earlier row of the same import.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -17,8 +17,8 @@ const KEYS_MAX: usize = 3_500_000;
 pub(super) struct Duplicates {
     /// Hashes stand for the keys, since a collision costs only a needless warning.
     seen: HashSet<u64>,
-    /// The line of the first key for which `seen` had no room.
-    full_from: Option<u64>,
+    /// The place of the first key for which `seen` had no room.
+    full_from: Option<String>,
     pub(super) count: u64,
 }
 
@@ -36,23 +36,24 @@ impl Duplicates {
         } else if self.seen.len() < KEYS_MAX {
             self.seen.insert(hash);
         } else {
-            self.full_from.get_or_insert(line);
+            self.full_from
+                .get_or_insert_with(|| format!("{input}, line {line}"));
         }
     }
 
     /// Warns of the duplicates that were not named.
-    pub(super) fn summarize(&self, input: &str) {
+    pub(super) fn summarize(&self) {
         if self.count > NAMED_MAX {
             note(&format!(
-                "warning: {input}: {} rows replace an earlier one; to keep each as an item, pass \
+                "warning: {} rows replace an earlier one; to keep each as an item, pass \
                  --sort with a column that tells them apart",
                 self.count
             ));
         }
-        if let Some(line) = self.full_from {
+        if let Some(place) = &self.full_from {
             note(&format!(
-                "warning: {input}, line {line}: from here on, duplicates are detected only for \
-                 the first {KEYS_MAX} keys"
+                "warning: {place}: from here on, duplicates are detected only for the first \
+                 {KEYS_MAX} keys"
             ));
         }
     }

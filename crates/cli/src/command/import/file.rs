@@ -1,5 +1,6 @@
-//! Writes the rows of a file or a pipe into a keyspace.
+//! Writes the rows of files or a pipe into a keyspace.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,11 +8,12 @@ use bytes::Bytes;
 use dynamokv_rows::Format;
 
 use super::input::Input;
+use super::inputs::Inputs;
 use super::rejects::Rejects;
 use super::row::Row;
 use super::target;
 use crate::args::ImportArgs;
-use crate::bulk::{Loader, Nodes, Pace, Progress};
+use crate::bulk::{Loader, Method, Nodes, Pace, Progress};
 use crate::command::printed;
 use crate::element::expiry_note;
 use crate::error::{Error, Result};
@@ -26,65 +28,97 @@ const UNREADABLE: &str = "Redis clients cannot read this collection in a keyspac
     siblings; import it into a linearizable keyspace, or use `dynamokv import redis://HOST -k NAME` \
     to turn hashes and sets into maps and sets";
 
-pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> Result<()> {
-    let mut input = Input::open(path, args).await?;
-    let name = input.name.clone();
+pub(super) async fn import(paths: &[&Path], args: &ImportArgs, screen: &Screen) -> Result<()> {
+    let keyspace = super::keyspace(args);
+    let mut inputs = Inputs::open(paths, keyspace, args).await?;
     let nodes = Nodes::connect(&args.connect, screen).await?;
-
-    let ending = match input.format {
-        Format::Csv => "csv",
-        _ => "jsonl",
+    let mut import = Import {
+        method: super::method(args),
+        loader: Loader::new(Arc::clone(&nodes), Pace::new(args.rate)),
+        progress: Progress::new("importing", screen),
+        checks: Checks {
+            nodes: &nodes,
+            keeps_siblings: None,
+        },
     };
-    let mut rejects = Rejects::new(args, Some(path), ending, input.header.clone())?;
 
-    let method = super::method(args);
-    let mut loader = Loader::new(Arc::clone(&nodes), Pace::new(args.rate));
-    let progress = Progress::new("importing", screen);
-    let mut checks = Checks {
-        nodes: &nodes,
-        keeps_siblings: None,
-    };
-    let mut text_bytes = 0;
-    while let Some(rows) = input.next().await {
-        progress.advance(rows.len(), None);
-        for mut row in rows {
-            checks.prepare(&mut row).await?;
+    let mut in_use = BTreeSet::from_iter(paths.iter().flat_map(|path| path.canonicalize()));
+    let mut files = Vec::new();
+    let mut rejected = 0;
+    while let Some(input) = inputs.next().await {
+        let ending = match input.format {
+            Format::Csv => "csv",
+            _ => "jsonl",
+        };
+        let mut rejects = Rejects::new(args, Some(&input.path), ending, input.header.clone());
+        rejects.check_spares(&in_use)?;
+        import.load(input, &mut rejects).await?;
 
-            text_bytes += row.expiry_text.len() + row.text.len();
-            let source = (row.line, [row.expiry_text, row.text]);
-            match row.record {
-                Ok(record) => loader.add(method, record, source).await.map_err(advise)?,
-                Err(cause) => reject(&mut rejects, &name, source, &cause)?,
-            }
-
-            if text_bytes > KEPT_TEXT_BYTES_MAX {
-                text_bytes = 0;
-                loader.flush().await.map_err(advise)?;
-                reject_refused(&mut rejects, &name, &mut loader)?;
-            }
+        rejected += rejects.count;
+        if let Some(file) = rejects.file() {
+            in_use.extend(Path::new(&file).canonicalize());
+            files.push(file);
         }
-        reject_refused(&mut rejects, &name, &mut loader)?;
     }
-    loader.flush().await.map_err(advise)?;
-    reject_refused(&mut rejects, &name, &mut loader)?;
-    drop(progress);
+    drop(import.progress);
 
-    let file = rejects.file();
+    let (_, failure) = inputs.finish();
     printed(screen.show(&Imported {
-        keyspace: input.keyspace,
-        records: Tally::new(&loader.loaded, rejects.count),
-        rejects: file.clone(),
+        keyspace: keyspace.to_owned(),
+        records: Tally::new(&import.loader.loaded, rejected),
+        rejects: files.first().cloned(),
     }))?;
-    match (input.failure, file) {
-        (Some(failure), _) => Err(failure),
-        (None, Some(file)) => Err(Error::Usage(format!(
-            "{name}: rows that are not imported: {}",
-            rejects.count
-        ))
-        .with_hint(format!(
-            "correct them in {file}, and import that with the same options"
-        ))),
-        (None, None) => Ok(()),
+    match failure {
+        Some(failure) => Err(failure),
+        None if files.is_empty() => Ok(()),
+        None => {
+            let message = format!("rows that are not imported: {rejected}");
+            let files = files.join(" and ");
+            let hint = format!("correct them in {files}, and import that with the same options");
+            Err(Error::Usage(message).with_hint(hint))
+        }
+    }
+}
+
+struct Import<'a> {
+    method: Method,
+    loader: Loader<Source>,
+    progress: Progress,
+    checks: Checks<'a>,
+}
+
+impl Import<'_> {
+    /// Writes or rejects each row of an input.
+    async fn load(&mut self, input: &mut Input, rejects: &mut Rejects) -> Result<()> {
+        let loader = &mut self.loader;
+        let mut text_bytes = 0;
+
+        while let Some(rows) = input.next().await {
+            self.progress.advance(rows.len(), None);
+            for mut row in rows {
+                self.checks.prepare(&mut row).await?;
+
+                text_bytes += row.expiry_text.len() + row.text.len();
+                let source = (row.line, [row.expiry_text, row.text]);
+                match row.record {
+                    Ok(record) => loader
+                        .add(self.method, record, source)
+                        .await
+                        .map_err(advise)?,
+                    Err(cause) => reject(rejects, &input.name, source, &cause)?,
+                }
+
+                if text_bytes > KEPT_TEXT_BYTES_MAX {
+                    text_bytes = 0;
+                    loader.flush().await.map_err(advise)?;
+                    reject_refused(rejects, &input.name, loader)?;
+                }
+            }
+            reject_refused(rejects, &input.name, loader)?;
+        }
+
+        loader.flush().await.map_err(advise)?;
+        reject_refused(rejects, &input.name, loader)
     }
 }
 

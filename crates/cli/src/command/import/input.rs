@@ -2,11 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dynamokv::storage::crdt::LIFETIME_SORT;
-use dynamokv_rows::{Expiry, Format, Reader, Warning};
+use dynamokv_rows::{Expiry, Format, Options, Reader, Warning};
 use dynamokv_rpc::pb;
 use tokio::sync::mpsc;
 
@@ -26,19 +26,39 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 const NOT_READ: &str = "the rest of the input is not read; correct it, and retry the command";
 const DAMAGED: &str = "nothing was written; get a sound copy, which passes `gzip -t`";
+const NOT_PADDED: &str = "if rows were written, their sort keys are not padded: delete them before you use --sort-digits";
 
 pub(super) struct Input {
     /// The name in messages.
     pub(super) name: String,
-    pub(super) keyspace: String,
+    pub(super) path: PathBuf,
+    keyspace: String,
     pub(super) format: Format,
     /// What must precede the texts of rows to make a file of them.
     pub(super) header: Bytes,
-    pub(super) duplicates: Duplicates,
+    pub(super) history: History,
     /// The cause for which the rows have ended before the input has.
     pub(super) failure: Option<Error>,
     key_expiry: KeyExpiry,
     messages: mpsc::Receiver<Message>,
+}
+
+/// What an input takes over from those before it, so that all read like one.
+#[derive(Default)]
+pub(super) struct History {
+    options: Options,
+    pub(super) duplicates: Duplicates,
+}
+
+impl History {
+    pub(super) fn new(args: &ImportArgs) -> Self {
+        let mut options = args.options();
+        options.quoted_bytes_max = Some(ROW_BYTES_MAX);
+        Self {
+            options,
+            duplicates: Duplicates::default(),
+        }
+    }
 }
 
 enum Message {
@@ -48,16 +68,16 @@ enum Message {
     },
     End {
         warnings: Vec<Warning>,
+        options: Box<Options>,
         failure: Option<dynamokv_rows::Error>,
     },
 }
 
 impl Input {
-    /// Reads up to the first row.
-    pub(super) async fn open(path: &Path, args: &ImportArgs) -> Result<Self> {
+    /// Reads up to the first row. Takes the history, unless that fails.
+    pub(super) async fn open(path: &Path, keyspace: &str, history: &mut History) -> Result<Self> {
         let (name, file) = open(path)?;
-        let mut options = args.options();
-        options.quoted_bytes_max = Some(ROW_BYTES_MAX);
+        let options = history.options.clone();
         let has_delimiter = options.delimiter.is_some();
 
         let text = begin(&name, move || Ok(gzip::unpacked(file)?)).await?;
@@ -77,10 +97,11 @@ impl Input {
         let (sender, messages) = mpsc::channel(2);
         let input = Self {
             name,
-            keyspace: args.keyspace.as_deref().unwrap_or("default").to_owned(),
+            path: path.to_owned(),
+            keyspace: keyspace.to_owned(),
             format: reader.format(),
             header: reader.header(),
-            duplicates: Duplicates::default(),
+            history: std::mem::take(history),
             failure: None,
             key_expiry: KeyExpiry::default(),
             messages,
@@ -104,14 +125,24 @@ impl Input {
                 }
                 return Some(converted);
             }
-            Some(Message::End { warnings, failure }) => {
+            Some(Message::End {
+                warnings,
+                options,
+                failure,
+            }) => {
                 for warning in warnings {
                     note(&format!("warning: {}, {warning}", self.name));
                 }
-                self.duplicates.summarize(&self.name);
+                self.history.options = *options;
 
-                let failure = failure.map(|error| unreadable(&self.name, error));
-                self.failure = failure.map(|error| error.with_hint(NOT_READ));
+                self.failure = failure.map(|error| {
+                    let hint = if is_misordered(&error) {
+                        NOT_PADDED
+                    } else {
+                        NOT_READ
+                    };
+                    unreadable(&self.name, error).with_hint(hint)
+                });
             }
             None => self.failure = Some(Error::Failed(format!("{}: reading failed", self.name))),
         }
@@ -123,7 +154,7 @@ impl Input {
         if let Ok(record) = &record
             && record.sort != LIFETIME_SORT
         {
-            self.duplicates.check(&self.name, row.line, record);
+            self.history.duplicates.check(&self.name, row.line, record);
         }
         Row {
             line: row.line,
@@ -172,6 +203,10 @@ fn is_damage(error: &dynamokv_rows::Error) -> bool {
     matches!(error, dynamokv_rows::Error::Io(error) if gzip::is_damage(error))
 }
 
+fn is_misordered(error: &dynamokv_rows::Error) -> bool {
+    matches!(error, dynamokv_rows::Error::SortOrder { .. })
+}
+
 /// Passes on the rows up to the first error, for as long as they are taken.
 fn read(mut reader: Reader<impl Read>, to: &mpsc::Sender<Message>) -> Option<()> {
     let mut chunk = Vec::new();
@@ -195,18 +230,25 @@ fn read(mut reader: Reader<impl Read>, to: &mpsc::Sender<Message>) -> Option<()>
         }
     };
 
-    // Any row of damaged data may be wrong.
-    if failure.as_ref().is_some_and(is_damage) {
+    // Any row of damaged data may be wrong, and padding would give each row another sort key.
+    if failure
+        .as_ref()
+        .is_some_and(|error| is_damage(error) || is_misordered(error))
+    {
         chunk.clear();
     }
 
-    let warnings = reader.warnings().to_vec();
+    let end = Message::End {
+        warnings: reader.warnings().to_vec(),
+        options: reader.options().clone().into(),
+        failure,
+    };
     to.blocking_send(Message::Rows {
         rows: chunk,
         are_last: true,
     })
     .ok()?;
-    to.blocking_send(Message::End { warnings, failure }).ok()
+    to.blocking_send(end).ok()
 }
 
 fn record_of(

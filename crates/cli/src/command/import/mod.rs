@@ -1,16 +1,19 @@
-//! Brings data into the cluster, from a file or from a running Redis.
+//! Brings data into the cluster, from files or from a running Redis.
 
 mod dry_run;
 mod duplicates;
 mod file;
 mod gzip;
 mod input;
+mod inputs;
 mod key_expiry;
 mod limits;
 mod redis;
 mod rejects;
 mod row;
 mod target;
+
+use std::path::Path;
 
 use dynamokv::storage::Keyspace;
 
@@ -30,11 +33,40 @@ pub(super) async fn import(args: &ImportArgs, screen: &Screen) -> Result<()> {
     if let Some(keyspace) = &args.keyspace {
         Keyspace::new(keyspace).map_err(|error| Error::Usage(error.to_string()))?;
     }
-    match &args.source {
-        ImportSource::File(path) if args.dry_run => dry_run::show(path, args, screen).await,
-        ImportSource::File(path) => file::import(path, args, screen).await,
-        ImportSource::Redis(url) => redis::import(url, args, screen).await,
+    if let [ImportSource::Redis(url)] = &args.sources[..] {
+        return redis::import(url, args, screen).await;
     }
+
+    let paths = files(args)?;
+    match args.dry_run {
+        true => dry_run::show(&paths, args, screen).await,
+        false => file::import(&paths, args, screen).await,
+    }
+}
+
+/// Returns the paths of the sources. A mistyped one is named before any is read.
+fn files(args: &ImportArgs) -> Result<Vec<&Path>> {
+    let usage = |message: &str| Err(Error::Usage(message.to_owned()));
+    if args.sources.len() > 1 && args.rejects.is_some() {
+        return usage("--rejects: takes the rows of one file; leave it out to get one beside each");
+    }
+
+    let mut paths = Vec::new();
+    for source in &args.sources {
+        let ImportSource::File(path) = source else {
+            return usage("a Redis server must be the only source; import each by its own command");
+        };
+        paths.push(path.as_path());
+    }
+
+    for path in paths.iter().filter(|path| **path != Path::new("-")) {
+        path.metadata().map_err(Error::io(path.display()))?;
+    }
+    Ok(paths)
+}
+
+fn keyspace(args: &ImportArgs) -> &str {
+    args.keyspace.as_deref().unwrap_or("default")
 }
 
 fn method(args: &ImportArgs) -> Method {

@@ -37,7 +37,7 @@ pub(super) async fn import(url: &Url, args: &ImportArgs, screen: &Screen) -> Res
         args,
         connection,
         nodes,
-        rejects: Rejects::new(args, None, "jsonl", Bytes::new())?,
+        rejects: Rejects::new(args, None, "jsonl", Bytes::new()),
         progress: Progress::new("importing", screen),
         has_field_ttls: info.has_field_ttls,
         keys_expected: plan

@@ -1,5 +1,6 @@
 //! The file of the rows or keys that are not imported. The first of them creates it.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -25,25 +26,35 @@ impl Rejects {
         input: Option<&Path>,
         ending: &str,
         header: Bytes,
-    ) -> Result<Self> {
+    ) -> Self {
         // A pipe has no folder, and no name that means anything.
         let beside = input.filter(|path| path.is_file() && !path.starts_with("/dev"));
         let beside = beside.unwrap_or(Path::new("import"));
         let usual = beside.with_extension(format!("rejected.{ending}"));
         let path = args.rejects.clone().unwrap_or(usual);
-
-        let input = input.and_then(|input| input.canonicalize().ok());
-        if input.is_some() && path.canonicalize().ok() == input {
-            return Err(Error::Usage(
-                "--rejects: names the file that is imported".to_owned(),
-            ));
-        }
-        Ok(Self {
+        Self {
             path,
             header,
             file: None,
             count: 0,
-        })
+        }
+    }
+
+    /// Checks that the file would replace none of those that the import reads or has written.
+    pub(super) fn check_spares(&self, in_use: &BTreeSet<PathBuf>) -> Result<()> {
+        if !self
+            .path
+            .canonicalize()
+            .is_ok_and(|path| in_use.contains(&path))
+        {
+            return Ok(());
+        }
+
+        Err(Error::Usage(format!(
+            "{}: rejected rows would replace this file, which the import uses already; rename it, \
+             or import one file with another --rejects",
+            self.path.display()
+        )))
     }
 
     /// Returns the name of the file, if it was created.
