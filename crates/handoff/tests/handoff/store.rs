@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dynamokv_handoff::coordinator::{self, Bytes, ErrorKind};
@@ -11,7 +11,9 @@ use dynamokv_handoff::store::{
     ByteTransport, Config, Departure, Error, OverBytes, Responder, Store, Versions,
 };
 use dynamokv_handoff::{NodeId, repair};
-use dynamokv_storage::{DEFAULT_KEYSPACE, Engine, Family, FaultEngine, MemoryEngine, ObjectKey};
+use dynamokv_storage::{
+    DEFAULT_KEYSPACE, Engine, Family, FaultEngine, MemoryEngine, ObjectKey, ObjectStore,
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -42,7 +44,18 @@ impl Network {
             OverBytes::new(gossip, self.clone())
         })?;
         self.0.lock().insert(address, node.responder());
+        tokio::spawn(sync_in_time(Arc::downgrade(
+            node.coordinator().replica().store(),
+        )));
         Ok(node)
+    }
+}
+
+/// The paused clock does not wait for the thread that syncs, so on a busy machine a sync would seem
+/// to take seconds.
+async fn sync_in_time(store: Weak<ObjectStore>) {
+    while store.upgrade().map(|it| it.run_pending_syncs()).is_some() {
+        sleep(Duration::from_millis(10)).await;
     }
 }
 
@@ -123,7 +136,11 @@ impl Cluster {
                         .stores(node.view().me, key.token())
                         .then_some(set)
             };
-            are_up && members.len() == self.nodes.len() && self.acknowledged.iter().all(has)
+
+            // A node lists a new member at once, but routes to it only after it has saved the ring.
+            let routes_to_all = members.iter().all(|it| node.view().current.contains(it.id));
+            let are_all = members.len() == self.nodes.len();
+            are_up && are_all && routes_to_all && self.acknowledged.iter().all(has)
         };
 
         let deadline = Instant::now() + MINUTE;
