@@ -80,12 +80,26 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
     let mut last = HashMap::new();
     for event in events {
         let state = match event.kind.as_str() {
-            "start" | "down" | "back" => ("live", event.node.clone()),
+            "start" => ("start", event.node.clone()),
+            "down" | "back" => ("live", event.node.clone()),
             "join" | "leave" => ("member", event.node.clone()),
             "abort" => ("abort", Some(event.text.clone())),
             "problem" | "resolved" => ("problem", Some(event.text.clone())),
             _ => ("once", Some(format!("{} {}", event.time_ms, event.text))),
         };
+
+        // After a start, being down is news again. Being back is not: a node may note its start
+        // after the first of the others has seen it.
+        if event.kind == "start" {
+            let live = ("live", event.node.clone());
+            if last
+                .get(&live)
+                .is_some_and(|at: &usize| merged[*at].kind == "down")
+            {
+                last.remove(&live);
+            }
+        }
+
         let earlier = last.get(&state).copied();
         match earlier.and_then(|at: usize| merged.get_mut(at)) {
             Some(earlier) if repeats(&event, earlier) => {
@@ -118,17 +132,35 @@ fn repeats(event: &Event, earlier: &Event) -> bool {
 mod tests {
     use super::*;
 
+    /// Returns what a node has seen of the node `c`.
+    fn of(name: &str, seen: &[(u64, &str)]) -> Vec<Event> {
+        let event = |(time_ms, kind): &(u64, &str)| ClusterEvent {
+            time_ms: *time_ms,
+            kind: (*kind).to_owned(),
+            node: "c".to_owned(),
+            ..ClusterEvent::default()
+        };
+        seen_by(name, seen.iter().map(event).collect()).collect()
+    }
+
+    fn show(events: &[Event]) -> String {
+        let show = |it: &Event| format!("{}{}{}", it.time_ms, it.kind, it.seen_by.concat());
+        Vec::from_iter(events.iter().map(show)).join(" ")
+    }
+
+    #[test]
+    fn a_start_parts_two_crashes_but_not_the_witnesses_of_a_return() {
+        let events = [
+            of("a", &[(10, "down"), (29, "back")]),
+            of("b", &[(21, "down"), (31, "back")]),
+            of("c", &[(20, "start"), (30, "start")]),
+        ];
+        let merged = merge(events.concat());
+        assert_eq!(show(&merged), "10downa 20startc 21downb 29backab 30startc");
+    }
+
     #[test]
     fn what_several_nodes_have_seen_is_one_event_in_any_order_of_arrival() {
-        let of = |name: &str, seen: &[(u64, &str)]| -> Vec<Event> {
-            let event = |(time_ms, kind): &(u64, &str)| ClusterEvent {
-                time_ms: *time_ms,
-                kind: (*kind).to_owned(),
-                node: "c".to_owned(),
-                ..ClusterEvent::default()
-            };
-            seen_by(name, seen.iter().map(event).collect()).collect()
-        };
         let nodes = [
             of(
                 "a",
@@ -149,11 +181,8 @@ mod tests {
         for first in 0..nodes.len() {
             let arrivals = nodes.iter().cycle().skip(first).take(nodes.len());
             let merged = arrivals.fold(Vec::new(), |known, new| merge([&known[..], new].concat()));
-            let show = |event: &Event| {
-                format!("{}{}{}", event.time_ms, event.kind, event.seen_by.concat())
-            };
             assert_eq!(
-                Vec::from_iter(merged.iter().map(show)).join(" "),
+                show(&merged),
                 "1startc 2startc 10downab 20startc 21backab 30downab 40ordera 41ordera"
             );
         }
