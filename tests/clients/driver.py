@@ -41,8 +41,8 @@ def shown(result: Any) -> Step:
             return vars(result)
         case kv.ConditionError():
             return {"error": "refused", "version": result.version}
-        case kv.RefusedError():
-            return {"error": "refused", "reason": result.reason}
+        case kv.RefusedError(reason=reason, present_number=number):
+            return {"error": "refused", "reason": reason, "present_number": number}
         case kv.LockHeldError():
             return {"error": "not_applied", "cause": "held"}
         case kv.LockUnavailableError():
@@ -109,6 +109,8 @@ async def perform_crdt(handle: Any, step: Step, named: Step) -> Any:
     names = [step["name"]] if "name" in step else step.get("names", [])
     if "amount" in step:
         named["amount"] = int(step["amount"])
+    if "number" in step:
+        named["value"] = int(step["number"])
 
     result = await call(getattr(handle, step["call"]), *map(given, names), **named)
     match result:

@@ -305,7 +305,10 @@ async fn crdt(client: &Client, key: Bytes, step: &Json) -> Result<Json> {
         ("set", "ttl") => time_left(set.ttl().await?),
         ("set", "delete") => json!({"changed": set.delete().await?}),
 
-        ("map", "set") => json!({"changed": map.set(name, bytes(&step["value"])).await?}),
+        ("map", "set") => match integer(&step["number"]) {
+            Some(number) => json!({"changed": map.set_number(name, number).await?}),
+            None => json!({"changed": map.set(name, bytes(&step["value"])).await?}),
+        },
         ("map", "add") => json!({"number": map.add(name, amount).await?}),
         ("map", "remove") => json!({"changed": map.remove(names).await?}),
         ("map", "get") => map
@@ -391,7 +394,12 @@ fn failure(error: &Error) -> Json {
         _ => "other",
     };
     let reason = error.details().map_or(Reason::Other, |d| d.reason);
-    json!({"error": kind, "reason": reason.name(), "message": error.to_string()})
+    json!({
+        "error": kind,
+        "reason": reason.name(),
+        "present_number": error.details().and_then(|d| d.present_number),
+        "message": error.to_string(),
+    })
 }
 
 fn read(found: &Versions) -> Json {

@@ -165,6 +165,7 @@ export class Call<T> {
     } else {
       error = new (this.maySucceedLater ? errors.NotAppliedError : errors.RefusedError)(detail);
     }
+    if (problem.present_number !== undefined) error.presentNumber = BigInt(problem.present_number);
     return Object.assign(error, { reason, limit });
   }
 }

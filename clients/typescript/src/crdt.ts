@@ -47,7 +47,12 @@ const CALLS = {
 } as const;
 type Op = keyof typeof CALLS;
 
-/** A field of a map. It has bytes or a number, and both only after concurrent writes. */
+const NUMBER_BYTES_MAX = "-9223372036854775808".length;
+
+/**
+ * A field of a map. `bytes` is what was set, and `number` is what the next addition adds to. Bytes
+ * such as "5" have a number too. Other bytes have one only after a concurrent addition.
+ */
 export class Field {
   constructor(
     readonly name: string,
@@ -118,11 +123,8 @@ export class Requests {
   }
 
   async add(name: Key, amount: number | bigint): Promise<number | bigint> {
-    if (typeof amount !== "bigint" && !Number.isSafeInteger(amount)) {
-      throw new RangeError(`amount: ${amount}, but must be a bigint or an integer of 53 bits`);
-    }
-
-    const { number } = await this.send("add", { elements: [named(name)], amount: String(amount) });
+    const request = { elements: [named(name)], amount: decimal(amount, "amount") };
+    const { number } = await this.send("add", request);
     return asSum(number!, amount);
   }
 
@@ -275,9 +277,18 @@ export class CrdtSet extends Collection<string> {
 
 /** A CRDT map whose fields are bytes or counters. */
 export class CrdtMap extends Collection<Field> {
-  /** Sets the bytes of a field. Among concurrent writes, the last writer wins. */
-  async set(field: Key, value: string | Uint8Array, options: TtlOptions = {}): Promise<void> {
-    const element = { ...named(field), base64: asValue(value).bytes.toBase64() };
+  /**
+   * Sets a field to bytes, or to an integer of 64 bits, which is stored as its decimal text. Among
+   * concurrent sets, the last writer wins. A concurrent addition counts on top of a number.
+   */
+  async set(
+    field: Key,
+    value: string | Uint8Array | number | bigint,
+    options: TtlOptions = {},
+  ): Promise<void> {
+    const isData = typeof value === "string" || typeof value === "object";
+    const { bytes } = asValue(isData ? value : decimal(value, "value"));
+    const element = { ...named(field), base64: bytes.toBase64() };
     await this.requests.send("put", { elements: [element], ...ttlOf(options) });
   }
 
@@ -337,12 +348,32 @@ function parts(names: Names[]): { elements: object[] }[] {
 
 function asField({ name, name_base64, text, base64, number, expires_ms }: CrdtElement): Field {
   const binary = base64 === undefined ? undefined : Uint8Array.fromBase64(base64);
+  const bytes = text === undefined ? binary : encoder.encode(text);
   return new Field(
     name ?? keyText(Uint8Array.fromBase64(name_base64!)),
-    text === undefined ? binary : encoder.encode(text),
-    number === undefined ? undefined : BigInt(number),
+    bytes,
+    number === undefined ? bytes && parseNumber(bytes) : BigInt(number),
     expires_ms,
   );
+}
+
+/** Reads a number as a node does: 64 bits, in decimal without `+`, spaces or leading zeros. */
+function parseNumber(bytes: Uint8Array): bigint | undefined {
+  if (bytes.length > NUMBER_BYTES_MAX) return undefined;
+  const text = String.fromCharCode(...bytes);
+  return /^(0|-?[1-9]\d*)$/.test(text) && fits64Bits(BigInt(text)) ? BigInt(text) : undefined;
+}
+
+function decimal(number: number | bigint, argument: string): string {
+  if (typeof number === "bigint" ? fits64Bits(number) : Number.isSafeInteger(number)) {
+    return String(number);
+  }
+  const rule = "an integer of 53 bits, or a signed bigint of 64 bits";
+  throw new RangeError(`${argument}: ${number}, but must be ${rule}`);
+}
+
+function fits64Bits(number: bigint): boolean {
+  return BigInt.asIntN(64, number) === number;
 }
 
 function exact(number: bigint, remedy: string): number {

@@ -6,6 +6,8 @@ export class DynamoKVError extends Error {
   reason?: string;
   /** The limit of that rule. */
   limit?: number;
+  /** The number that an increment found, if the reason is `out_of_bounds`. */
+  presentNumber?: bigint;
 }
 
 /** The request had no effect, and may succeed later: try again. */

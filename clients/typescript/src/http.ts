@@ -64,6 +64,7 @@ export interface Problem {
   reason?: string;
   limit?: number;
   present_version?: number;
+  present_number?: string;
   clock_ms?: number;
 }
 

@@ -135,9 +135,14 @@ export function wireTtl(ttlMs?: number): number | undefined {
 
 /** JavaScript would ignore a misspelt option, such as the bound of a delete. */
 export function checkOptions(options: unknown, names: string): void {
-  const isObject = typeof options === "object" && options !== null;
-  const other = isObject && Object.keys(options).find((name) => !names.split(" ").includes(name));
-  if (!isObject || other) {
-    throw new TypeError(`options: ${other || typeof options}, but must be { ${names} }`);
+  const known = names.split(" ");
+  if (typeof options !== "object" || options === null) {
+    const type = options === null ? "null" : typeof options;
+    throw new TypeError(`options: ${type}, but must be an object: { ${known.join(", ")} }`);
+  }
+
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown !== undefined) {
+    throw new TypeError(`unknown option "${unknown}"; the options are: ${known.join(", ")}`);
   }
 }

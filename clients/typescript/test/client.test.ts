@@ -36,6 +36,14 @@ void test("a number is refused before it would be rounded", async () => {
   assert.equal(await exact.increment("big", 2n), 2n ** 53n + 1n);
 });
 
+void test("a field is set only to an exact integer of 64 bits", async () => {
+  const cart = plain.map("inexact");
+  for (const value of [1.5, NaN, 2 ** 53, 2n ** 63n, -(2n ** 63n) - 1n, true as never]) {
+    await assert.rejects(cart.set("tea", value), /^RangeError: value: .+, but must be an integer/);
+  }
+  assert.equal(await cart.size(), 0);
+});
+
 void test("a batch keeps the order of a key when an answer is lost", async () => {
   let losses = 2;
   const lossy: typeof fetch = async (...request) => {
@@ -93,11 +101,11 @@ void test("bad arguments are named", async () => {
   await assert.rejects(plain.get(7 as never), /key: /);
   await assert.rejects(plain.get("🔑".slice(0, 1)), /key: /);
   await assert.rejects(plain.put("a", "x", { context: "a\r\nb: c" }), /context: /);
-  await assert.rejects(plain.deleteRange("a", { stop: "2" } as never), /options: stop, /);
+  await assert.rejects(plain.deleteRange("a", { stop: "2" } as never), /unknown option "stop"/);
   await assert.rejects(plain.put("a", "x", 60_000 as never), /options: number, /);
   await assert.rejects(plain.update("a", () => undefined as never), /value: /);
   await assert.rejects(exact.lock("a", () => 0, { ttlMs: 30 }), /ttlMs: /);
-  assert.throws(() => new Client(http, { keySpace: "a" } as never), /options: keySpace, /);
+  assert.throws(() => new Client(http, { keySpace: "a" } as never), /unknown option "keySpace"/);
   assert.throws(() => new Client("redis://localhost"), /address: /);
   assert.throws(() => new Client([]), /addresses: /);
   assert.throws(() => plain.withOptions({ timeoutMs: 0 }), /timeoutMs: /);

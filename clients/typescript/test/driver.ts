@@ -39,6 +39,7 @@ interface Step {
   name: Bytes;
   names: Bytes[];
   amount: number | string;
+  number?: number | string;
 }
 
 const clients = new Map<string, kv.Client>();
@@ -62,7 +63,9 @@ function shown(result: unknown): object {
     return { values: bytes, context, version, content_type: contentType, expires_ms: expiresMs };
   }
   if (result instanceof kv.ConditionError) return { error: "refused", version: result.version };
-  if (result instanceof kv.RefusedError) return { error: "refused", reason: result.reason };
+  if (result instanceof kv.RefusedError) {
+    return { error: "refused", reason: result.reason, present_number: result.presentNumber };
+  }
   if (result instanceof kv.LockHeldError) return { error: "not_applied", cause: "held" };
   if (result instanceof kv.LockUnavailableError) {
     return { error: "not_applied", cause: "unavailable" };
@@ -93,6 +96,9 @@ function options(step: Step): kv.ops.PutOptions {
 
 function operation(step: Step): kv.ops.Operation<unknown> {
   if (step.do === "put") return kv.ops.put(given(step.key), given(step.value), options(step));
+  if (step.do === "increment") {
+    return kv.ops.increment(given(step.key), Number(step.by), { min: step.min, max: step.max });
+  }
   return kv.ops[step.do as "get" | "delete"](given(step.key), options(step));
 }
 
@@ -121,8 +127,10 @@ async function performCrdt(client: kv.Client, key: kv.Key, step: Step): Promise<
       return { present: await client.set(key).contains(given(step.name)) };
     case "map add":
       return client.map(key).add(given(step.name), BigInt(step.amount));
-    case "map set":
-      return client.map(key).set(given(step.name), given(step.value), ttl);
+    case "map set": {
+      const number = typeof step.number === "string" ? BigInt(step.number) : step.number;
+      return client.map(key).set(given(step.name), number ?? given(step.value), ttl);
+    }
     case "map get": {
       const field = await client.map(key).get(given(step.name));
       return field && element(field);

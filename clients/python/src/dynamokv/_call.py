@@ -164,4 +164,6 @@ class Call:
         else:
             error = (NotAppliedError if self.may_succeed_later else RefusedError)(detail)
         error.reason, error.limit = reason, problem.get("limit")
+        if "present_number" in problem:
+            error.present_number = int(problem["present_number"])
         return error

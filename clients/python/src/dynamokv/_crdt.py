@@ -1,6 +1,7 @@
 """The plans of counters, sets and maps."""
 
 import json
+import re
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -26,11 +27,17 @@ WRITES = {
     "expire": "crdt_write",
     "persist": "crdt_write",
 }
+# What a node takes for a number: 64 bits, in decimal without `+`, spaces or leading zeros.
+NUMBERS = range(-(1 << 63), 1 << 63)
+DECIMAL = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
 @dataclass(frozen=True)
 class Field:
-    """A field of a map. It has `data` or a `number`, and both only after concurrent writes."""
+    """A field of a map. `data` is what was set, and `number` is what the next addition adds to.
+
+    Data such as `b"5"` has a `number` too. Other data has one only after a concurrent addition.
+    """
 
     name: str
     data: bytes | None = None
@@ -109,10 +116,13 @@ def add_members(handle: Handle[Cluster], *members: Key, ttl: Seconds | None = No
 
 
 def set_field(
-    handle: Handle[Cluster], field: Key, value: str | bytes, *, ttl: Seconds | None = None
+    handle: Handle[Cluster], field: Key, value: str | bytes | int, *, ttl: Seconds | None = None
 ) -> Plan[None]:
-    """Sets the bytes of a field. Among concurrent writes, the last writer wins."""
-    element = _named(field) | {"base64": _base64(as_value(value).data, "value")}
+    """Sets a field to bytes, or to an integer of 64 bits, which is stored as its decimal text.
+
+    Among concurrent sets, the last writer wins. A concurrent addition counts on top of a number.
+    """
+    element = _named(field) | {"base64": _base64(_field_bytes(value), "value")}
     yield from handle._send("put", elements=[element], ttl_ms=ttl_ms(ttl))
 
 
@@ -275,9 +285,24 @@ def _name(base64: str) -> str:
 
 def _field(element: Fields) -> Field:
     binary = b64decode(element["base64"]) if "base64" in element else None
+    data = element["text"].encode() if "text" in element else binary
     return Field(
         element["name"] if "name" in element else _name(element["name_base64"]),
-        element["text"].encode() if "text" in element else binary,
-        int(element["number"]) if "number" in element else None,
+        data,
+        int(element["number"]) if "number" in element else _parse_number(data),
         element.get("expires_ms"),
     )
+
+
+def _parse_number(data: bytes | None) -> int | None:
+    return int(data) if data and DECIMAL.fullmatch(data) and int(data) in NUMBERS else None
+
+
+def _field_bytes(value: str | bytes | int) -> bytes:
+    if isinstance(value, bool | float):
+        raise TypeError(f"value: {value!r}, but must be str, bytes or int")
+    if not isinstance(value, int):
+        return as_value(value).data
+    if not NUMBERS.start <= value < NUMBERS.stop:
+        raise ValueError(f"value: {value}, but must be a signed integer of 64 bits; set it as str")
+    return b"%d" % value

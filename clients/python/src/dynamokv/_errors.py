@@ -7,10 +7,14 @@ if TYPE_CHECKING:
 
 
 class Error(Exception):
-    """Any error of this package. `reason` names the rule that has failed, and `limit` its limit."""
+    """Any error of this package. `reason` names the rule that has failed, and `limit` its limit.
+
+    `present_number` is the number that an increment found, if the reason is `out_of_bounds`.
+    """
 
     reason: str | None = None
     limit: int | None = None
+    present_number: int | None = None
 
 
 class NotAppliedError(Error):
