@@ -70,7 +70,7 @@ test-console:
 	scripts/cargo.sh lean build --bin dynamokv
 	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test
 
-# The clients for Python, TypeScript and Rust against real nodes, and the packages of the first two.
+# The three clients and the checkout example against real nodes, and the packages of the clients.
 test-clients: client-drivers
 	@scripts/setup.sh nginx
 	cd clients/typescript && npm run check && npm test
@@ -80,6 +80,7 @@ test-clients: client-drivers
 	target/python/bin/python tests/clients/test_python_interruptions.py target/debug/dynamokv
 	target/python/bin/python tests/clients/test_reference.py
 	target/python/bin/python tests/clients/conformance.py target/debug/dynamokv
+	target/python/bin/python examples/checkout/test_checkout.py target/debug/dynamokv
 	tests/clients/packages.py target/debug/dynamokv
 
 # The code blocks of README.md, docs/start, docs/guides and the API reference, or only those of PAGES.
