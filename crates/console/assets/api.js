@@ -70,11 +70,12 @@ function send(to, path, body) {
 /**
  * @template T
  * @param {string} path
- * @param {object} [body] A request with one is not repeated, since it may have been applied.
+ * @param {object} [body]
+ * @param {boolean} isRead Any other request is not repeated, since it may have been applied.
  * @returns {Promise<T>}
  */
-export async function call(path, body) {
-  for (const to of body ? [host()] : hosts) {
+export async function call(path, body, isRead = !body) {
+  for (const to of isRead ? hosts : [host()]) {
     const response = await send(to, path, body).catch(() => null);
     if (!response) continue;
     hosts = [...new Set([to, ...hosts])];
@@ -85,20 +86,25 @@ export async function call(path, body) {
     if (!response.ok) throw new Refusal(response.status, answer.detail ?? response.statusText, answer.reason);
     return answer;
   }
-  throw new Error(body ? "the console has not answered, so the outcome is unknown" : "the console does not answer");
+  throw new Error(isRead ? "the console does not answer" : "the console has not answered, so the outcome is unknown");
+}
+
+/** @type {(keyspace: string, route: string) => string} */
+export function keyspacePath(keyspace, route) {
+  return `/v1/keyspaces/${encodeURIComponent(keyspace)}/${route}`;
 }
 
 /**
  * Runs one operation of a batch, whose fields take any key.
  * @param {Name} name
- * @param {object} operation
+ * @param {{ op: string, cursor?: string, context?: string, if_match?: string }} operation
  */
 export async function operate({ keyspace, key, sort }, operation) {
   const operations = [{ key_base64: key, sort_base64: sort || undefined, ...operation }];
   /** @type {{ results: [Outcome] }} */
-  const { results } = await call(`/v1/keyspaces/${encodeURIComponent(keyspace)}/batch`, { operations });
+  const { results } = await call(keyspacePath(keyspace, "batch"), { operations }, operation.op === "get");
   const [outcome] = results;
-  if (outcome.problem) throw new Refusal(outcome.status, outcome.problem.detail);
+  if (outcome.problem) throw new Refusal(outcome.status, outcome.problem.detail, outcome.problem.reason);
   return outcome;
 }
 

@@ -10,6 +10,11 @@ function ofBinary(binary) {
   return Uint8Array.from(binary, (letter) => letter.charCodeAt(0));
 }
 
+/** @param {Uint8Array} bytes */
+function toBinary(bytes) {
+  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+}
+
 /** @param {string} text */
 export function fromBase64(text) {
   return ofBinary(atob(text));
@@ -17,7 +22,7 @@ export function fromBase64(text) {
 
 /** @param {Uint8Array} bytes */
 export function toBase64(bytes) {
-  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+  return btoa(toBinary(bytes));
 }
 
 /** @param {string} text */
@@ -25,9 +30,9 @@ export function fromPercent(text) {
   return ofBinary(text.replace(/%[0-9a-f]{2}/gi, (code) => String.fromCharCode(parseInt(code.slice(1), 16))));
 }
 
-/** @param {Uint8Array} bytes */
+/** @param {Uint8Array} bytes Encoded only where they must be, since a URL has a limit. */
 export function toPercent(bytes) {
-  return Array.from(bytes, (byte) => `%${pair(byte)}`).join("");
+  return toBinary(bytes).replace(/[^\w.~-]/g, (letter) => `%${pair(letter.charCodeAt(0))}`);
 }
 
 /** @param {number} byte */
@@ -60,15 +65,31 @@ export function toText(bytes, isCut = false) {
   }
 }
 
+/** Characters that have no shape, or that of a space. Those within an emoji give it its shape. */
+const UNSEEN = /(?=\p{Emoji})\p{RGI_Emoji}|([[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]--[ \n\t]]|^\p{M}|\\(?=u\{))/gv;
+
+/** @param {string} text */
+function escaped(text) {
+  return Array.from(text, (letter) => `\\u{${(letter.codePointAt(0) ?? 0).toString(16)}}`).join("");
+}
+
+/** @param {string} text Its lines and indents stay, unless it has nothing else. */
+export function visible(text) {
+  if (text.trim() === "") return escaped(text);
+  return text.replace(UNSEEN, (all, /** @type {string | undefined} */ unseen) => (unseen ? escaped(unseen) : all));
+}
+
+export const LABEL_BYTES = 120;
+
 /**
  * One line, in which every character can be seen.
  * @param {Uint8Array} bytes
  */
-export function label(bytes, most = 120) {
+export function label(bytes, most = LABEL_BYTES) {
   const [start, isCut] = [bytes.subarray(0, most), bytes.length > most];
-  const escape = (/** @type {string} */ letter) => `\\u{${(letter.codePointAt(0) ?? 0).toString(16)}}`;
-  const text = toText(start, isCut)?.replace(/[\p{Cc}\p{Bidi_Control}]/gu, escape) ?? `hex ${toHex(start)}`;
-  return isCut ? `${text}…` : text;
+  const text = toText(start, isCut);
+  const line = text === null ? `hex ${toHex(start)}` : visible(text).replace(/[\n\t]|^ | $/g, escaped);
+  return isCut ? `${line}…` : line;
 }
 
 /**

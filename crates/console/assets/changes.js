@@ -4,7 +4,7 @@
 import { call, load } from "./api.js";
 import { Canceller } from "./cancel.js";
 import { h, redraw, submitted } from "./dom.js";
-import { count, counted, quoted, size } from "./format.js";
+import { command, count, counted, size } from "./format.js";
 import { Window, bar, card, choice, commands, empty, field, memberField, names, note, stateBadge, table, when } from "./parts.js";
 import { isAway, swatch } from "./ring.js";
 import { zoneLosses } from "./survival.js";
@@ -42,6 +42,18 @@ function summary(cluster, { joining, leaving, removing, altered }) {
   return said.join("; ") || "The number of replicas changes";
 }
 
+/** @type {(cluster: Cluster, id: string) => string} Returns a node's name, or its id if another node has that name too. */
+function operand({ members }, id) {
+  const name = members.find((member) => member.id === id)?.name;
+  return name && members.every((member) => member.id === id || member.name !== name) ? name : id;
+}
+
+/** @type {(cluster: Cluster, away: Member) => Child} */
+function advice(cluster, { id, name, state }) {
+  if (state !== "down") return "Repair the network between the nodes.";
+  return [`Start ${name} again, or run `, h("code", {}, command("remove", {}, operand(cluster, id))), " if it is permanently lost."];
+}
+
 /** @type {(cluster: Cluster, change: Change, window: Window) => Child} */
 function progress(cluster, change, window) {
   const stageOf = (/** @type {Member} */ { mark }) => (mark?.startsWith(`${change.number}/`) ? Number(mark.split("/").at(-1)) : 0);
@@ -68,7 +80,7 @@ function progress(cluster, change, window) {
   return [
     h("p.lead", {}, `${summary(cluster, change)}.`),
     first
-      ? h("p.stale", {}, h("b", {}, `It waits for ${names(cluster, away.map(({ id }) => id))}. `), commands(first.state === "down" ? `Start ${first.name} again, or run \`dynamokv remove ${quoted(first.name)}\` if it is permanently lost.` : "Repair the network between the nodes."))
+      ? h("p.stale", {}, h("b", {}, `It waits for ${names(cluster, away.map(({ id }) => id))}. `), advice(cluster, first))
       : h("p", {}, change.blocked_by.length > 0 ? `It waits for ${names(cluster, change.blocked_by)}.` : change.duty && `It waits until ${change.duty}.`),
     h("ol.stages", {}, STAGES.map((stage, at) => h(`li.${at < reached ? "past" : ""}`, { "aria-current": at === reached && "step" }, stage))),
     window.show(last, (some) => table("Progress", ["Node", "State", "Stage", "Receives"], some.map(row))),
@@ -79,17 +91,17 @@ function progress(cluster, change, window) {
 export function changes() {
   /** @type {{ open: Loaded<Preview>, planned?: Loaded<Preview> }} */
   const loaded = { open: {} };
-  let [kind, command, previewed] = ["join", "", ""];
+  let [kind, toRun, previewed] = ["join", "", ""];
   const canceller = new Canceller();
   const windows = { nodes: new Window(12), open: new Window(12), planned: new Window(12), pending: new Window(5) };
 
   /** @param {Cluster} cluster */
   function planner(cluster) {
     const onsubmit = submitted(async (of) => {
-      const name = quoted(names(cluster, [of("node")]));
       const isJoin = kind === "join";
-      const query = new URLSearchParams(isJoin ? { zone: of("zone"), weight: of("weight") } : { [kind]: of("node") });
-      command = isJoin ? `join --seed ${quoted(cluster.members[0]?.address ?? "")} --zone ${quoted(of("zone"))} --weight ${of("weight")}` : `${kind} ${name}`;
+      const place = { zone: of("zone"), weight: of("weight") };
+      const query = new URLSearchParams(isJoin ? place : { [kind]: of("node") });
+      toRun = isJoin ? command(kind, { seed: cluster.members[0]?.address ?? "", ...place }) : command(kind, {}, operand(cluster, of("node")));
       await load((loaded.planned = {}), call(`/api/preview?${query.toString()}`));
       redraw();
     });
@@ -102,7 +114,7 @@ export function changes() {
       "What would move?",
       choice("Change", ["join", "leave", "remove"], kind, choose),
       h("form.row", { onsubmit }, kind === "join" ? ofJoin : memberField("Node", cluster.members), h("button.primary", {}, "Preview")),
-      loaded.planned && when(loaded.planned, (preview) => [moves(cluster, preview, windows.planned), h("p", {}, "This changes nothing. To do it: ", h("code", {}, `dynamokv ${command}`))]),
+      loaded.planned && when(loaded.planned, (preview) => [moves(cluster, preview, windows.planned), h("p", {}, "This changes nothing. To do it: ", h("code", {}, toRun))]),
     );
   }
 
@@ -116,8 +128,9 @@ export function changes() {
     view(cluster) {
       const { change, pending, replicas_asked } = cluster;
       const requests = [change?.number, replicas_asked, ...pending.map(({ node, wish }) => `${node} ${wish}`)].filter(Boolean).join();
+      // Each request waits for a moment. One that needs an operator is also among the problems.
       const wish = (/** @type {Cluster["pending"][0]} */ { node, wish, waits_for }) =>
-        h("p.stale", {}, h("b", {}, `${names(cluster, [node])} asks to ${wish}. `), commands(`It waits for ${waits_for}.`));
+        h("p", {}, h("b", {}, `${names(cluster, [node])} asks to ${wish}. `), commands(`The request waits because ${waits_for}.`));
       return [
         h("h1", {}, "Changes"),
         card(

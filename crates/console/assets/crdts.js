@@ -1,11 +1,12 @@
 // Shows the counter, set or map of a key. After concurrent writes it can have several.
 
 /** @import { Child, Cluster, Loaded } from "./types.js" */
-import { Refusal, call, load } from "./api.js";
-import { fromBase64, label, toPercent, utf8 } from "./bytes.js";
+import { Refusal, call, keyspacePath, load } from "./api.js";
+import { fromBase64, utf8 } from "./bytes.js";
 import { h, reload } from "./dom.js";
 import { size, span } from "./format.js";
-import { badge, card, degraded, failure, note, table } from "./parts.js";
+import { badge, card, degraded, failure, keyCommand, note, table } from "./parts.js";
+import { inLine } from "./spelling.js";
 
 /** @typedef {"counter" | "set" | "map"} Type */
 /** @typedef {{ name?: string, name_base64?: string, text?: string, base64?: string, number?: string, expires_ms?: number }} Entry */
@@ -15,6 +16,13 @@ const PAGE_ELEMENTS = 50;
 /** A large page is read again only as often as this rate allows. */
 const BYTES_PER_MS = 100;
 
+/** @type {Record<Type, [lead: string, verb: string, ...operands: string[]][]>} */
+const CHANGES = {
+  counter: [["To add to it:", "counter add", "1"]],
+  set: [["To add a member:", "set add", "MEMBER"], ["To remove one:", "set remove", "MEMBER"]],
+  map: [["To set a field:", "map set", "FIELD", "VALUE"], ["To add to the counter of a field:", "map add", "FIELD", "1"], ["To remove a field:", "map remove", "FIELD"]],
+};
+
 /** @type {(text: string | undefined, base64: string | undefined) => Uint8Array} */
 function bytesOf(text, base64) {
   return text === undefined ? fromBase64(base64 ?? "") : utf8(text);
@@ -23,7 +31,7 @@ function bytesOf(text, base64) {
 /** @type {(cluster: Cluster, entry: Entry) => Child} */
 function nameOf({ now_ms }, { name, name_base64, expires_ms }) {
   return [
-    name === "" ? note("empty") : h("span.key", {}, label(bytesOf(name, name_base64))),
+    name === "" ? note("empty") : inLine(bytesOf(name, name_base64)),
     expires_ms !== undefined && [" ", note(`expires in ${span(expires_ms - now_ms)}`)],
   ];
 }
@@ -33,7 +41,7 @@ function valueOf({ text, base64, number }) {
   const bytes = bytesOf(text, base64);
   return [
     number !== undefined && h("div", {}, h("span.key", {}, number), " ", note("counter")),
-    (text ?? base64) !== undefined && h("div", {}, h("span.key", {}, label(bytes)), " ", note(size(bytes.length))),
+    (text ?? base64) !== undefined && h("div", {}, inLine(bytes), " ", note(size(bytes.length))),
   ];
 }
 
@@ -67,18 +75,17 @@ export class Crdts {
     }
   }
 
-  /** @type {(route: string, query?: string) => Promise<Answer>} */
-  #get(route, query = "") {
+  /** @type {(request: object) => Promise<Answer>} It is sent as a body, since a URL has no room for a long key. */
+  #ask(request) {
     const { keyspace, key } = this.name;
-    return call(`/v1/keyspaces/${encodeURIComponent(keyspace)}/${route}/?key=${toPercent(fromBase64(key))}${query}`);
+    return call(keyspacePath(keyspace, "crdts"), { key_base64: key, ...request }, true);
   }
 
   async #read() {
-    const { types = [] } = await this.#get("types");
+    const { types = [] } = await this.#ask({ op: "types" });
     const read = async (/** @type {Type} */ type) => {
-      const cursor = this.#cursors[type].at(-1);
-      const page = `&limit=${PAGE_ELEMENTS}${cursor ? `&cursor=${cursor}` : ""}`;
-      return { type, ...(await this.#get(`${type}s`, type === "counter" ? "" : page)) };
+      const request = type === "counter" ? { op: "get" } : { op: "list", limit: PAGE_ELEMENTS, cursor: this.#cursors[type].at(-1) };
+      return { type, ...(await this.#ask({ type, ...request })) };
     };
     return Promise.all(types.map(read));
   }
@@ -97,7 +104,8 @@ export class Crdts {
   #card(cluster, { type, number, elements = [], cursor, expires_ms, degraded: isDegraded }) {
     const aside = note(["merges itself", expires_ms !== undefined && ` · the key expires in ${span(expires_ms - cluster.now_ms)}`]);
     const warning = isDegraded === true && degraded("Changes");
-    if (type === "counter") return card("Counter", aside, warning, h("pre", { role: "group", "aria-label": "Number" }, number));
+    const changes = h("div.commands", {}, CHANGES[type].map(([lead, verb, ...operands]) => keyCommand(lead, verb, this.name, ...operands)));
+    if (type === "counter") return card("Counter", aside, warning, h("pre", { role: "group", "aria-label": "Number" }, number), changes);
 
     const before = this.#cursors[type];
     /** @type {(text: string, cursors: string[]) => Element} */
@@ -115,6 +123,6 @@ export class Crdts {
       type === "set"
         ? table("Members", ["Member"], elements.map((entry) => [nameOf(cluster, entry)]))
         : table("Fields", ["Field", "Value"], elements.map((entry) => [nameOf(cluster, entry), valueOf(entry)]));
-    return card(type === "set" ? "Set" : "Map", aside, warning, content, turns.some(Boolean) && h("div.row", {}, turns));
+    return card(type === "set" ? "Set" : "Map", aside, warning, content, turns.some(Boolean) && h("div.row", {}, turns), changes);
   }
 }

@@ -5,6 +5,8 @@ import { load, operate } from "./api.js";
 import { h, redraw, reload } from "./dom.js";
 import { card, failure, note } from "./parts.js";
 
+const DELETED = "The whole key was deleted.";
+
 export class Deletion {
   /** @type {"idle" | "asking" | "busy"} */
   #stage = "idle";
@@ -36,7 +38,7 @@ export class Deletion {
       cursor = outcome.cursor;
       isDegraded ||= outcome.degraded === true;
     } while (cursor);
-    return isDegraded ? "What was found is deleted. Too few replicas have answered, so the key may have more." : "The whole key was deleted.";
+    return isDegraded ? "What was found is deleted. Too few replicas have answered, so the key may have more." : DELETED;
   }
 
   async #run() {
@@ -44,11 +46,17 @@ export class Deletion {
     await load(this.#result, this.#deletePages());
     this.#stage = "idle";
     this.changed();
+    redraw();
     reload();
   }
 
-  /** @param {boolean} isOffered Whether the key has more than the value that the editor deletes. */
-  view(isOffered) {
+  /**
+   * @param {boolean} isOffered Whether the key has more than the value that the editor deletes.
+   * @param {boolean} hasValue
+   */
+  view(isOffered, hasValue) {
+    // The key was written again.
+    if ((isOffered || hasValue) && this.#result.value === DELETED) this.#result = {};
     const { value, error } = this.#result;
     if (!isOffered && !value && !error) return null;
 

@@ -44,7 +44,14 @@ export function svg(tag, attributes = {}, ...children) {
  * @param {Child} children
  */
 export function patch(parent, children) {
+  const focused = document.activeElement;
+  const places = [focused, focused?.closest("[tabindex='-1']"), parent];
   patchChildren(parent, h("div", {}, children));
+
+  // The browser drops the focus of an element that is removed, and so a keyboard loses its place.
+  if (document.activeElement === focused) return;
+  const nearest = places.find((place) => place?.isConnected);
+  if (nearest instanceof HTMLElement) nearest.focus({ preventScroll: true });
 }
 
 /**
@@ -85,6 +92,8 @@ function patchElement(element, model) {
   for (const { name, value } of model.attributes) {
     if (element.getAttribute(name) !== value) element.setAttribute(name, value);
   }
+  // After a click, a box no longer follows its attribute.
+  if (element instanceof HTMLInputElement) element.checked = model.hasAttribute("checked");
   for (const name of HANDLERS) Reflect.set(element, name, Reflect.get(model, name));
   patchChildren(element, model);
 }

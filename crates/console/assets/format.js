@@ -52,7 +52,24 @@ export function list(names) {
   return new Intl.ListFormat("en-GB").format(names);
 }
 
-/** @param {string} word Quoted for a shell if that is needed. */
-export function quoted(word) {
-  return /^[\w.:/@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+/** @param {string} word Quoted for a POSIX shell if that is needed. */
+function quoted(word) {
+  return /^[\w.:/@=-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+/**
+ * Builds a command that can be pasted into a shell, whatever the names in it are.
+ * @param {string} verb
+ * @param {Record<string, string | boolean>} options
+ * @param {string[]} operands
+ */
+export function command(verb, options, ...operands) {
+  // The program takes a word that begins with a hyphen for an option, even in quotes.
+  const isLikeOption = (/** @type {string} */ word) => word.startsWith("-");
+  const given = Object.entries(options).flatMap(([name, value]) => {
+    if (typeof value === "boolean") return value ? [`--${name}`] : [];
+    return isLikeOption(value) ? [`--${name}=${value}`] : [`--${name}`, value];
+  });
+  const words = [...given, ...(operands.some(isLikeOption) ? ["--"] : []), ...operands];
+  return ["dynamokv", verb, ...words.map(quoted)].join(" ");
 }

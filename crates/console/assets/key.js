@@ -1,26 +1,19 @@
-// The page of one key: its values, its counter, set or map, its place on the ring, and the copy of each node.
+// The page of one key: its values, items, counter, set or map, its place on the ring, and the copy of each node.
 
-/** @import { Child, Cluster, Copies, Copy, Loaded, Member, Name, Outcome, Page, Value } from "./types.js" */
-import { call, load, operate } from "./api.js";
-import { fromBase64, indented, label, toHex, toPercent, toText } from "./bytes.js";
+/** @import { Child, Cluster, Copies, Copy, Kind, Loaded, Member, Name, Outcome, Page, Value } from "./types.js" */
+import { Refusal, call, keyspacePath, load, operate } from "./api.js";
+import { fromBase64, label, toBase64, toPercent } from "./bytes.js";
 import { Crdts } from "./crdts.js";
 import { Deletion } from "./deletion.js";
 import { h } from "./dom.js";
 import { Editor, bytesOf } from "./editor.js";
 import { count, counted, size, span, time } from "./format.js";
-import { Window, address, badge, card, choice, degraded, empty, keyText, names, note, table, when } from "./parts.js";
+import { Listing } from "./listing.js";
+import { Window, address, badge, card, choice, degraded, empty, failure, keyCommand, keyLink, keyParts, keyText, names, note, table, when } from "./parts.js";
 import { COLOURS, ring, swatch } from "./ring.js";
+import { showAll, valueBox } from "./spelling.js";
 
-/** A browser is slow with more. */
-const SHOWN_BYTES = 32 << 10;
-
-/** @type {(bytes: Uint8Array, form: string) => string} */
-function spell(bytes, form) {
-  const [start, isCut] = [bytes.subarray(0, SHOWN_BYTES), bytes.length > SHOWN_BYTES];
-  const text = form === "hex" ? null : toText(start, isCut);
-  const shown = text === null ? toHex(start) : (form === "JSON" && indented(text)) || text;
-  return isCut ? `${shown}\n… and ${size(bytes.length - SHOWN_BYTES)} more` : shown;
-}
+const URI_TOO_LONG = 414;
 
 /** @type {(cluster: Cluster, value: Value, form: string, action: Child) => Element} */
 function sibling({ now_ms }, value, form, action) {
@@ -32,8 +25,7 @@ function sibling({ now_ms }, value, form, action) {
     `written ${time(value.time_ms)}`,
     value.expires_ms !== undefined && `expires in ${span(value.expires_ms - now_ms)}`,
   ];
-  const content = h("pre", { tabindex: 0, role: "group", "aria-label": "Value" }, spell(bytes, form));
-  return h("li", {}, content, h("div.head", {}, note(facts.filter(Boolean).join(" · ")), action));
+  return h("li", {}, valueBox(bytes, form), h("div.head", {}, note(facts.filter(Boolean).join(" · ")), action));
 }
 
 /** @type {(cluster: Cluster, copy: Copy, all: Copy[]) => Child} */
@@ -79,22 +71,60 @@ function replicas(cluster, { token, partition, copies }, showsValues) {
 export function key(fields) {
   /** @type {Name} */
   const name = { keyspace: fields.get("keyspace") ?? "default", key: fields.get("key") ?? "", sort: fields.get("sort") ?? "" };
-  /** @type {[Loaded<Copies>, Loaded<Outcome>]} */
-  const [copies, read] = [{}, {}];
+  const parts = keyParts(name);
+  /** @type {Loaded<Copies>} */
+  const copies = {};
+  /** @type {Loaded<Kind>} */
+  let kind = {};
+  /** @type {Loaded<Outcome>} After a change it is replaced, so that an earlier read cannot fill it. */
+  let read = {};
   /** The copies at the last read, which is repeated only when they change: it repairs them, and may be large. */
   let readAt = "";
-  /** @type {Loaded<{ items: unknown[] }>} A linearizable keyspace refuses the question. */
-  let items = {};
   let form = "text";
-  const [editor, window] = [new Editor(name, () => (readAt = "")), new Window(8)];
-  let crdts = new Crdts(name);
-  const deletion = new Deletion(name, () => {
-    readAt = "";
-    items = {};
-    crdts = new Crdts(name);
-  });
-  /** Editor and copies are those of the plain value, and would mislead for a key that has only a CRDT. */
-  const isPlain = () => !crdts.exist() || Boolean(read.value?.values?.length);
+  const listItems = () => new Listing(keyspacePath(name.keyspace, `items/?key=${toPercent(fromBase64(name.key))}`));
+  let [items, crdts] = [listItems(), new Crdts(name)];
+  const window = new Window(8);
+  const editor = new Editor(name, (now) => ([read, readAt] = [{ value: now ?? read.value }, ""]));
+  const deletion = new Deletion(name, () => ([read, readAt, items, crdts] = [{}, "", listItems(), new Crdts(name)]));
+
+  const hasValue = () => Boolean(read.value?.values?.length);
+  const hasMore = () => crdts.exist() || items.hasAny();
+  const lacksKeyspace = () => read.error instanceof Refusal && read.error.reason === "keyspace_unknown";
+  /** The request for items has the key in its URL, which has a limit. */
+  const isTooLong = () => {
+    const error = items.error();
+    return error instanceof Refusal && error.status === URI_TOO_LONG;
+  };
+
+  /** @param {Cluster} cluster */
+  async function loadValue({ now_ms }) {
+    // A key that has only a CRDT refuses the read.
+    if (crdts.exist() && copies.value?.copies.every((copy) => copy.values.length === 0)) {
+      [read, readAt] = [{}, ""];
+      return;
+    }
+
+    const now = JSON.stringify(copies.value?.copies);
+    const hasExpired = read.value?.values?.some((value) => (value.expires_ms ?? Infinity) < now_ms);
+    if (now === readAt && !read.error && !read.value?.degraded && !hasExpired) return;
+    readAt = now;
+    await load(read, operate(name, { op: "get" }));
+  }
+
+  /** Asks only for what the keyspace can hold, since a request that it refuses counts as an error. */
+  async function loadMore() {
+    if (!kind.value) await load(kind, call(`/api/keyspace?name=${encodeURIComponent(name.keyspace)}`));
+    const awaitsItems = kind.value?.has_items && !items.hasAny() && !isTooLong();
+    await Promise.all([awaitsItems && items.refresh(), kind.value?.has_crdts && crdts.load()]);
+  }
+
+  /** @returns {Child} */
+  function itemList() {
+    const link = (/** @type {Uint8Array} */ sort) => keyLink({ ...name, sort: toBase64(sort) }, [sort]);
+    if (items.hasAny()) return card("Items", note("by sort key"), items.view(link, "This key has no items."));
+    if (isTooLong()) return card("Items", null, keyCommand("This key is too long for the console to list its items. To list them:", "range", name));
+    return failure(kind.error ?? items.error());
+  }
 
   /** @type {(cluster: Cluster, outcome: Outcome) => Child} */
   function values(cluster, outcome) {
@@ -114,29 +144,33 @@ export function key(fields) {
   }
 
   return {
-    title: keyText(name),
+    title: keyText(parts),
     async load(cluster) {
-      await load(copies, call(`/api/copies?${new URLSearchParams({ ...name }).toString()}`));
-      if (copies.value && !name.sort) await crdts.load();
-
-      const now = JSON.stringify(copies.value?.copies);
-      const hasExpired = read.value?.values?.some((value) => (value.expires_ms ?? Infinity) < cluster.now_ms);
-      if (!copies.value || (now === readAt && !read.error && !read.value?.degraded && !hasExpired)) return;
-      readAt = now;
-      const range = `/v1/keyspaces/${encodeURIComponent(name.keyspace)}/items/?limit=1&key=${toPercent(fromBase64(name.key))}`;
-      await Promise.all([load(read, operate(name, { op: "get" })), items.value ?? load(items, call(range))]);
+      await load(copies, call("/api/copies", name, true));
+      if (!copies.value) return;
+      // A keyspace that is missing may yet be created, as any kind.
+      if (lacksKeyspace()) kind = {};
+      else if (!name.sort) await loadMore();
+      await loadValue(cluster);
     },
-    view: (cluster) => [
-      h("p.crumbs", {}, h("a", { href: "#/data" }, "Data"), " › ", h("a", { href: address("browse", { keyspace: name.keyspace }) }, name.keyspace)),
-      h("h1.key", {}, keyText(name)),
-      Boolean(items.value?.items.length) && h("p", {}, h("a", { href: address("browse", { keyspace: name.keyspace, key: name.key }) }, "List the items of this key")),
-      when(copies, (found) => [
-        crdts.view(cluster),
-        isPlain() && card("Value", choice("Show as", ["text", "JSON", "hex"], form, (chosen) => (form = chosen)), when(read, (outcome) => values(cluster, outcome))),
-        isPlain() && (found.may_write ? read.value && editor.view(read.value) : h("p.note", {}, "Your roles do not allow a write to this key.")),
-        found.may_write && !name.sort && deletion.view(crdts.exist() || Boolean(items.value?.items.length)),
-        replicas(cluster, found, isPlain()),
-      ]),
-    ],
+    resume: async () => items.hasAny() && items.refresh(),
+    view(cluster) {
+      // Value and copies would mislead for a key that has only items or a CRDT.
+      const showsValue = hasValue() || !hasMore();
+      const showsEditor = hasValue() || !crdts.exist();
+      return [
+        h("p.crumbs", {}, h("a", { href: "#/data" }, "Data"), " › ", h("a", { href: address("browse", { keyspace: name.keyspace }) }, name.keyspace)),
+        h("div.row", {}, h("h1.key", {}, keyText(parts)), parts.map((part) => showAll(part))),
+        name.sort && h("p", {}, h("a", { href: address("key", { ...name, sort: "" }) }, "List the items of this key")),
+        lacksKeyspace() ? failure(read.error) : when(copies, (found) => [
+          crdts.view(cluster),
+          showsValue && card("Value", choice("Show as", ["text", "JSON", "hex"], form, (chosen) => (form = chosen)), when(read, (outcome) => values(cluster, outcome))),
+          itemList(),
+          showsEditor && (found.may_write ? read.value && editor.view(read.value) : h("p.note", {}, "Your roles do not allow a write to this key.")),
+          found.may_write && !name.sort && deletion.view(hasMore(), hasValue()),
+          replicas(cluster, found, showsValue),
+        ]),
+      ];
+    },
   };
 }

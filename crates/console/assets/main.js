@@ -13,6 +13,10 @@ import { maintenance } from "./maintenance.js";
 import { overview } from "./overview.js";
 import { badge, card, commands, empty, failure, field } from "./parts.js";
 import { loadPlayground, playground } from "./playground.js";
+import { visit } from "./visits.js";
+
+/** A page that has not seen the cluster for so long is not live. It allows for waits on a silent node. */
+const LATE_MS = 7000;
 
 /** @type {Map<string, [make: (fields: URLSearchParams) => Page, tab: string]>} */
 const PAGES = new Map([
@@ -34,18 +38,39 @@ const status = /** @type {HTMLElement} */ (document.querySelector("#status"));
 /** @type {Page} */
 let page;
 let [timer, isLooking, isWanted] = [0, false, false];
+let [lateTimer, isLate] = [0, false];
 
+/** @returns {number} How far the page was scrolled when it was left. */
 function route() {
   takeSecret();
   const [name = "", query] = location.hash.slice(2).split("?");
   const [make, tab] = PAGES.get(name) ?? [];
-  try {
-    if (!make) throw new Error("no such page");
-    page = make(new URLSearchParams(query));
-  } catch {
-    page = { title: "No such page", view: () => [h("h1", {}, "No such page"), empty("The address is incomplete or wrong.")] };
-  }
+  const shown = visit(() => {
+    try {
+      if (!make) throw new Error("no such page");
+      return make(new URLSearchParams(query));
+    } catch {
+      return { title: "No such page", view: () => [h("h1", {}, "No such page"), empty("The address is incomplete or wrong.")] };
+    }
+  });
+  page = shown.page;
   for (const link of document.querySelectorAll("nav a")) link.setAttribute("aria-current", link.getAttribute("href") === tab ? "page" : "false");
+  return shown.scrolled;
+}
+
+/** Notes that the cluster was just seen. A frozen console fails no request for a long time. */
+function noteAnswer() {
+  isLate = false;
+  clearTimeout(lateTimer);
+  lateTimer = setTimeout(() => {
+    isLate = true;
+    draw();
+  }, LATE_MS);
+}
+
+/** @returns {string | undefined} Why the page is not live. */
+function outage() {
+  return (viewer.error ?? cluster.error)?.message ?? (isLate ? "the next answer of the console is late" : undefined);
 }
 
 /** @returns {Error | undefined} Why the viewer is not let in. */
@@ -78,23 +103,29 @@ function signInForm(error) {
 
 /** @returns {Child} */
 function content() {
-  const [denied, error] = [denial(), viewer.error ?? cluster.error];
+  const [denied, cause] = [denial(), outage()];
   if (denied) return signInForm(denied);
   const shown = cluster.value ? `This is the cluster at ${time(cluster.value.now_ms)}. ` : "";
+  const view = cluster.value ? page.view(cluster.value) : [h("h1.hidden", {}, page.title), !cause && empty("Asking the nodes…")];
   return [
-    error && failure(new Error(`Not live: ${error.message}. ${shown}The page keeps trying.`)),
-    viewer.value?.is_playground && playground(),
-    h("div.page", { "data-key": location.hash }, cluster.value ? page.view(cluster.value) : [h("h1.hidden", {}, page.title), !error && empty("Asking the nodes…")]),
+    cause && failure(new Error(`Not live: ${cause}. ${shown}The page keeps trying.`)),
+    viewer.value?.is_playground && playground(cluster.value),
+    h(`div.page.${cause ? "outdated" : ""}`, { "data-key": location.hash }, view),
   ];
 }
 
+function liveBadge() {
+  if (!cluster.value) return badge("warn", "connecting");
+  return outage() ? badge("bad", "not live") : badge("good", "live");
+}
+
 function draw() {
-  const [name, isLive] = [cluster.value?.name, cluster.value && !cluster.error];
+  const name = cluster.value?.name;
   document.title = [page.title, name, "DynamoKV"].filter(Boolean).join(" · ");
   patch(main, content());
   patch(status, [
     name && h("b", {}, name),
-    !denial() && badge(isLive ? "good" : "warn", isLive ? "live" : "connecting"),
+    !denial() && liveBadge(),
     host() !== location.host && h("span.note", {}, `through ${host()}`),
     viewer.value?.name && h("span", { title: viewer.value.roles?.join(" ") }, viewer.value.name),
     hasToken() && h("button", { onclick: () => { signIn(null); } }, "Sign out"),
@@ -118,6 +149,7 @@ async function lookOnce() {
     if (viewer.error) return;
   }
   await Promise.all([load(cluster, call("/api/cluster")), viewer.value?.is_playground && loadPlayground()]);
+  if (!cluster.error) noteAnswer();
   draw();
   if (cluster.value && !cluster.error) await Promise.all([page.load?.(cluster.value), meetNewConsoles()]);
 }
@@ -141,12 +173,18 @@ async function look() {
 }
 
 addEventListener("hashchange", () => {
-  route();
+  const scrolled = route();
   draw();
   main.focus({ preventScroll: true });
-  scrollTo(0, 0);
+  scrollTo(0, scrolled);
   void look();
 });
+// The second click of a double click would repeat an action, or hit the button that has taken its place.
+main.addEventListener("click", (event) => {
+  if (event.detail < 2 || !(event.target instanceof HTMLButtonElement)) return;
+  event.preventDefault();
+  event.stopPropagation();
+}, { capture: true });
 addEventListener("redraw", draw);
 addEventListener("reload", () => void look());
 document.addEventListener("visibilitychange", () => void look());

@@ -6,7 +6,7 @@ import { chart } from "./chart.js";
 import { h, redraw, valueOf } from "./dom.js";
 import { eventTable } from "./events.js";
 import { count, counted, latency, list, rate, size, span, time } from "./format.js";
-import { Window, badge, card, choice, commands, empty, note, stateBadge, table } from "./parts.js";
+import { Window, badge, card, choice, commands, empty, isArriving, note, stateBadge, table } from "./parts.js";
 import { COLOURS, isAway, ringWithLegend } from "./ring.js";
 import { zoneLosses } from "./survival.js";
 
@@ -61,7 +61,7 @@ function memberTable(cluster, members) {
   if (members.length === 0) return empty("No node has this name, zone or address.");
   const row = (/** @type {Member} */ member) => [
     h("b", { title: member.id }, member.name),
-    [stateBadge(member), below(since(cluster, member) || (member.state === "down" ? "" : member.failure))],
+    [stateBadge(member), below(since(cluster, member) || (member.state === "down" || isArriving(member) ? "" : member.failure))],
     member.zone,
     member.address,
     count(member.partitions),

@@ -1,13 +1,14 @@
 // What several pages are made of.
 
 /** @import { Child, Cluster, Loaded, Member, Name } from "./types.js" */
-import { fromBase64, label } from "./bytes.js";
+import { fromBase64, label, toText, visible } from "./bytes.js";
 import { h, redraw, svg } from "./dom.js";
-import { count, list } from "./format.js";
+import { command, count, list } from "./format.js";
+import { showAll } from "./spelling.js";
 
 /** @type {(title: string, aside: Child, ...content: Child[]) => Element} */
 export function card(title, aside, ...content) {
-  return h("section.card", { "data-key": title }, h("div.head", {}, h("h2", {}, title), aside), content);
+  return h("section.card", { "data-key": title, tabindex: -1 }, h("div.head", {}, h("h2", {}, title), aside), content);
 }
 
 /** @param {Child} text */
@@ -36,9 +37,23 @@ export function when({ value, error }, view) {
   return [failure(error), value === undefined ? !error && empty("Loading…") : view(value)];
 }
 
+/** Text in backticks. A name may have one too, which a command has in quotes. */
+const CODE = /(?<!\w)`(dynamokv (?:'[^']*'|"[^"]*"|\\.|[^`'"\\])*|[^`]*)`/;
+
 /** @param {string} text Commands are in backticks. */
 export function commands(text) {
-  return text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
+  return text.split(CODE).map((part, at) => (at % 2 ? h("code", {}, part) : part));
+}
+
+/**
+ * Shows a command on a key, which is in base64 unless it can be read and pasted as text.
+ * @type {(lead: string, verb: string, name: Omit<Name, "sort">, ...operands: string[]) => Child}
+ */
+export function keyCommand(lead, verb, { keyspace, key }, ...operands) {
+  const text = toText(fromBase64(key));
+  const encoded = text === null || visible(text) !== text || /[\n\t]/.test(text);
+  const line = command(verb, { keyspace, encoded }, encoded ? `base64:${key}` : text, ...operands);
+  return [h("p.note", {}, lead), h("pre.command", { tabindex: 0, role: "group", "aria-label": "Command" }, line)];
 }
 
 /**
@@ -141,15 +156,24 @@ function isOfCrdt(sort) {
   return atob(sort).startsWith(CRDT_PREFIX);
 }
 
-/** @param {Name} name */
-export function keyText({ key, sort }) {
+/** @param {Name} name Returns its key, and its sort key, member or field if it has one. */
+export function keyParts({ key, sort }) {
   const name = fromBase64(sort).subarray(isOfCrdt(sort) ? CRDT_PREFIX.length + 1 : 0);
-  return [fromBase64(key), name].filter((part) => part.length > 0).map((part) => label(part)).join(" › ");
+  return [fromBase64(key), name].filter((part) => part.length > 0);
 }
 
-/** @param {Name} name */
-export function keyLink({ keyspace, key, sort }, text = keyText({ keyspace, key, sort })) {
-  return h("a.key", { href: address("key", { keyspace, key, sort: isOfCrdt(sort) ? "" : sort }) }, text);
+/** @param {Uint8Array[]} parts */
+export function keyText(parts) {
+  return parts.map((part) => label(part)).join(" › ");
+}
+
+/**
+ * @param {Name} name
+ * @param {Uint8Array[]} parts What the link shows.
+ */
+export function keyLink({ keyspace, key, sort }, parts = keyParts({ keyspace, key, sort })) {
+  const href = address("key", { keyspace, key, sort: isOfCrdt(sort) ? "" : sort });
+  return [h("a.key", { href }, keyText(parts)), parts.map((part) => showAll(part))];
 }
 
 /** @type {(cluster: Cluster, ids: string[]) => string} */
@@ -157,8 +181,15 @@ export function names(cluster, ids) {
   return list(ids.map((id) => cluster.members.find((member) => member.id === id)?.name ?? id));
 }
 
+/** @param {Member} member Returns whether it is new. It gossips before it answers calls. */
+export function isArriving({ state, status }) {
+  return ["joining", "replacing"].includes(status) && ["up", "silent"].includes(state);
+}
+
 /** @param {Member} member */
-export function stateBadge({ state, status }) {
+export function stateBadge(member) {
+  const { state, status } = member;
+  if (isArriving(member)) return badge("plain", status);
   if (state === "down") return badge("bad", "down");
   if (state === "cut") return badge("bad", "cut off");
   if (state === "silent") return badge("warn", "no answer");

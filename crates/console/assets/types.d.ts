@@ -82,6 +82,12 @@ export interface Keyspace {
   settings: string | null;
 }
 
+/** What the keys of a keyspace can hold beside a value. */
+export interface Kind {
+  has_items: boolean;
+  has_crdts: boolean;
+}
+
 /** Key and sort key are in base64. The sort key is empty unless this is an item. */
 export interface Name {
   keyspace: string;
@@ -134,7 +140,7 @@ export interface Outcome {
   context?: string;
   etag?: string;
   cursor?: string;
-  problem?: { detail: string };
+  problem?: { detail: string; reason?: string };
 }
 
 export interface Survival {
@@ -175,9 +181,10 @@ export interface Loaded<T> {
 
 export type Child = Node | string | number | false | null | undefined | Child[];
 
-/** A page for one address. `load` is called at each look at the cluster. */
+/** A page for one address. `load` is called at each look at the cluster, and `resume` when the viewer comes back. */
 export interface Page {
   title: string;
   load?: (cluster: Cluster) => Promise<unknown>;
+  resume?: () => Promise<unknown>;
   view: (cluster: Cluster) => Child;
 }

@@ -8,8 +8,7 @@ const HOSTILE = '<script>alert(1)</script><img src=x onerror="alert(2)">';
 test("a page goes on when its node is killed", async (t) => {
   const world = new World(t);
   const n1 = await world.node("n1", "--bootstrap");
-  const { page, inspect } = await world.open(n1.url.replace("127.0.0.1", "localhost"));
-  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  const { page, inspect, see } = await world.open(n1.url.replace("127.0.0.1", "localhost"));
   await see("there are too few members");
   await inspect("overview-problem");
   let policy = "";
@@ -41,8 +40,7 @@ test("the overview and a preview tell what the loss of a zone costs", async (t) 
   await world.node("n2", "--seed", n1.address, "--zone", "east");
   await world.node("n3", "--seed", n1.address, "--zone", "west");
   await eventually("all have joined", async () => JSON.parse(await run("ring", "--output", "json", "--node", n1.address)).members.length === 3);
-  const { page, inspect } = await world.open(n1.url);
-  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  const { page, inspect, see } = await world.open(n1.url);
   await see("have most of their replicas in zone east");
   await see("linearizable keys: reads and writes stop; the latest writes can be lost");
   await inspect("overview-zones");
@@ -64,10 +62,7 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   const ttls = { default: "1h", locks: "1h", sessions: "never" };
   for (const [keyspace, ttl] of Object.entries(ttls)) await cli("put", "-k", keyspace, HOSTILE, HOSTILE, "--ttl", ttl);
   await cli("put", "..", "hello", "--sort", "a+b/%");
-  const { page, inspect } = await world.open(node.url);
-  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
-  const go = (name) => page.getByRole("link", { name, exact: true }).first().click();
-  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  const { page, inspect, see, go, press } = await world.open(node.url);
   await see("zone <b>zone</b>");
   await see("keyspace locks: create");
 
@@ -77,7 +72,6 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   await see(".. items");
   await inspect("browse");
   await go("..");
-  await go("List the items of this key");
   await go("a+b/%");
   await see("hello");
   await see("List the items of this key");
@@ -123,10 +117,7 @@ test("a cart is listed with its type, shows its expiry, and is deleted whole", a
   await cli("map", "add", "-k", "shop", "cart:ada", "milk", "3");
   await cli("put", "-k", "shop", "cart:ada", "hello", "--sort", "note");
   await cli("put", "-k", "shop", "drink", "tea");
-  const { page, inspect } = await world.open(`${node.url}/#/data`);
-  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
-  const go = (name) => page.getByRole("link", { name, exact: true }).first().click();
-  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  const { inspect, see, go, press } = await world.open(`${node.url}/#/data`);
 
   await see("crdt-ttl-s=2592000");
   await go("cart:ada › milk");
@@ -156,8 +147,7 @@ test("each role sees and does what it may", async (t) => {
   for (const keyspace of ["shop", "pay"]) await run("keyspace", "create", keyspace, ...admin);
   await run("put", "-k", "shop", "cart", "tea", ...admin);
   await run("put", "-k", "pay", "salary", "much", ...admin);
-  const { page, inspect } = await world.open(node.url, { ignoreHTTPSErrors: true });
-  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  const { page, inspect, see } = await world.open(node.url, { ignoreHTTPSErrors: true });
   const signIn = async (text) => {
     await page.getByLabel("Token").fill(text);
     await page.keyboard.press("Enter");
@@ -215,9 +205,7 @@ test("a viewer with the role maintain cancels a leave", async (t) => {
   for (const node of others.slice(0, 2)) await node.kill();
   await cli("leave", "n5", "--yes");
 
-  const { page, inspect } = await world.open(`${n1.url}/#/changes`, { ignoreHTTPSErrors: true });
-  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
-  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  const { page, inspect, see, press } = await world.open(`${n1.url}/#/changes`, { ignoreHTTPSErrors: true });
   const askAs = async ({ token }) => {
     await page.getByLabel("Token").fill(token);
     await page.keyboard.press("Enter");

@@ -2,15 +2,12 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import test from "node:test";
-import { World, eventually } from "./support.js";
+import { World, eventually, hold } from "./support.js";
 
 test("the playground shows a crash, a join that goes on, a hot key and siblings, and leaves nothing", async (t) => {
   const world = new World(t);
   const playground = await world.start("playground", "--port", "0");
-  const { page, inspect } = await world.open(playground.url);
-  const press = (name) => page.getByRole("button", { name, exact: true }).click();
-  const go = (name) => page.getByRole("link", { name, exact: true }).first().click();
-  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  const { page, inspect, see, go, press } = await world.open(playground.url);
   const hints = async () => Number(await page.getByRole("row", { name: /^n3 / }).getByRole("cell").nth(6).innerText());
 
   await see("All 5 nodes are up, and each key has 3 replicas.");
@@ -26,7 +23,11 @@ test("the playground shows a crash, a join that goes on, a hot key and siblings,
   await page.getByRole("img", { name: /^Hints since/ }).waitFor();
   await inspect("overview-down");
 
-  await press("Add a node");
+  // Neither a double click nor a press during the action adds a second node.
+  const adding = await hold(page, "**/playground/add");
+  await page.getByRole("button", { name: "Add a node" }).dblclick();
+  await page.keyboard.press("Enter");
+  adding.release();
   await go("Events");
   await see("n6 joined the ring");
   await go("Changes");
@@ -42,6 +43,7 @@ test("the playground shows a crash, a join that goes on, a hot key and siblings,
   await inspect("maintenance");
   await go("Overview");
   await see("All 6 nodes are up");
+  assert.equal(await page.getByRole("button", { name: /^Kill/ }).count(), 6);
   await eventually("hints drain", async () => (await hints()) === 0);
 
   await go("Data");
@@ -80,13 +82,11 @@ test("the playground shows a crash, a join that goes on, a hot key and siblings,
   await inspect("failed");
 });
 
-test("redis-cli changes one cart on each side of a cut, and the console shows all three types", async (t) => {
+test("redis-cli changes one cart on each side of a cut, and the console shows all three types and a cancelled join", async (t) => {
   const world = new World(t);
   const playground = await world.start("playground", "--port", "0");
-  const { page, inspect } = await world.open(playground.url);
-  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  const { page, inspect, see, go, press, openKey } = await world.open(playground.url);
   const row = (name) => page.getByRole("row", { name, exact: true }).waitFor();
-  const open = (key) => page.goto(new URL(`#/key?key=${encodeURIComponent(globalThis.btoa(key))}`, playground.url).href);
 
   const cli = (words) => execFileSync("redis-cli", words, { encoding: "utf8", timeout: 60_000 }).trim().replaceAll("\n", " ");
   const printed = Array.from(playground.said.out.matchAll(/^ {2}redis-cli (.*)/gm), (line) => line[1].split(" "));
@@ -98,7 +98,7 @@ test("redis-cli changes one cart on each side of a cut, and the console shows al
   assert.deepEqual([cli(printed[0]), cli(printed[1])], ["1", "2"]);
   assert.deepEqual([left("HINCRBY cart tea 4"), right("HDEL cart tea")], ["5", "1"]);
   assert.deepEqual([left("HGETALL cart"), right("HGETALL cart")], ["milk 1 tea 5", "milk 2"]);
-  await open("cart");
+  await openKey("cart");
   await page.getByRole("group", { name: "Fields" }).waitFor();
   await inspect("key-map-cut");
 
@@ -111,14 +111,25 @@ test("redis-cli changes one cart on each side of a cut, and the console shows al
   await row(`${markup} ${markup} 28 B`);
 
   left("INCRBY likes 9223372036854775807");
-  await open("likes");
+  await openKey("likes");
   await page.getByText("9223372036854775807").waitFor();
 
   left(`SADD tags ${Array.from({ length: 51 }, (_, at) => 100 + at).join(" ")} ${markup}`);
-  await open("tags");
+  await openKey("tags");
   await press("Next page");
   await row(markup);
   await inspect("key-set");
   await press("Previous page");
   await row("100");
+
+  // Without two members, a join begins but cannot finish.
+  for (const name of ["n4", "n5"]) await press(`Kill ${name}`);
+  await press("Add a node");
+  await go("Changes");
+  await see("n6 joins.");
+  for (const name of ["Cancel the change…", "Yes, cancel it"]) await press(name);
+  await see("Cancelled:");
+  for (const name of ["n4", "n5"]) await press(`Start ${name}`);
+  await see("n6 has left");
+  assert.equal(await page.getByRole("button", { name: "Start n6" }).count(), 0);
 });

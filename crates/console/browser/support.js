@@ -5,6 +5,7 @@
 /** @import { TestContext } from "node:test" */
 /** @import { Page, BrowserContextOptions } from "playwright-core" */
 import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import axe from "axe-core";
@@ -45,8 +46,64 @@ export class World extends Processes {
     this.ends.push(() => browser.close());
     page.setDefaultTimeout(PATIENCE_MS);
     await page.goto(url);
-    return { page, inspect: (/** @type {string} */ name) => inspect(page, name, faults) };
+    return {
+      page,
+      inspect: (/** @type {string} */ name) => inspect(page, name, faults),
+      see: (/** @type {string | RegExp} */ text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
+      go: (/** @type {string} */ name) => page.getByRole("link", { name, exact: true }).first().click(),
+      press: (/** @type {string} */ name) => page.getByRole("button", { name, exact: true }).first().click(),
+      /** @type {(key: string | Uint8Array, keyspace?: string) => Promise<void>} Opens it from another page, so that nothing of the last key is left. */
+      openKey: async (key, keyspace = "default") => {
+        await page.goto(new URL("#/none", url).href);
+        await page.getByRole("heading", { name: "No such page" }).waitFor();
+        await page.goto(new URL(`#/key?${new URLSearchParams({ keyspace, key: Buffer.from(key).toString("base64") }).toString()}`, url).href);
+      },
+    };
   }
+}
+
+/**
+ * Holds requests back, as a slow network does, until they are released.
+ * @param {Page} page
+ * @param {string} url
+ * @param {string} text Part of the body of those requests.
+ */
+export async function hold(page, url, text = "") {
+  /** @type {Record<"arrival" | "release", PromiseWithResolvers<void>>} */
+  const { arrival, release } = { arrival: Promise.withResolvers(), release: Promise.withResolvers() };
+  await page.route(url, async (route) => {
+    if ((route.request().postData() ?? "").includes(text)) {
+      arrival.resolve();
+      await release.promise;
+    }
+    await route.fallback();
+  });
+  return { arrived: arrival.promise, release: release.resolve };
+}
+
+/**
+ * Sends a request to the keys of a console's cluster, which unlike a command takes any bytes.
+ * @type {(url: string, route: string, body: object) => Promise<unknown>}
+ */
+export async function post(url, route, body) {
+  const headers = { "x-dynamokv-console": "page", "content-type": "application/json" };
+  const response = await fetch(new URL(`/v1/keyspaces/default/${route}`, url), { method: "POST", headers, body: JSON.stringify(body) });
+  assert.ok(response.ok, await response.clone().text());
+  return response.json();
+}
+
+/** @type {(url: string, ...pairs: [key: string | Uint8Array, value: string | Uint8Array][]) => Promise<unknown>} */
+export function put(url, ...pairs) {
+  const base64 = (/** @type {string | Uint8Array} */ bytes) => Buffer.from(bytes).toString("base64");
+  return post(url, "batch", { operations: pairs.map(([key, value]) => ({ op: "put", key_base64: base64(key), base64: base64(value), replace: true })) });
+}
+
+/**
+ * Returns the words that a POSIX shell finds in a command.
+ * @param {string} line
+ */
+export function shellWords(line) {
+  return execFileSync("sh", ["-c", `printf '%s\\0' ${line}`], { encoding: "utf8" }).split("\0").slice(0, -1);
 }
 
 /**

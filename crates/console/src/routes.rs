@@ -12,7 +12,7 @@ use axum::{Extension, Json, Router};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use dynamokv_api::{Caller, Get, Request, RequestId};
+use dynamokv_api::{Caller, Get, KeyspaceSettings, Request, RequestId};
 use dynamokv_http::{AllowedHosts, Server};
 use dynamokv_rpc::operator;
 use dynamokv_rpc::pb::admin_client::AdminClient;
@@ -113,7 +113,8 @@ impl Console {
             .route("/api/cluster", get(overview))
             .route("/api/top", get(top))
             .route("/api/survival", get(survival))
-            .route("/api/copies", get(key))
+            .route("/api/keyspace", get(keyspace))
+            .route("/api/copies", post(key))
             .route("/api/preview", get(preview))
             .route("/api/cancel", post(cancel))
             .route("/api/workers", get(workers))
@@ -223,7 +224,28 @@ fn zone_losses(survival: &pb::SurvivalResponse) -> Value {
     survival.summary.iter().map(paragraph).collect()
 }
 
-/// Key and sort key are in base64.
+#[derive(Deserialize)]
+struct Keyspace {
+    name: String,
+}
+
+/// Tells the page which requests a keyspace takes. One that it refuses would count as an error.
+async fn keyspace(State(shared): With, Query(Keyspace { name }): Query<Keyspace>) -> Answer {
+    let request = pb::SettingsRequest::default();
+    let call = method!(AdminClient::settings);
+    let all = shared.cluster.ask_any(request, call).await?.settings;
+
+    let own = all
+        .iter()
+        .find(|of| KeyspaceSettings::keyspace_of(&of.name) == Some(name.as_str()));
+    let own = own.and_then(|of| of.value.parse::<KeyspaceSettings>().ok());
+    let own = own.unwrap_or_default();
+    Ok(Json(json!({
+        "has_items": !own.linearizable, "has_crdts": own.keeps_siblings(),
+    })))
+}
+
+/// Key and sort key are in base64. They come in a body, since a query has no room for long ones.
 #[derive(Deserialize)]
 struct Named {
     keyspace: String,
@@ -234,7 +256,7 @@ struct Named {
 async fn key(
     State(shared): With,
     Extension(access): Extension<Access>,
-    Query(named): Query<Named>,
+    Json(named): Json<Named>,
 ) -> Answer {
     let decode = |field: &str, text: &str| {
         let bytes = BASE64_STANDARD.decode(text).map(Bytes::from);

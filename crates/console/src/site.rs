@@ -19,7 +19,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files!(
     "index.html" "style.css" "icon.svg" "main.js" "api.js" "dom.js" "format.js" "bytes.js" "parts.js"
     "ring.js" "chart.js" "overview.js" "data.js" "browse.js" "key.js" "editor.js" "changes.js" "events.js"
-    "survival.js"
+    "survival.js" "listing.js" "spelling.js" "visits.js"
     "maintenance.js" "playground.js" "crdts.js" "cancel.js" "deletion.js"
 );
 
