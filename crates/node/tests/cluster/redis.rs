@@ -564,10 +564,11 @@ async fn heavy_commands_wait_for_a_lane_and_light_ones_do_not() {
         .check(&format!("SET {} 1", "a".repeat(4_000)), "+OK")
         .await;
 
+    // Each of these visits all of its input. An `RPUSH` would not, and is light.
     let pattern = format!("KEYS *{}b", "a".repeat(2_000));
     for (command, reply) in [
         ("LPOS list y", "$-1"),
-        ("RPUSH list y", ":100001"),
+        ("LREM list 0 x", ":100000"),
         (&pattern, "*0"),
     ] {
         let mut heavy = at(&nodes[1]).await;
