@@ -11,7 +11,7 @@ test("the pages of keys", async (t) => {
   const links = page.locator(".keys a");
 
   async function list(prefix) {
-    await page.goto(`${node.url}/#/browse?prefix=${encodeURIComponent(prefix)}`);
+    await page.goto(`${node.url}/#/browse?keyspace=default&prefix=${encodeURIComponent(prefix)}`);
     await page.locator(`input[name=prefix][value="${prefix}"]`).waitFor();
   }
 
