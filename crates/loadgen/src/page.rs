@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use crate::chart::{Axis, Chart, Line, escape};
+use html_escape::encode_text as escape;
+
+use crate::chart::{Axis, Chart, Line};
 use crate::mix::Action;
 use crate::results::{ActionResult, Results, RunResult};
 
@@ -14,36 +16,41 @@ pub fn html(results: &Results, before: Option<&Results>) -> String {
         let _ = writeln!(page, "<p><b>{}</b> {}</p>", escape(name), escape(value));
     }
     table(&mut page, results);
+
     page.push_str("<div class=\"charts\">\n");
-    if results.runs.len() > 1 {
-        page.push_str(&by_throughput(results, before).svg());
+    for chart in charts(results, before) {
+        // The figures of a long run are worth more than one of their charts.
+        let failed = |error| escape(&format!("{}: {error}", chart.title)).into_owned();
+        page.push_str(&chart.svg().unwrap_or_else(failed));
     }
-    for action in Action::ALL {
-        let done = results.runs.iter().any(|run| run.of(action).is_some());
-        if done {
-            page.push_str(&by_percentile(results, before, action).svg());
-        }
-    }
-    page.push_str(
-        &over_time(
-            "Throughput over time",
-            "actions a second",
-            results,
-            |run, window| window.operations as f64 / run.window_s,
-        )
-        .svg(),
-    );
-    page.push_str(
-        &over_time(
-            "99th percentile over time",
-            "latency in ms",
-            results,
-            |_, window| window.p99_us as f64 / 1_000.0,
-        )
-        .svg(),
-    );
     page.push_str("</div></body></html>\n");
     page
+}
+
+fn charts(results: &Results, before: Option<&Results>) -> Vec<Chart<'static>> {
+    let mut charts = Vec::new();
+    if results.runs.len() > 1 {
+        charts.push(by_throughput(results, before));
+    }
+    for action in Action::ALL {
+        if results.runs.iter().any(|run| run.of(action).is_some()) {
+            charts.push(by_percentile(results, before, action));
+        }
+    }
+
+    charts.push(over_time(
+        "Throughput over time",
+        "actions a second",
+        results,
+        |run, window| window.operations as f64 / run.window_s,
+    ));
+    charts.push(over_time(
+        "99th percentile over time",
+        "latency in ms",
+        results,
+        |_, window| window.p99_us as f64 / 1_000.0,
+    ));
+    charts
 }
 
 fn table(page: &mut String, results: &Results) {
@@ -72,7 +79,7 @@ fn table(page: &mut String, results: &Results) {
     page.push_str("</table>\n");
 }
 
-fn axis(label: &'static str, logarithmic: bool, write: fn(f64) -> String) -> Axis<'static> {
+fn axis(label: &str, logarithmic: bool, write: fn(&f64) -> String) -> Axis<'_> {
     Axis {
         label,
         logarithmic,
@@ -188,11 +195,7 @@ fn over_time<'a>(
     Chart {
         title,
         x: axis("seconds after the warm-up", false, plain),
-        y: Axis {
-            label,
-            logarithmic: false,
-            write: plain,
-        },
+        y: axis(label, false, plain),
         lines: lines.collect(),
     }
 }
@@ -202,11 +205,12 @@ fn milliseconds(us: u64) -> f64 {
     us.max(1) as f64 / 1_000.0
 }
 
-fn plain(value: f64) -> String {
-    format!("{value}")
+/// Rounds away what the arithmetic of the scale has added, as in 0.30000000000000004.
+fn plain(value: &f64) -> String {
+    (*value as f32).to_string()
 }
 
-fn percentile(odds: f64) -> String {
+fn percentile(odds: &f64) -> String {
     let digits = odds.log10().round().max(0.0) as usize;
     let digits = digits.saturating_sub(2);
     format!("{:.digits$} %", (1.0 - odds.recip()) * 100.0)
@@ -214,15 +218,12 @@ fn percentile(odds: f64) -> String {
 
 const HEAD: &str = r#"<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>Load</title><style>
-:root { --ink: #222; --paper: #fff; --grid: #ddd; --dim: #666 }
-@media (prefers-color-scheme: dark) { :root { --ink: #ddd; --paper: #181818; --grid: #3a3a3a; --dim: #999 } }
+:root { --ink: #222; --paper: #fff; --grid: #ddd }
+@media (prefers-color-scheme: dark) { :root { --ink: #ddd; --paper: #181818; --grid: #3a3a3a } }
 body { font: 14px/1.5 system-ui, sans-serif; color: var(--ink); background: var(--paper); max-width: 1500px; margin: 2em auto; padding: 0 1em }
 p { margin: 0 } table { border-collapse: collapse; margin: 1.5em 0 }
 th, td { padding: 2px 12px; text-align: right; border-bottom: 1px solid var(--grid) } td:nth-child(-n+2), th:nth-child(-n+2) { text-align: left }
-.charts { display: flex; flex-wrap: wrap; gap: 1em } svg { width: 720px; max-width: 100% }
-svg text { fill: var(--ink); font: 12px system-ui, sans-serif } svg .title { font-size: 15px; font-weight: 600 } svg .label, svg .tick { fill: var(--dim) }
-.grid { stroke: var(--grid) } polyline { fill: none; stroke-width: 1.8 } .dashed { stroke-dasharray: 5 4 } line { stroke-width: 1.8 } .grid { stroke-width: 1 }
-.c0 { stroke: #3366cc } .c1 { stroke: #dc3912 } .c2 { stroke: #109618 } .c3 { stroke: #ff9900 } .c4 { stroke: #990099 } .c5 { stroke: #0099c6 } .c6 { stroke: #dd4477 } .c7 { stroke: #66aa00 }
-circle { fill: var(--paper); stroke-width: 2 }
+.charts { display: flex; flex-wrap: wrap; gap: 1em; align-items: start } svg { max-width: 100%; height: auto }
+svg text { fill: var(--ink) }
 </style></head><body><h1>Load</h1>
 "#;

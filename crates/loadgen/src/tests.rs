@@ -437,10 +437,9 @@ async fn results_can_be_stored_compared_and_drawn() {
 
     let page = html(&after, Some(&before));
     assert!(page.contains("a &lt;fake&gt;") && page.contains("Update: latency by percentile"));
-    assert!(
-        page.contains("dashed") && !page.contains("http"),
-        "it needs nothing else"
-    );
+    assert!(page.contains("run, before"));
+    let page = page.replace(r#"xmlns="http://www.w3.org/2000/svg""#, "");
+    assert!(!page.contains("http"), "it needs nothing else");
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
     assert!(
         !page.contains("NaN") && !page.contains("inf"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::Caller;
 use dynamokv_redis_core::Reply;
-use dynamokv_serve::Budget;
+use dynamokv_serve::{Budget, system};
 use tokio::time::timeout;
 
 use crate::FrontEnd;
@@ -63,7 +63,7 @@ fn of_process(front: &FrontEnd) -> Vec<(&'static str, String)> {
 
     let limit = Budget::of_process().memory_limit().unwrap_or(0);
     let mut memory = format!("maxmemory:{limit}\nmaxmemory_policy:noeviction\n");
-    if let Some(bytes) = resident_bytes() {
+    if let Some(bytes) = system::resident_set_bytes() {
         let mib = bytes as f64 / f64::from(1 << 20);
         memory +=
             &format!("used_memory:{bytes}\nused_memory_human:{mib:.2}M\nused_memory_rss:{bytes}\n");
@@ -102,12 +102,4 @@ async fn sizes(keyspace: Keyspace<'_>) -> Option<String> {
         }
     }
     Some(lines)
-}
-
-/// Returns `None` outside of Linux.
-fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let (_, rest) = status.split_once("VmRSS:")?;
-    let kib: u64 = rest.split_whitespace().next()?.parse().ok()?;
-    Some(kib << 10)
 }

@@ -3,14 +3,16 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Reader, SliceReader, Tag};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use webpki::EndEntityCert;
+use x509_cert::certificate::{CertificateInner, Raw};
+use x509_cert::der::Decode;
 
 use crate::files::read_pem;
 use crate::{CertificateRole, Error, Identity};
+
+pub(crate) type Certificate = CertificateInner<Raw>;
 
 /// The validity and the identity of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,13 +51,20 @@ pub fn certificate_info(
     certificate: &CertificateDer<'_>,
     roles: &[CertificateRole],
 ) -> Result<CertificateInfo, Error> {
-    let (serial, not_before, not_after) =
-        serial_and_validity(certificate).map_err(|_| Error::Handshake(UNREADABLE.to_owned()))?;
+    let decoded =
+        Certificate::from_der(certificate).map_err(|_| Error::Handshake(UNREADABLE.to_owned()))?;
+    let signed = decoded.tbs_certificate();
+
+    let serial = match signed.serial_number().as_bytes() {
+        // This byte only keeps the number positive.
+        [0, rest @ ..] if !rest.is_empty() => rest,
+        whole => whole,
+    };
     Ok(CertificateInfo {
         identity: identity_of(certificate, roles),
-        not_before,
-        not_after,
-        serial,
+        not_before: signed.validity().not_before.to_system_time(),
+        not_after: signed.validity().not_after.to_system_time(),
+        serial: serial.iter().map(|byte| format!("{byte:02X}")).collect(),
     })
 }
 
@@ -75,41 +84,6 @@ pub(crate) fn identity_of(
             (!grants.is_empty()).then(|| Identity::new(name, grants).ok())?
         })
     })
-}
-
-/// Returns the content of the part that the issuer has signed.
-pub(crate) fn signed_fields(certificate: &[u8]) -> der::Result<&[u8]> {
-    let whole: AnyRef<'_> = SliceReader::new(certificate)?.decode()?;
-    let signed: AnyRef<'_> = SliceReader::new(whole.value())?.decode()?;
-    Ok(signed.value())
-}
-
-/// The verifier checks these dates, but does not return them.
-fn serial_and_validity(certificate: &[u8]) -> der::Result<(String, SystemTime, SystemTime)> {
-    let mut fields = SliceReader::new(signed_fields(certificate)?)?;
-    // An explicit version comes first, in all certificates that have extensions.
-    if Tag::peek(&fields)?.is_context_specific() {
-        fields.decode::<AnyRef<'_>>()?;
-    }
-    let serial = match fields.decode::<AnyRef<'_>>()?.value() {
-        // This byte only keeps the number positive.
-        [0, rest @ ..] if !rest.is_empty() => rest,
-        whole => whole,
-    };
-    let serial = serial.iter().map(|byte| format!("{byte:02X}")).collect();
-    for _algorithm_issuer in 0..2 {
-        fields.decode::<AnyRef<'_>>()?;
-    }
-    let validity: AnyRef<'_> = fields.decode()?;
-    validity.sequence(|dates| Ok((serial, time(dates)?, time(dates)?)))
-}
-
-fn time<'a>(reader: &mut SliceReader<'a>) -> der::Result<SystemTime> {
-    if Tag::peek(reader)? == Tag::UtcTime {
-        Ok(reader.decode::<UtcTime>()?.to_system_time())
-    } else {
-        Ok(reader.decode::<GeneralizedTime>()?.to_system_time())
-    }
 }
 
 pub(crate) const NO_CERTIFICATE: &str = "has no certificate in PEM format";

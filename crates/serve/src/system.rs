@@ -1,8 +1,12 @@
-//! Reads the memory in use and its limits from Linux. Other systems have neither.
+//! Reads the state of this process from Linux: above all, the memory in use and its limits. On other
+//! systems, each answer is empty.
 
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use procfs_core::process::{Limit, LimitValue, Limits, MountInfo, MountInfos, Status};
+use procfs_core::{FromRead, Meminfo, ProcessCGroups};
 
 use crate::{Budget, ReplyBounds};
 
@@ -15,6 +19,7 @@ pub struct Reading {
     source: &'static str,
 }
 
+const OWN_PROCESS: &str = "/proc/self";
 const DATA: &str = "RLIMIT_DATA";
 const ADDRESS_SPACE: &str = "RLIMIT_AS";
 
@@ -64,41 +69,48 @@ pub struct System {
 impl System {
     /// `setting` is a further limit of the resident bytes.
     pub fn new(setting: Option<u64>) -> Self {
-        Self::at(Path::new("/proc/self"), setting)
+        Self::at(Path::new(OWN_PROCESS), setting)
     }
 
     pub fn at(process: &Path, setting: Option<u64>) -> Self {
-        let read = |name| fs::read_to_string(process.join(name)).unwrap_or_default();
         Self {
             process: process.to_owned(),
-            groups: groups(&read("cgroup"), &read("mountinfo")),
+            groups: groups(process).unwrap_or_default(),
             setting,
         }
     }
 
     /// Returns all limits as they are now; none if the files cannot be read.
     pub fn read(&self) -> Vec<Reading> {
-        let read = |name| fs::read_to_string(self.process.join(name)).unwrap_or_default();
-        let status = read("status");
-        let limits = read("limits");
+        let of_groups = self.groups.iter().filter_map(Group::read);
+        let of_process = self.read_own().into_iter().flatten();
+        of_process.chain(of_groups).collect()
+    }
+
+    fn read_own(&self) -> Option<impl Iterator<Item = Reading>> {
+        let status = status(&self.process)?;
+        let limits = Limits::from_file(self.process.join("limits")).ok();
+        let soft = |limit: fn(&Limits) -> Limit| match limit(limits.as_ref()?).soft_limit {
+            LimitValue::Value(bytes) => Some(bytes),
+            LimitValue::Unlimited => None,
+        };
+
         let own = [
-            (self.setting, "RssAnon:", "`memory-limit-mib`"),
-            (number(&limits, "Max data size"), "VmData:", DATA),
+            (self.setting, status.rssanon, "`memory-limit-mib`"),
+            (soft(|all| all.max_data_size), status.vmdata, DATA),
             (
-                number(&limits, "Max address space"),
-                "VmSize:",
+                soft(|all| all.max_address_space),
+                status.vmsize,
                 ADDRESS_SPACE,
             ),
         ];
-        let own = own.into_iter().filter_map(|(limit, field, source)| {
+        Some(own.into_iter().filter_map(|(limit, used_kib, source)| {
             Some(Reading {
-                used: number(&status, field)? << 10,
+                used: used_kib? << 10,
                 limit: limit?,
                 source,
             })
-        });
-        own.chain(self.groups.iter().filter_map(Group::read))
-            .collect()
+        }))
     }
 
     /// Fits the budget of the process into the limits as they are now.
@@ -122,14 +134,27 @@ impl System {
 
     /// Bytes of physical memory.
     pub fn machine_bytes() -> Option<u64> {
-        Some(number(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")? << 10)
+        Some(Meminfo::from_file("/proc/meminfo").ok()?.mem_total)
     }
 
     /// Resident bytes of the process, without mapped files.
     pub fn resident_bytes(&self) -> Option<u64> {
-        let status = fs::read_to_string(self.process.join("status")).ok()?;
-        Some(number(&status, "RssAnon:")? << 10)
+        Some(status(&self.process)?.rssanon? << 10)
     }
+}
+
+/// Resident bytes of this process, with mapped files.
+pub fn resident_set_bytes() -> Option<u64> {
+    Some(status(Path::new(OWN_PROCESS))?.vmrss? << 10)
+}
+
+/// Returns whether this process ignores SIGHUP, as under `nohup`.
+pub fn ignores_hangup() -> Option<bool> {
+    Some(status(Path::new(OWN_PROCESS))?.sigign & 1 != 0)
+}
+
+fn status(process: &Path) -> Option<Status> {
+    Status::from_file(process.join("status")).ok()
 }
 
 /// The folder of a control group.
@@ -176,29 +201,29 @@ impl Group {
     }
 }
 
-/// Returns the groups of the process and their ancestors, by `/proc/self/{cgroup,mountinfo}`.
-fn groups(memberships: &str, mounts: &str) -> Vec<Group> {
-    let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
-    let of_mount = |line: &str| {
-        let fields: Vec<&str> = line.split(' ').collect();
-        let [_, _, _, root, point, .., kind, _, options] = fields[..] else {
-            return None;
-        };
-        let is_v1 = kind == "cgroup" && has_memory(options);
-        let path = memberships.lines().find_map(|line| {
-            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            let is_v2 = kind == "cgroup2" && controllers.is_empty();
-            (is_v2 || is_v1 && has_memory(controllers)).then_some(path)
+/// Returns the control groups of the process that can limit its memory, and their ancestors.
+fn groups(process: &Path) -> Option<Vec<Group>> {
+    let ProcessCGroups(memberships) = FromRead::from_file(process.join("cgroup")).ok()?;
+    let mounts = MountInfos::from_file(process.join("mountinfo")).ok()?;
+
+    let of_mount = |mount: &MountInfo| {
+        let is_v1 = mount.fs_type == "cgroup" && mount.super_options.contains_key("memory");
+        let membership = memberships.iter().find(|membership| {
+            let controllers = &membership.controllers;
+            let is_v2 = mount.fs_type == "cgroup2" && controllers.is_empty();
+            is_v2 || is_v1 && controllers.iter().any(|name| name == "memory")
         })?;
-        let below = Path::new(path).strip_prefix(root).ok()?.ancestors();
-        let folders = below.map(|below| Path::new(point).join(below));
+
+        let below = Path::new(&membership.pathname).strip_prefix(&mount.root);
+        let folders = below.ok()?.ancestors();
+        let folders = folders.map(|below| mount.mount_point.join(below));
         let group = if is_v1 { Group::V1 } else { Group::V2 };
         Some(folders.map(group).collect::<Vec<_>>())
     };
-    mounts.lines().filter_map(of_mount).flatten().collect()
+    Some(mounts.iter().filter_map(of_mount).flatten().collect())
 }
 
-/// Returns the number after `name`, with which a line begins.
+/// Returns the number after `name`, with which a line in a file of a control group begins.
 fn number(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()

@@ -65,17 +65,19 @@ fn limits_of_a_control_group_count_when_they_are_set_after_the_start() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn the_limit_of_data_counts_what_is_mapped() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path();
-    write(at, "status", "VmData:\t 4 kB\nRssAnon:\t 1 kB\n");
-    write(
-        at,
-        "limits",
-        "Max data size   unlimited  unlimited  bytes\n",
-    );
+    // The later of two lines counts.
+    let amend = |name, line: &str| {
+        let real = fs::read_to_string(Path::new("/proc/self").join(name)).unwrap();
+        write(at, name, &(real + line));
+    };
+    amend("status", "VmData:\t 4 kB\nRssAnon:\t 1 kB\n");
+    amend("limits", "Max data size   unlimited  unlimited  bytes\n");
     assert_eq!(limits(at), []);
-    write(at, "limits", "Max data size   8192  unlimited  bytes\n");
+    amend("limits", "Max data size   8192  unlimited  bytes\n");
     assert_eq!(limits(at), [(4_096, 8_192)]);
 }

@@ -90,7 +90,7 @@ impl OpenFiles {
 }
 
 /// The current limit of open files; `None` if there is none.
-fn limit() -> Option<u64> {
+pub(crate) fn limit() -> Option<u64> {
     #[cfg(unix)]
     {
         rustix::process::getrlimit(rustix::process::Resource::Nofile).current

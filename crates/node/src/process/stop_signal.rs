@@ -79,8 +79,5 @@ async fn log_hangups(mut hangups: Signal) {
 /// SIGHUP counts as ignored if the mask cannot be read, and so keeps its default effect.
 #[cfg(unix)]
 fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_none_or(|mask| mask & 1 != 0)
+    dynamokv_serve::system::ignores_hangup().unwrap_or(true)
 }

@@ -31,10 +31,10 @@ pub(super) enum Contact {
 }
 
 impl Contact {
-    /// Notes a failure. Returns for how long after its first failure the request is repeated.
+    /// Notes a failure that may pass. Returns for how long after its first failure the request is
+    /// repeated.
     pub(super) fn failed(&mut self, cause: Cause) -> Duration {
         match (cause, *self) {
-            (Cause::Permanent, _) => Duration::ZERO,
             (Cause::Unreachable, Self::Never) | (_, Self::Lost) => SHORT,
             _ => {
                 *self = Self::Made;
@@ -54,7 +54,6 @@ mod tests {
         assert_eq!(contact.failed(Cause::Unreachable), SHORT);
         assert_eq!(contact.failed(Cause::Transient), LONG);
         assert_eq!(contact.failed(Cause::Unreachable), LONG);
-        assert_eq!(contact.failed(Cause::Permanent), Duration::ZERO);
     }
 
     #[test]

@@ -7,13 +7,17 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use backon::{ExponentialBuilder, Retryable};
+use tokio::time::{Instant, timeout};
 
 use super::failure::Failure;
-use super::patience::Contact;
+use super::patience::{Cause, Contact};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+/// The pauses between attempts. [`Contact`] decides when they end.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(Duration::from_secs(4))
+    .without_max_times();
 /// A shorter outage is not worth a report.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_EVERY: Duration = Duration::from_secs(20);
@@ -44,37 +48,41 @@ impl Retry {
         F: Future<Output = object_store::Result<T>>,
     {
         let mut first_failure = None;
-        let mut pause = FIRST_PAUSE;
+        let attempt = || async { self.watch(request()).await.map_err(Failure::from) };
+        let result = attempt
+            .retry(BACKOFF)
+            .when(|failure| failure.cause != Cause::Permanent)
+            .adjust(|failure, pause| {
+                let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
+                pause.min(self.time_left(failure, waited))
+            })
+            .await;
 
-        loop {
-            let mut failure = match self.watch(request()).await {
-                Ok(answer) => {
-                    self.state().contact = Contact::Made;
-                    return Ok(answer);
-                }
-                Err(error) => Failure::from(error),
-            };
-
-            let limit = self.state().contact.failed(failure.cause);
-            if limit.is_zero() {
-                return Err(failure);
+        match (result, first_failure) {
+            (Ok(answer), _) => {
+                self.state().contact = Contact::Made;
+                Ok(answer)
             }
-
-            let reason = &failure.reason;
-            let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
-            let Some(left) = limit.checked_sub(waited) else {
+            (Err(mut failure), Some(first)) if failure.cause != Cause::Permanent => {
                 self.state().contact = Contact::Lost;
-                failure.reason = format!("{reason}; gave up after {} s", waited.as_secs());
-                return Err(failure);
-            };
-            if waited >= REPORT_AFTER {
-                let seconds = left.as_secs() + 1;
-                self.report(&format!("{reason}; trying again for up to {seconds} s"));
+                failure.reason += &format!("; gave up after {} s", first.elapsed().as_secs());
+                Err(failure)
             }
-
-            sleep(pause.min(left)).await;
-            pause = LONGEST_PAUSE.min(2 * pause);
+            (Err(failure), _) => Err(failure),
         }
+    }
+
+    /// Returns for how much longer a failed request is repeated, and reports a long wait.
+    fn time_left(&self, failure: &Failure, waited: Duration) -> Option<Duration> {
+        let limit = self.state().contact.failed(failure.cause);
+        let left = limit.checked_sub(waited)?;
+
+        if waited >= REPORT_AFTER {
+            let reason = &failure.reason;
+            let seconds = left.as_secs() + 1;
+            self.report(&format!("{reason}; trying again for up to {seconds} s"));
+        }
+        Some(left)
     }
 
     /// Awaits one attempt, which a server that hangs holds for minutes.

@@ -4,7 +4,7 @@
 //! network of the caller, as in the simulator, has no [`MemoryLimit`].
 
 pub(crate) mod shares;
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests;
 
 use std::sync::Arc;

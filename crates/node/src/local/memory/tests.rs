@@ -8,10 +8,10 @@ use crate::NodeConfig;
 
 const MIB: u64 = 1 << 20;
 
-fn write(folder: &Path, name: &str, text: &str) {
-    let path = folder.join(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(path, text).unwrap();
+/// Copies a file of `/proc/self`, with a line that overrides an earlier one.
+fn write(process: &Path, name: &str, line: &str) {
+    let real = fs::read_to_string(Path::new("/proc/self").join(name)).unwrap();
+    fs::write(process.join(name), real + line).unwrap();
 }
 
 fn set_resident(process: &Path, mib: u64) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use crate::local::problems::{Kind, Problems};
-use crate::local::ticks;
+use crate::local::{open_files, ticks};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// `EMFILE` on Linux: the process has no file descriptor left.
@@ -14,7 +14,7 @@ const NONE_LEFT: i32 = 24;
 /// Checks for as long as the node runs.
 pub(crate) async fn watch(problems: &Problems) {
     loop {
-        let shortage = shortage(open(), fs::read_to_string("/proc/self/limits"));
+        let shortage = shortage(open(), open_files::limit());
         let shortage = shortage.map(|shortage| ("", shortage));
         problems.replace(Kind::OpenFiles, shortage);
         ticks::sleep(LOOK_EVERY).await;
@@ -31,19 +31,14 @@ fn open() -> io::Result<u64> {
     }
 }
 
-/// Describes the shortage if less than a tenth is left. Returns `None` on systems without these
-/// files.
-fn shortage(open: io::Result<u64>, limits: io::Result<String>) -> Option<String> {
-    let none_left = |error: &io::Error| error.raw_os_error() == Some(NONE_LEFT);
-    match (open, limits) {
-        (Err(error), _) | (_, Err(error)) => none_left(&error).then(|| "none is left".to_owned()),
-        (Ok(open), Ok(limits)) => {
-            let limit = limits
-                .lines()
-                .find_map(|line| line.strip_prefix("Max open files"))?;
-            let limit: u64 = limit.split_whitespace().next()?.parse().ok()?;
-            let is_short = open > limit - limit / 10;
-            is_short.then(|| format!("{open} of {limit} are open"))
+/// Describes the shortage if less than a tenth is left. Returns `None` on systems that do not show
+/// the open files.
+fn shortage(open: io::Result<u64>, limit: Option<u64>) -> Option<String> {
+    match open {
+        Err(error) => (error.raw_os_error() == Some(NONE_LEFT)).then(|| "none is left".to_owned()),
+        Ok(open) => {
+            let limit = limit.filter(|limit| open > limit - limit / 10)?;
+            Some(format!("{open} of {limit} are open"))
         }
     }
 }
@@ -54,22 +49,13 @@ mod tests {
 
     #[test]
     fn the_last_tenth_of_the_descriptors_is_reported() {
-        let limits = |soft: &str| {
-            Ok(format!(
-                "Limit  Soft Limit  Hard Limit  Units\n\
-                 Max open files            {soft}                 524288               files\n"
-            ))
-        };
-        assert_eq!(shortage(Ok(900), limits("1000")), None);
-        let told = shortage(Ok(901), limits("1000")).unwrap();
+        assert_eq!(shortage(Ok(900), Some(1_000)), None);
+        let told = shortage(Ok(901), Some(1_000)).unwrap();
         assert_eq!(told, "901 of 1000 are open");
-        assert_eq!(shortage(Ok(901), limits("unlimited")), None);
-        let none = || io::Error::from_raw_os_error(NONE_LEFT);
-        assert!(shortage(Err(none()), limits("9")).is_some());
-        assert!(shortage(Ok(1), Err(none())).is_some());
-        assert_eq!(
-            shortage(Err(io::ErrorKind::NotFound.into()), limits("9")),
-            None
-        );
+        assert_eq!(shortage(Ok(901), None), None);
+
+        let none_left = io::Error::from_raw_os_error(NONE_LEFT);
+        assert!(shortage(Err(none_left), Some(9)).is_some());
+        assert_eq!(shortage(Err(io::ErrorKind::NotFound.into()), Some(9)), None);
     }
 }
