@@ -143,7 +143,8 @@ pub struct Elements {
     pub clock_ms: Option<u64>,
 }
 
-/// A counter, member or field. A field has both bytes and a number only after concurrent writes.
+/// A counter, member or field. A node returns both bytes and a number of a field only after
+/// concurrent writes. Clients also give a field the number that its bytes spell.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Element {

@@ -19,6 +19,8 @@ pub struct Failure {
     /// With [`Reason::VersionDiffers`]: the version of the key; 0 if it does not exist.
     /// Also 0 with [`Reason::NotFound`] for a linearizable key.
     pub present_version: Option<u64>,
+    /// With [`Reason::OutOfBounds`] for an increment: the number that it found.
+    pub present_number: Option<i64>,
     /// The answers of the replicas, if they are the cause.
     pub answers: Vec<Answer>,
     /// The clock of the cluster, if the [deadline](crate::Attempt::deadline_ms) of a write had
@@ -149,6 +151,7 @@ impl Failure {
             message: message.into(),
             limit: None,
             present_version: None,
+            present_number: None,
             answers: Vec::new(),
             clock_ms: None,
         }
@@ -242,6 +245,10 @@ impl From<&Error> for Failure {
             Error::NoValue => Some(0),
             _ => None,
         };
+        let present_number = match error {
+            Error::OutOfBounds { present, .. } => Some(*present),
+            _ => None,
+        };
         let clock_ms = match error {
             Error::DeadlinePassed { clock_ms } => Some(*clock_ms),
             _ => None,
@@ -265,6 +272,7 @@ impl From<&Error> for Failure {
         Self {
             limit,
             present_version,
+            present_number,
             clock_ms,
             answers: error.answers().to_vec(),
             ..Self::new(error.kind(), reason, message)

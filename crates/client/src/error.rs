@@ -101,6 +101,8 @@ pub struct Details {
     pub reason: Reason,
     /// The limit that was exceeded, in the unit of the reason.
     pub limit: Option<u64>,
+    /// With [`Reason::OutOfBounds`] for an increment: the number that it found.
+    pub present_number: Option<i64>,
     /// Becomes [`Error::VersionDiffers`] in the calls that have a condition.
     pub(crate) present_version: Option<u64>,
     /// The clock of the cluster, for a gateway's caller whose deadline has passed.
@@ -216,6 +218,7 @@ impl From<Error> for Failure {
             failure.reason = details.reason;
             failure.limit = details.limit;
             failure.present_version = details.present_version;
+            failure.present_number = details.present_number;
             failure.clock_ms = details.clock_ms;
             failure.answers.clone_from(&details.answers);
         } else if let Error::VersionDiffers { present } = error {
@@ -242,6 +245,7 @@ impl Details {
         self.reason = Reason::Other;
         self.limit = None;
         self.present_version = None;
+        self.present_number = None;
         self.clock_ms = None;
     }
 
@@ -260,6 +264,7 @@ impl Details {
             reason: failure.reason,
             limit: failure.limit,
             present_version: failure.present_version,
+            present_number: failure.present_number,
             clock_ms: failure.clock_ms,
             unresolved: None,
         }

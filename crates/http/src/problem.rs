@@ -30,6 +30,9 @@ pub(crate) struct Problem {
     /// The version of a linearizable key that has refused the write; 0 if it does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     present_version: Option<u64>,
+    /// With `out_of_bounds` for an increment: the number that it found, in decimal digits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    present_number: Option<Box<str>>,
     /// The clock of the cluster in milliseconds since the Unix epoch, for `dynamokv-deadline-ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_ms: Option<u64>,
@@ -74,6 +77,7 @@ impl Problem {
             reason: None,
             limit: None,
             present_version: None,
+            present_number: None,
             clock_ms: None,
             idempotency_key: None,
         }
@@ -86,6 +90,7 @@ impl Problem {
             reason: (failure.reason != Reason::Other).then(|| failure.reason.name()),
             limit: failure.limit,
             present_version: failure.present_version,
+            present_number: failure.present_number.map(|it| it.to_string().into()),
             clock_ms: failure.clock_ms,
             ..Self::new(status, failure.message)
         }

@@ -638,6 +638,9 @@ pub struct Failure {
     /// with `not_found` for a linearizable key.
     #[prost(uint64, optional, tag = "6")]
     pub present_version: ::core::option::Option<u64>,
+    /// With the reason `out_of_bounds` for an increment: the number that it found.
+    #[prost(sint64, optional, tag = "7")]
+    pub present_number: ::core::option::Option<i64>,
 }
 /// Which answers count towards R and W.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -28,6 +28,7 @@ impl From<Failure> for pb::Failure {
             reason: failure.reason.name().to_owned(),
             limit: failure.limit,
             present_version: failure.present_version,
+            present_number: failure.present_number,
         }
     }
 }
@@ -39,6 +40,7 @@ impl From<pb::Failure> for Failure {
         let mut failure = Self::new(kind, reason, sent.message);
         failure.limit = sent.limit;
         failure.present_version = sent.present_version;
+        failure.present_number = sent.present_number;
         failure.answers = known_answers(sent.answers);
         failure
     }

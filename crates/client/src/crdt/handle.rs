@@ -43,7 +43,8 @@ impl<T: Transport> Handle<T> {
     }
 
     pub(super) async fn get(&self, name: Bytes) -> Result<Option<Element>> {
-        Ok(self.call(Action::Get(vec![name])).await?.elements.pop())
+        let mut found = self.call(Action::Get(vec![name])).await?;
+        Ok(found.elements.pop().map(with_number))
     }
 
     pub(super) async fn add(&self, name: Bytes, amount: i64) -> Result<i64> {
@@ -227,10 +228,21 @@ impl<T: Transport> Handle<T> {
 
 fn page_of(listed: Elements) -> ElementPage {
     ElementPage {
-        elements: listed.elements,
+        elements: listed.elements.into_iter().map(with_number).collect(),
         next: listed.next,
         degraded: listed.degraded,
     }
+}
+
+/// Gives a field the number that its bytes spell, since an addition counts on from that.
+fn with_number(mut field: Element) -> Element {
+    let spelled = |bytes: &[u8]| {
+        let number: i64 = str::from_utf8(bytes).ok()?.parse().ok()?;
+        // Nodes take no `+` or leading zero for a number.
+        (number.to_string().as_bytes() == bytes).then_some(number)
+    };
+    field.number = field.number.or_else(|| spelled(field.bytes.as_ref()?));
+    field
 }
 
 /// Takes the names of one request; `None` at the end.

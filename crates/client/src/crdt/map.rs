@@ -26,6 +26,14 @@ impl<T: Transport> Map<T> {
         Ok(self.0.call(put).await?.count > 0)
     }
 
+    /// Sets a field to a number, from which later additions count on.
+    ///
+    /// # Errors
+    /// As for [`Set::add`](crate::Set::add).
+    pub async fn set_number(&self, field: impl Into<Bytes>, number: i64) -> Result<bool> {
+        self.set(field, number.to_string()).await
+    }
+
     /// Adds to a field, as [`Counter::add`](crate::Counter::add) does to a counter.
     ///
     /// # Errors

@@ -42,6 +42,7 @@ async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
         let step = Increment::by(by).at_least(-9).at_most(0);
         let error = client.increment("n", step).await.unwrap_err();
         assert_eq!(reason(&error), Reason::OutOfBounds);
+        assert_eq!(error.details().unwrap().present_number, Some(-2));
         let named = format!("is -2, and adding {by} would end beyond the bound {bound}");
         assert!(error.to_string().contains(&named), "{error}");
     }
