@@ -82,6 +82,22 @@ fn files_of_the_project(endings: &[&str]) -> Vec<PathBuf> {
     found
 }
 
+#[test]
+fn no_value_gets_into_a_printed_command_unquoted() {
+    let mut sources = Vec::new();
+    files(Path::new("crates"), &[".rs"], &mut sources);
+    sources.retain(|path| path.iter().any(|part| part == "src"));
+
+    for path in sources {
+        let source = std::fs::read_to_string(&path).unwrap();
+        for rest in source.split("`dynamokv ").skip(1) {
+            let command = rest.split('`').next().unwrap();
+            let path = path.display();
+            assert!(!command.contains('{'), "{path}: use `command!`: {command}");
+        }
+    }
+}
+
 /// The text without blocks of code.
 fn prose(page: &str) -> String {
     let parts = page.split("```").step_by(2);

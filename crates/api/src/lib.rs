@@ -18,6 +18,8 @@ mod names;
 mod probe;
 mod request;
 mod response;
+#[doc(hidden)]
+pub mod shell;
 mod slots;
 mod store;
 #[doc(hidden)]

@@ -34,6 +34,26 @@ test("a page goes on when its node is killed", async (t) => {
   await eventually("n2 has logged the crash", () => n2.said.log.includes("n1 is down"));
 });
 
+test("the advice for a node that is down ends when the node is up", async (t) => {
+  const world = new World(t);
+  // Tombstones are due after half a second, and their delays are summed up only every 8 s.
+  const times = ["--hint-age-max-s", "1", "--tombstone-grace-s", "2", "--tombstone-interval-ms", "8000", "--gossip-interval-ms", "50"];
+  const n1 = await world.node("n1", "--bootstrap", ...times);
+  await world.node("n2", "--seed", n1.address, ...times);
+  const n3 = await world.node("n3", "--seed", n1.address, ...times);
+  const { page, see } = await world.open(n1.url);
+  await see("All 3 nodes are up");
+  await run("put", "k", "v", "--node", n1.address);
+  await n3.kill();
+  await eventually("the key is deleted", () => run("delete", "k", "--node", n1.address).then(() => true, () => false));
+  await see("tombstones cannot be removed until n3 confirms");
+
+  await world.node("n3", "--seed", n1.address, ...times);
+  await page.getByRole("row", { name: /^n3 up/ }).waitFor();
+  assert.equal(await page.getByText("dynamokv remove").count(), 0);
+  await see("All 3 nodes are up");
+});
+
 test("the overview and a preview tell what the loss of a zone costs", async (t) => {
   const world = new World(t);
   const n1 = await world.node("n1", "--bootstrap", "--zone", "east");

@@ -1,5 +1,6 @@
 //! Tells what a cancellation does not take back.
 
+use dynamokv_api::command;
 use dynamokv_rpc::gossip::KEY_REPLACES;
 use dynamokv_rpc::pb::{CancelResponse, Member, NodeStatus};
 
@@ -9,9 +10,10 @@ use dynamokv_rpc::pb::{CancelResponse, Member, NodeStatus};
 pub fn cancel_warnings(members: &[Member], cancelled: &CancelResponse) -> Vec<String> {
     let member = |id: &String| members.iter().find(|member| member.node == *id);
     let warning = |Member { name, .. }: &Member| {
+        let remove = command!("dynamokv remove {}", name);
         format!(
             "{name} stays removed and cannot be started again; its keys lack a copy until you \
-             start another replacement, or run `dynamokv remove {name}`"
+             start another replacement, or run `{remove}`"
         )
     };
 

@@ -28,6 +28,8 @@ const SYMPTOMS: &[&str] = &[
     "worker",
     "deletes",
 ];
+/// The kinds of problems that a node has in the first moments after any start.
+const OF_A_START: &[&str] = &["start", "joining", "catalog", "quorum", "no-cluster"];
 /// The kinds of problems with which a node refuses writes.
 const FULL: &[&str] = &["disk-full", "memory-full"];
 /// The kinds of problems that a node reports because it, or the node that they name, is full.
@@ -45,6 +47,17 @@ pub struct Report<'a> {
 pub struct Answer<'a> {
     pub uptime_ms: u64,
     pub problems: &'a [pb::Problem],
+}
+
+impl Answer<'_> {
+    /// Returns whether a problem only says that the node has not finished its start.
+    fn is_of_start(&self, problem: &pb::Problem) -> bool {
+        self.uptime_ms <= START_MS && OF_A_START.contains(&problem.kind.as_str())
+    }
+
+    fn is_starting(&self) -> bool {
+        self.problems.iter().any(|it| self.is_of_start(it))
+    }
 }
 
 /// The state of a cluster.
@@ -80,6 +93,8 @@ impl Diagnosis {
         let down = in_state("down").into_iter();
         let down = BTreeSet::from_iter(down.filter_map(|member| member.node.parse().ok()));
 
+        let starting = answers(reports).filter(|(_, answer)| answer.is_starting());
+
         let findings = Findings {
             members: reports.len(),
             replicas: shares.replicas as usize,
@@ -91,6 +106,7 @@ impl Diagnosis {
                 .map(|ring| ring::owners_left(ring, &down)),
             cut_off: names("cut"),
             silent: names("silent"),
+            starting: starting.map(|(it, _)| label(reports, it)).collect(),
             problems: &problems,
             is_changing,
         };
@@ -113,11 +129,12 @@ impl Diagnosis {
     }
 }
 
-/// Returns the name of a member, or its id if another node has the same name.
+/// Returns the name of a member. Returns its id if another node has the same name, or if a command
+/// would take the name for an option.
 fn label<'a>(reports: &[Report<'_>], member: &'a Member) -> &'a str {
     let bearers = reports.iter().filter(|it| it.member.name == member.name);
     match bearers.count() {
-        1 => &member.name,
+        1 if !member.name.starts_with('-') => &member.name,
         _ => &member.node,
     }
 }
@@ -275,7 +292,7 @@ fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
         let reported = answer
             .problems
             .iter()
-            .filter(|problem| problem.kind != "down");
+            .filter(|problem| problem.kind != "down" && !answer.is_of_start(problem));
         for (rank, problem) in reported.enumerate() {
             let new = || Problem {
                 kind: problem.kind.clone(),
@@ -313,6 +330,10 @@ mod tests {
 
     /// Diagnoses running members. Each has a letter for its name, and problems as kind and subject.
     fn diagnose(reported: &[Vec<(&str, String)>]) -> Diagnosis {
+        diagnose_after(2 * START_MS, reported)
+    }
+
+    fn diagnose_after(uptime_ms: u64, reported: &[Vec<(&str, String)>]) -> Diagnosis {
         let member = |name: char| Member {
             node: name.to_string(),
             name: name.to_string(),
@@ -337,7 +358,7 @@ mod tests {
             reports.push(Report {
                 member,
                 answer: Some(Answer {
-                    uptime_ms: 2 * START_MS,
+                    uptime_ms,
                     problems,
                 }),
                 is_silent: false,
@@ -362,6 +383,17 @@ mod tests {
             is_silent: false,
         });
         Diagnosis::new(&Vec::from_iter(reports), &pb::RingResponse::default(), None).health
+    }
+
+    #[test]
+    fn a_start_is_a_problem_only_if_it_lasts() {
+        let reported = [vec![], vec![("start", String::new())]];
+
+        let early = diagnose_after(START_MS / 2, &reported);
+        assert_eq!(early.health.sentence, "b is starting.");
+        assert!(early.health.help.is_none() && early.problems.is_empty());
+
+        assert_eq!(diagnose(&reported).problems.len(), 1);
     }
 
     #[test]

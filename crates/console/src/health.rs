@@ -1,5 +1,6 @@
 //! Says in one sentence how the cluster is, and what helps.
 
+use dynamokv_api::command;
 use serde::Serialize;
 
 pub(crate) const CHECK_NETWORK: &str = "check the network between the nodes, and remove no running \
@@ -49,6 +50,8 @@ pub(crate) struct Findings<'a> {
     pub(crate) cut_off: Vec<&'a str>,
     /// Nodes that are live for the others, and do not answer the console.
     pub(crate) silent: Vec<&'a str>,
+    /// Nodes that have just started, and do not serve yet.
+    pub(crate) starting: Vec<&'a str>,
     /// The worst first.
     pub(crate) problems: &'a [Problem],
     pub(crate) is_changing: bool,
@@ -85,9 +88,10 @@ impl Findings<'_> {
             (level, sentence, Some(help))
         } else if !self.down.is_empty() {
             let help = match self.down.as_slice() {
-                [only] => format!(
-                    "start {only} again, or run `dynamokv remove {only}` if it is permanently lost"
-                ),
+                [only] => {
+                    let remove = command!("dynamokv remove {}", only);
+                    format!("start {only} again, or run `{remove}` if it is permanently lost")
+                }
                 several => format!(
                     "start {} again, or run `dynamokv remove NODE` for each node that is \
                      permanently lost",
@@ -110,11 +114,11 @@ impl Findings<'_> {
             )
         } else if let Some(first) = self.silent.first() {
             let sentence = format!("{} not answering this console.", are(&self.silent));
-            (
-                "warn",
-                sentence,
-                Some(format!("`dynamokv status {first}` shows whether it runs")),
-            )
+            let status = command!("dynamokv status {}", first);
+            let help = format!("`{status}` shows whether it runs");
+            ("warn", sentence, Some(help))
+        } else if !self.starting.is_empty() {
+            ("good", format!("{} starting.", are(&self.starting)), None)
         } else if self.is_changing {
             (
                 "good",
@@ -248,6 +252,10 @@ mod tests {
     fn the_help_names_each_node_that_is_down() {
         for (down, expected) in [
             (vec!["a"], "start a again, or run `dynamokv remove a`"),
+            (
+                vec!["a;b"],
+                "start a;b again, or run `dynamokv remove 'a;b'`",
+            ),
             (vec!["a", "b"], "start a and b again"),
         ] {
             let findings = Findings {

@@ -107,8 +107,8 @@ const DESCRIPTION: &str = include_str!("openapi.json");
 
 async fn not_found(uri: Uri) -> impl IntoResponse {
     let mut detail = format!("unknown path: {}; see /openapi.json", uri.path());
-    if uri.path().starts_with("/v1/keyspaces/") {
-        // Clients remove this key from a path.
+    // Clients shorten `NAME/keys/..` to `NAME/`.
+    if uri.path().starts_with("/v1/keyspaces/") && uri.path().ends_with('/') {
         detail += "; write the key `..` as `keys/?key=..`";
     }
     Problem::new(StatusCode::NOT_FOUND, detail)

@@ -4,6 +4,7 @@
 //! them by an inquiry, in the same way at a node and at a gateway.
 
 use bytes::Bytes;
+use dynamokv_api::command;
 use dynamokv_api::{Operation, Request};
 use dynamokv_redis_core::Outline;
 use prost::Message;
@@ -153,8 +154,11 @@ pub const SIBLING_WRITE: &str = "sibling_write";
 /// Returns the command by which an operator gives a keyspace that setting.
 fn non_atomic_command(keyspace: &str, is_unused: bool) -> String {
     match is_unused {
-        true => format!("dynamokv keyspace create {keyspace} --kind linearizable --non-atomic"),
-        false => format!("dynamokv keyspace update {keyspace} --non-atomic"),
+        true => command!(
+            "dynamokv keyspace create {} --kind linearizable --non-atomic",
+            keyspace
+        ),
+        false => command!("dynamokv keyspace update {} --non-atomic", keyspace),
     }
 }
 
@@ -171,14 +175,16 @@ pub fn explain(command: &str, keyspace: &str, is_unused: bool) -> String {
             non_atomic_command(keyspace, is_unused)
         ),
         "select" => format!(
-            "the database cannot use the keyspace {keyspace}; if that is missing, run `dynamokv keyspace create {keyspace} --kind linearizable`, or else set `redis-databases`"
+            "the database cannot use the keyspace {keyspace}; if that is missing, run `{}`, or else set `redis-databases`",
+            command!("dynamokv keyspace create {} --kind linearizable", keyspace)
         ),
         FIRST_WRITE => {
             "the first write creates the keyspace, for which too many members are down; start them"
                 .to_owned()
         }
         SIBLING_WRITE => format!(
-            "the keyspace {keyspace} keeps siblings, where two INCRs can return one number; use a keyspace of `--kind linearizable`, or accept that by `dynamokv keyspace update {keyspace} --redis-siblings`"
+            "the keyspace {keyspace} keeps siblings, where two INCRs can return one number; use a keyspace of `--kind linearizable`, or accept that by `{}`",
+            command!("dynamokv keyspace update {} --redis-siblings", keyspace)
         ),
         NEEDS_AGREEMENT => format!(
             "the keyspace {keyspace} keeps siblings, and so refuses commands such as EVAL, SPOP, MULTI and SET with NX; give these clients a linearizable keyspace by `redis-databases`, or allow the last two by `--non-atomic` and `--non-exclusive-nx`"

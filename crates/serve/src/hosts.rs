@@ -39,8 +39,9 @@ impl AllowedHosts {
             let is_own = |from: &str| host.is_some_and(|to| to.eq_ignore_ascii_case(from));
             if !from.is_some_and(|from| is_own(from) || self.lists(host_of(from))) {
                 return Err(
-                    "origin: a page of another host may not use this port; add its name to \
-                    `allowed-hosts` if this is intended",
+                    "origin: a page of another host may not use this port, which sends no CORS \
+                     headers; serve it through a proxy at the page's own host, and add that name \
+                     to `allowed-hosts`",
                 );
             }
         }

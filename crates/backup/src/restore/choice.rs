@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dynamokv_api::command;
+
 use super::RestoreOptions;
 use crate::{Backup, Cluster, Error, Found, Manifest, Mode, Repository, Result};
 
@@ -61,7 +63,8 @@ pub(super) fn choose(
         if !options.salvage {
             let mut advice = SALVAGE.to_owned();
             if let Some(whole) = earlier.whole_in_series_of(&manifest) {
-                advice += &format!(", or use the earlier complete one with --backup {whole}");
+                advice += ", or use the earlier complete one with ";
+                advice += &command!("--backup {}", whole);
             }
             return Err(Error::refused(reason, advice));
         }
@@ -96,7 +99,10 @@ pub(super) fn choose(
             );
             return Err(Error::refused(
                 reason,
-                or(format!("take it as it is with --backup {name}")),
+                or(format!(
+                    "take it as it is with {}",
+                    command!("--backup {}", name)
+                )),
             ));
         } else if let Some(advice) = better.filter(|_| keys == 0) {
             let reason = format!("backup {name} has no key of keyspace {keyspace:?}");
@@ -213,7 +219,8 @@ impl Earlier<'_> {
         })?;
         let keys = manifest.keys_of(keyspace);
         Some(format!(
-            "an earlier backup has {keys} of its keys: use --backup {name}"
+            "an earlier backup has {keys} of its keys: use {}",
+            command!("--backup {}", name)
         ))
     }
 }

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dynamokv_api::command;
 use dynamokv_client::{Client, Idempotency, Options};
 
 use crate::args::{KeyBytes, Repeat};
@@ -66,16 +67,14 @@ impl Attempt {
             _ => return error,
         };
 
-        let flags = format!(
+        let flags = command!(
             "--idempotency-key {} --sent-ms {}",
-            quoted(&self.idempotency_key),
+            self.idempotency_key,
             self.first_sent.as_millis()
         );
         let nodes = Vec::from_iter(connect.nodes().map(String::as_str)).join(",");
-        let nodes = quoted(&nodes);
-        let keyspace = quoted(keyspace);
-        let key = key_argument(key);
-        let settle = format!("dynamokv settle --node {nodes} --keyspace={keyspace} {flags} {key}");
+        let settle = command!("dynamokv settle --node {} --keyspace={}", nodes, keyspace);
+        let settle = format!("{settle} {flags} {}", key_argument(key));
 
         let scope = if is_linearizable {
             ""
@@ -102,14 +101,5 @@ fn key_argument(key: &KeyBytes) -> String {
         line if line.starts_with('-') => "-- ",
         _ => "",
     };
-    format!("{before}{}", quoted(&line))
-}
-
-/// Returns text as one word of a POSIX shell.
-fn quoted(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.,:/@+".contains(&byte);
-    if text.bytes().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    before.to_owned() + &command!("{}", line)
 }

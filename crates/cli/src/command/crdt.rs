@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::api::crdt::{Action, Crdt, ELEMENTS_MAX, Elements};
 use dynamokv::api::{Failure, QuorumMode, Request, Store, Trusted};
+use dynamokv_api::command;
 use dynamokv_client::{Client, CrdtKind, Element, ElementPage};
 use futures_util::future::{BoxFuture, FutureExt};
 
@@ -56,11 +57,20 @@ pub(super) async fn advice(client: &Client, key: &KeyBytes) -> Option<(&'static 
     let kind = *client.types(key.clone()).await.ok()?.first()?;
     Some(match kind {
         CrdtKind::Counter if has_string(client, key).await => {
-            (STRING, commands_for(client, kind, "get"))
+            (STRING, commands_for(client, kind, "dynamokv get KEY"))
         }
-        CrdtKind::Set => (kind.name(), commands_for(client, kind, "set members")),
-        CrdtKind::Map => (kind.name(), commands_for(client, kind, "map fields")),
-        _ => (kind.name(), commands_for(client, kind, "counter get")),
+        CrdtKind::Set => (
+            kind.name(),
+            commands_for(client, kind, "dynamokv set members KEY"),
+        ),
+        CrdtKind::Map => (
+            kind.name(),
+            commands_for(client, kind, "dynamokv map fields KEY"),
+        ),
+        _ => (
+            kind.name(),
+            commands_for(client, kind, "dynamokv counter get KEY"),
+        ),
     })
 }
 
@@ -105,8 +115,9 @@ pub(super) async fn string(
 
 fn commands_for(client: &Client, kind: CrdtKind, read: &str) -> String {
     let commands = format!(
-        "`dynamokv {read} KEY` shows it, `dynamokv {kind} expire KEY --ttl TIME` sets its \
-         TTL, `dynamokv {kind} delete KEY` deletes it"
+        "`{read}` shows it, `{}` sets its TTL, `{}` deletes it",
+        command!("dynamokv {} expire KEY --ttl TIME", kind),
+        command!("dynamokv {} delete KEY", kind)
     );
     in_keyspace(client, &commands)
 }
@@ -300,11 +311,12 @@ impl Run<'_> {
     }
 
     fn show_field(&self, field: Element, is_raw: bool, degraded: bool) -> Result<()> {
-        if field.bytes.is_some() && field.number.is_some() {
+        let shown = ShownElement::from(field.clone());
+        if shown.has_both_halves() {
             note(BOTH_HALVES);
         }
         if !is_raw {
-            return self.show(Answer::Field(field.into()), degraded);
+            return self.show(Answer::Field(shown), degraded);
         }
 
         if degraded {

@@ -351,14 +351,20 @@ async fn with_remains(client: &Client, key: &KeyBytes, refusal: Error) -> Error 
 }
 
 pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
-    let client = client(&args.connect, &args.quorum).await?;
-    let partition = client.items_of(args.key.clone());
-
-    let mut rest = Some(ItemRange {
+    let whole = ItemRange {
         from: args.from.clone().into(),
         to: args.to.clone().into(),
         reverse: args.reverse,
-    });
+    };
+    if !whole.to.is_empty() && whole.from > whole.to {
+        let error = Error::Usage("--from is greater than --to".to_owned());
+        return Err(error.with_hint("swap them: --from is the lower bound, also with --reverse"));
+    }
+
+    let client = client(&args.connect, &args.quorum).await?;
+    let partition = client.items_of(args.key.clone());
+
+    let mut rest = Some(whole);
     let mut missing = args.limit.unwrap_or(usize::MAX);
     let mut items = Vec::new();
     let mut is_empty = true;

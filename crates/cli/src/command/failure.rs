@@ -1,6 +1,7 @@
 //! Converts errors of the client to those of a command, with advice.
 
 use dynamokv::ring::Placement;
+use dynamokv_api::command;
 use dynamokv_client::{Client, Reason};
 
 use crate::args::{KeyBytes, Quorum};
@@ -83,7 +84,7 @@ pub(super) fn failed(
 pub(super) fn in_keyspace(client: &Client, advice: &str) -> String {
     match client.keyspace() {
         "default" => advice.to_owned(),
-        name => advice.replace(" KEY", &format!(" -k {name} KEY")),
+        name => advice.replace(" KEY", &command!(" -k {} KEY", name)),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dynamokv_api::command;
 use dynamokv_rpc::operator;
 use dynamokv_rpc::pb::{Member, PreviewChangeRequest, RemoveRequest, RemoveZoneRequest};
 
@@ -41,17 +42,18 @@ async fn remove_node(
     let is_zone = members.iter().any(|member| member.zone == target);
     let subject = match find_dead(members, target) {
         Err(error @ Error::NotFound(_)) if is_zone => {
-            let advice = format!("to remove that zone, use `--lost-zone {target} --replicas N`");
-            return Err(error.with_hint(advice));
+            let flags = command!("--lost-zone {} --replicas N", target);
+            return Err(error.with_hint(format!("to remove that zone, use `{flags}`")));
         }
         found => found?.clone(),
     };
     if subject.live {
         let name = &subject.name;
-        let command = if subject.in_ring { "leave" } else { "cancel" };
+        let verb = if subject.in_ring { "leave" } else { "cancel" };
+        let gentle = command!("dynamokv {} {}", verb, name);
         note(&format!(
-            "warning: {name} still counts as live; if it runs, use `dynamokv {command} {name}`, so \
-             that it transfers its data first"
+            "warning: {name} still counts as live; if it runs, use `{gentle}`, so that it \
+             transfers its data first"
         ));
     }
 
@@ -195,11 +197,12 @@ async fn warn_of_others_down(plan: &Plan<'_>) {
     let live = plan.members.iter().filter(|member| member.live);
     let live_zones: BTreeSet<&str> = live.map(|member| member.zone.as_str()).collect();
     if !live_zones.contains(subject.zone.as_str()) {
+        let zone = &subject.zone;
+        let at_once = command!("dynamokv remove --lost-zone {} --replicas N", zone);
         note(&format!(
-            "warning: all of the zone {0} is down. Removing its nodes one by one keeps the number \
-             of replicas, and cannot be cancelled if the other disks fill; `dynamokv remove \
-             --lost-zone {0} --replicas N` does both at once",
-            subject.zone
+            "warning: all of the zone {zone} is down. Removing its nodes one by one keeps the \
+             number of replicas, and cannot be cancelled if the other disks fill; `{at_once}` \
+             does both at once"
         ));
     }
 }

@@ -1,5 +1,6 @@
 //! Deletes all data of a key, and tells what the delete of its value leaves.
 
+use dynamokv_api::command;
 use dynamokv_client::{Client, DataType};
 
 use super::client::client;
@@ -41,7 +42,8 @@ pub(super) async fn remains(client: &Client, key: &KeyBytes) -> Vec<DataType> {
 pub(super) fn advice(client: &Client, remains: &[DataType]) -> Option<String> {
     let sentence = |left: &DataType| match left {
         DataType::Crdt(kind) => {
-            format!("the {kind} is left: `dynamokv {kind} delete KEY` deletes it; ")
+            let delete = command!("dynamokv {} delete KEY", kind);
+            format!("the {kind} is left: `{delete}` deletes it; ")
         }
         _ => "the items are left: `dynamokv delete KEY --items` deletes them; ".to_owned(),
     };

@@ -68,9 +68,17 @@ impl ShownElement {
             .collect()
     }
 
+    /// Returns whether concurrent writes have left a number beside other bytes.
+    pub(crate) fn has_both_halves(&self) -> bool {
+        self.halves().count() > 1
+    }
+
     fn halves(&self) -> impl Iterator<Item = String> {
-        let number = self.number.iter().map(i64::to_string);
-        number.chain(self.value.iter().map(Content::on_one_line))
+        let number = self.number.map(|number| number.to_string());
+        // A number that was set comes with its digits as the value.
+        let value = self.value.as_ref().map(Content::on_one_line);
+        let value = value.filter(|value| Some(value) != number.as_ref());
+        number.into_iter().chain(value)
     }
 }
 

@@ -35,6 +35,14 @@ async fn a_customer_is_found_and_erased_with_all_orders() {
         let output = shell.run(&[delete, options].concat()).await;
         assert_eq!(exit(&output), 2, "{output:?}");
     }
+    let swapped = ["range", "ada", "--reverse", "--from", "3", "--to", "1"];
+    let conditional = ["put", "ada", "--sort", "1", "tea", "--if-version", "0"];
+    for (args, advice) in [(swapped, "swap them"), (conditional, "takes no condition")] {
+        let output = shell.run(&args).await;
+        let is_advised = String::from_utf8_lossy(&output.stderr).contains(advice);
+        assert_eq!((exit(&output), is_advised), (2, true), "{output:?}");
+    }
+
     shell.text(&["delete", "ada", "--items", "--to", "3"]).await;
     assert_eq!(shell.text(&["range", "ada"]).await, "3  tea\n");
     shell.text(&["delete", "ada", "--items"]).await;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use dynamokv_api::command;
 use dynamokv_gossip::{Error, Gossip, WaitReason};
 use dynamokv_ring::NodeId;
 
@@ -11,7 +12,7 @@ use crate::local::audience::Audience;
 /// Returns how a member is removed, to follow "or" in a sentence.
 pub(crate) fn to_remove(member: NodeId, audience: Audience) -> String {
     match audience {
-        Audience::Operator => format!("run `dynamokv remove {member}`"),
+        Audience::Operator => format!("run `{}`", command!("dynamokv remove {}", member)),
         Audience::Host => format!("call `Node::remove` for {member}"),
     }
 }
@@ -56,7 +57,9 @@ pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason, audience: Audience) -> 
             );
         }
         WaitReason::Twin(_) => return format!("{wait}, and an empty data directory"),
-        WaitReason::Silent => return format!("{wait}: check its firewall and `advertise`"),
+        WaitReason::Silent => {
+            return format!("{wait}: if that lasts, check its firewall and `advertise`");
+        }
         WaitReason::Majority { removed, .. } => (removed, wait.to_string()),
         WaitReason::Owners { removed } => (removed, OWNERS.to_owned()),
         WaitReason::Proposal(_) => return on_minority(gossip).unwrap_or_else(|| wait.to_string()),
@@ -65,7 +68,8 @@ pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason, audience: Audience) -> 
 
     match audience {
         Audience::Operator => {
-            format!("{why}: `dynamokv remove {removed} --without-majority` removes it anyway")
+            let forced = command!("dynamokv remove {} --without-majority", removed);
+            format!("{why}: `{forced}` removes it anyway")
         }
         Audience::Host => format!("{why}: {FORCING_METHOD} removes {removed} anyway"),
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::command;
 use dynamokv_api::{Deleted, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms, View};
 use dynamokv_redis::inquiry::FIRST_WRITE;
@@ -116,7 +117,9 @@ impl Gate {
         let name = keyspace.as_str();
         let mut failure = Failure::from(refusal);
         let creation = match self.core.config.audience() {
-            Audience::Operator => format!("run `dynamokv keyspace create {name}`"),
+            Audience::Operator => {
+                format!("run `{}`", command!("dynamokv keyspace create {}", name))
+            }
             Audience::Host => "create it by `NodeBuilder::keyspace`".to_owned(),
         };
         failure.message = format!(
@@ -186,6 +189,14 @@ impl Gate {
     /// Checks that a keyspace supports the kind of a write, its condition and its size.
     fn check_write(&self, keyspace: &KeyspaceSettings, write: &WriteCall) -> Result<(), Error> {
         let needs_register = matches!(write.kind, WriteKind::Function(_) | WriteKind::Settle);
+        if write.request.key.sort().is_some() && (needs_register || write.if_version.is_some()) {
+            // A linearizable keyspace would not help, since it has no items.
+            let message = "sort: an item takes no condition, increment or settlement; store it \
+                           under a key of its own in a linearizable keyspace";
+            let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
+            return Err(reported(self.core.me, failure));
+        }
+
         if needs_register && !keyspace.linearizable {
             let field = write.kind.field();
             return Err(Error::NeedsLinearizable { field });

@@ -88,6 +88,36 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_warning_of_tombstones_ends_when_the_awaited_member_returns() {
+    let mut nodes = forgetful(3).await;
+    for node in &mut nodes {
+        node.config.tombstone_interval_ms = 20_000;
+        node.stop().await;
+        node.restart().await.unwrap();
+    }
+    nodes[2].kill().await;
+    let client = nodes[0].client();
+    eventually("a key is deleted", async || {
+        let Ok(written) = client.put("k", "v", b"").await else {
+            return false;
+        };
+        client.delete("k", &written.context).await.is_ok()
+    })
+    .await;
+
+    let is_warned = async |nodes: &[TestNode]| {
+        let said = [warnings(&nodes[0]).await, warnings(&nodes[1]).await];
+        said.concat().concat().contains("tombstones cannot be")
+    };
+    eventually("the member is named", async || is_warned(&nodes).await).await;
+
+    nodes[2].restart().await.unwrap();
+    settle(&nodes, 3).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(!is_warned(&nodes).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_with_a_wrong_clock_collects_by_the_time_of_the_others() {
     let mut nodes = forgetful(3).await;
     nodes[2].kill().await;

@@ -14,6 +14,7 @@ mod write;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::command;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_redis_core::{Command, Group, Reply, integer};
@@ -108,8 +109,8 @@ impl Keyspace<'_> {
             Some(Reason::KeyspaceKind) if !self.keeps_siblings().await? => return Ok(None),
             Some(Reason::WrongType) if matches!(spec.name, "del" | "unlink") => {
                 Fault::new(format!(
-                    "WRONGTYPE the key has items, which no Redis command deletes; use `dynamokv delete -k {} KEY --all`",
-                    self.name
+                    "WRONGTYPE the key has items, which no Redis command deletes; use `{}`",
+                    command!("dynamokv delete -k {} KEY --all", self.name)
                 ))
             }
             Some(Reason::WrongType) => {
@@ -172,7 +173,8 @@ impl Keyspace<'_> {
         Err(refusal(format!(
             "MULTI needs agreement between the replicas, but the keyspace {name} keeps siblings; \
              send a pipeline without MULTI, such as `pipeline(transaction=False)` of redis-py, or \
-             let it go step by step by `dynamokv keyspace update {name} --non-atomic`"
+             let it go step by step by `{}`",
+            command!("dynamokv keyspace update {} --non-atomic", name)
         )))
     }
 }

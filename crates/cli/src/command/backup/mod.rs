@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
 use dynamokv::storage::FolderKind;
+use dynamokv_api::command;
 use dynamokv_backup::{ACTIVE_FOR, Found, Place, Repository};
 
 use super::{now_ms, printed};
@@ -79,7 +80,9 @@ fn no_backup(place: &str) -> Error {
         "{place} has no backup: it is a snapshot or a data directory"
     ))
     .with_hint(format!(
-        "use `dynamokv verify {place}`, or `dynamokv restore --from {place} --to FOLDER`"
+        "use `{}`, or `{}`",
+        command!("dynamokv verify {}", place),
+        command!("dynamokv restore --from {} --to FOLDER", place)
     ))
 }
 
@@ -116,7 +119,8 @@ async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String
         && let Some((readable, _)) = repository.complete().next_back()
     {
         note(&format!(
-            "warning: the latest backup {last} cannot be read; --backup {readable} takes the one before"
+            "warning: the latest backup {last} cannot be read; {} takes the one before",
+            command!("--backup {}", readable)
         ));
     }
     Ok((repository, name))

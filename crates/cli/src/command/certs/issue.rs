@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use dynamokv_api::command;
 use dynamokv_security::terms::Terms;
 use dynamokv_security::{Authority, CertificateInfo, Grant, Identity, Issued, Lifetime, Role};
 use serde::Serialize;
@@ -135,9 +136,9 @@ fn issue(folder: &Path, wanted: impl IntoIterator<Item = Result<Terms>>) -> Resu
 
         if let Some(serial) = previous {
             note(&format!(
-                "{name} is renewed for {}; to revoke its previous certificate, run `dynamokv \
-                 certs deny {serial}`",
-                days(new.valid_for.as_secs())
+                "{name} is renewed for {}; to revoke its previous certificate, run `{}`",
+                days(new.valid_for.as_secs()),
+                command!("dynamokv certs deny {}", serial)
             ));
         }
         if let Some(old) = old {
@@ -174,7 +175,8 @@ fn warn_of_changes(old: &Terms, new: &Terms) {
     let name = new.identity.name();
     for host in old.hosts.iter().filter(|host| !new.hosts.contains(host)) {
         note(&format!(
-            "warning: {name} has lost the host {host}; to keep it, add `--host {host}` and retry"
+            "warning: {name} has lost the host {host}; to keep it, add `{}` and retry",
+            command!("--host {}", host)
         ));
     }
 

@@ -6,6 +6,7 @@ mod issue;
 
 use std::path::Path;
 
+use dynamokv_api::command;
 use dynamokv_security::serial_number;
 use serde::Serialize;
 
@@ -67,7 +68,8 @@ async fn warn_of_previous(admin: &Admin, folder: &Path, denied: &str) {
         if value_of(&settings, &setting_of(&serial)) != Some("denied") {
             note(&format!(
                 "warning: this is the renewed certificate, and an earlier one is still valid; \
-                 revoke that with `dynamokv certs deny {serial}`"
+                 revoke that with `{}`",
+                command!("dynamokv certs deny {}", serial)
             ));
         }
     }

@@ -10,6 +10,7 @@ use dynamokv::storage::{
     self, Engine, Family, FolderKind, ObjectStore, VerifyReport, open_folder, open_folder_read_only,
 };
 use dynamokv::{Rejoin, Restore};
+use dynamokv_api::command;
 
 use super::{now_ms, printed};
 use crate::args::{RejoinArgs, RestoreArgs, VerifyArgs};
@@ -58,10 +59,10 @@ fn check_snapshot(RestoreArgs { from, to, .. }: &RestoreArgs) -> Result<()> {
     };
 
     Err(error.with_hint(format!(
-        "the copy in {} is kept, with the damage that `dynamokv verify {}` lists; empty it and \
+        "the copy in {} is kept, with the damage that `{}` lists; empty it and \
          restore another snapshot, or start the node if other replicas can refill it",
         to.display(),
-        from.display()
+        command!("dynamokv verify {}", from.display())
     )))
 }
 
@@ -118,8 +119,8 @@ fn check_folder(folder: &Path, backup_command: &str) -> Result<()> {
     let is_backup = |folder: &Path| folder.join("manifest.json").exists();
     if is_backup(folder) || entries.flatten().any(|entry| is_backup(&entry.path())) {
         let message = format!("{name} holds a backup, not a snapshot or a data directory");
-        let hint = format!("use `dynamokv backup {backup_command} --from {name}`");
-        return Err(Error::Usage(message).with_hint(hint));
+        let fitting = command!("dynamokv backup {} --from {}", backup_command, name);
+        return Err(Error::Usage(message).with_hint(format!("use `{fitting}`")));
     }
     Ok(())
 }

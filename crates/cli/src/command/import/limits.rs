@@ -5,6 +5,7 @@ use std::time::Duration;
 use dynamokv::api::KeyspaceSettings;
 use dynamokv::objects::crdt::element_of;
 use dynamokv::storage::{self, ObjectKey};
+use dynamokv_api::command;
 use dynamokv_rpc::pb::{Record, RecordValue};
 
 use crate::args::ImportArgs;
@@ -35,9 +36,8 @@ impl Limits {
     pub(super) fn check(&self, record: &Record, now_ms: u64) -> Result<(), String> {
         let keyspace = &record.keyspace;
         if self.is_missing {
-            return Err(format!(
-                "the keyspace does not exist; run `dynamokv keyspace create {keyspace}`"
-            ));
+            let create = command!("dynamokv keyspace create {}", keyspace);
+            return Err(format!("the keyspace does not exist; run `{create}`"));
         }
         check_key(record).map_err(|error| error.to_string())?;
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dynamokv::api::crdt::Kind;
 use dynamokv::objects::crdt::sort_key;
 use dynamokv::storage::crdt::{NUMBER, parse_number};
+use dynamokv_api::command;
 use dynamokv_backup::Spans;
 use dynamokv_redis::inquiry::{Facts, Inquiry};
 use dynamokv_redis::older_peers::exceeded_limit;
@@ -49,9 +50,10 @@ impl Target {
         // Its kind decides which commands work, and cannot be changed once it has keys.
         if !facts.is_created && keyspace != "default" {
             let message = format!("keyspace {keyspace:?} was not created");
+            let create = command!("dynamokv keyspace create {}", keyspace);
             return Err(Error::Usage(message).with_hint(format!(
-                "run `dynamokv keyspace create {keyspace}` for counters, sets and maps; add \
-                 `--kind linearizable` for all types of Redis, or `--kind last-writer` for a cache"
+                "run `{create}` for counters, sets and maps; add `--kind linearizable` for all \
+                 types of Redis, or `--kind last-writer` for a cache"
             )));
         }
 

@@ -183,7 +183,9 @@ impl Nodes {
             let node = self.start(&shown).await?;
             self.slots.lock()[at].1 = Some(node);
         }
-        Ok(format!("{name} runs again. Its hints drain."))
+        Ok(format!(
+            "{name} is started. If it is still a member, its hints drain."
+        ))
     }
 
     /// Cuts the smaller half of the running nodes off.
@@ -227,7 +229,9 @@ impl Nodes {
 
     pub(super) fn heal(&self) -> String {
         self.cut_off.lock().clear();
-        "The network is whole again. The cart merges itself, and the note gets siblings.".to_owned()
+        "The network is whole again. The cart merges itself. If both sides have written the note, \
+         it gets siblings."
+            .to_owned()
     }
 
     pub(super) async fn stop(&self) {

@@ -271,7 +271,7 @@ kinds! {
         => "run `dynamokv ring` to see what blocks the change, and resolve that first"
     Exchange "exchange" Observed after 3:
         "anti-entropy cannot compare data with another replica"
-        => "run `dynamokv status --all` to find problems on that replica, and \
+        => "run `dynamokv status --all` to find problems on this node or that replica, and \
          `dynamokv exchanges` to see the comparisons"
     Hints "hints" Observed after 3:
         "hints cannot be delivered"
@@ -279,7 +279,8 @@ kinds! {
          `dynamokv hints` to see how many hints are waiting"
     HintRanges "hint-ranges" Observed after 0:
         "there are more than `hints-max` hints for NODE: whole ranges of keys will be sent"
-        => "start the node soon, or run `dynamokv remove NODE` if it is permanently lost"
+        => "wait if the node is up again. Otherwise start it soon, or run `dynamokv remove NODE` if \
+         it is permanently lost"
     Worker "worker" Observed after 3:
         "a background worker fails repeatedly"
         => "run `dynamokv workers` to see its errors; the node retries the work automatically"
@@ -313,8 +314,7 @@ kinds! {
          10 minutes after the last refusal"
     Deletes "deletes" Observed after 120:
         "tombstones cannot be removed until NODE confirms that it has none of the deleted values"
-        => "wait for the node to come back, or run `dynamokv remove NODE` if it is permanently \
-         lost"
+        => "start the node if it is down; otherwise run `dynamokv status NODE` to find its problems"
 }
 
 /// The subject of [`Kind::Disk`] for a node that lacks synced writes.

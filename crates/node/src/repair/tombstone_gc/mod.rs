@@ -107,6 +107,10 @@ impl Delays {
         self.0.lock().clone()
     }
 
+    fn forget(&self, member: NodeId) {
+        self.0.lock().remove(&member);
+    }
+
     fn replace(&self, now: BTreeMap<NodeId, String>) {
         let mut known = self.0.lock();
         if !now.keys().eq(known.keys()) {
@@ -205,6 +209,13 @@ impl Collector<'_> {
         if presence != self.presence {
             search.request_pass();
             self.awaits_members &= !presence.is_complete();
+
+            // What a member has delayed while it was away must not be reported beyond its return.
+            let were_absent = self.presence.absent.iter();
+            for returned in were_absent.filter(|id| !presence.absent.contains(id)) {
+                self.delays.remove(returned);
+                gc.delays.forget(*returned);
+            }
             self.presence = presence;
         }
 

@@ -10,6 +10,7 @@ use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::command;
 use dynamokv_api::crdt::{Expiry, Kind};
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, PutRequest};
@@ -97,7 +98,8 @@ impl<'a> CrdtRequest<'a> {
         let message = format!(
             "NX and XX exclude no other client in the keyspace {name}, which keeps siblings: two \
              clients could both get one lock; keep locks in a keyspace of `--kind linearizable`, \
-             and for sessions and caches run `dynamokv keyspace update {name} --non-exclusive-nx`"
+             and for sessions and caches run `{}`",
+            command!("dynamokv keyspace update {} --non-exclusive-nx", name)
         );
         Err(self.refusal(ErrorKind::Invalid, Reason::KeyspaceKind, message))
     }

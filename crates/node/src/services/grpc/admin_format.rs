@@ -66,7 +66,7 @@ pub(super) fn pending_requests(gossip: &Gossip, has_catalog: bool) -> Vec<pb::Pe
                 "the migration must end first; `dynamokv status` says what it waits for".to_owned()
             }
             Some(wait) => advice::on_wait(gossip, wait, Audience::Operator),
-            None => "a live member".to_owned(),
+            None => "no member is live".to_owned(),
         },
     };
     gossip.pending().into_iter().map(show).collect()

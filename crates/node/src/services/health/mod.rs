@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dynamokv_api::command;
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{Contact, Gossip, NodeState, Status};
 use dynamokv_handoff::repair::Hints;
@@ -529,7 +530,8 @@ fn silent_site(view: &View, down: &[NodeId], node: NodeId) -> String {
     match site.len() > 1 && site.iter().all(|member| down.contains(&member.id)) {
         true => format!(
             "all of zone {zone} is silent: first check the link to it; if the whole zone is lost, \
-             use `dynamokv remove --lost-zone {zone}`"
+             use `{}`",
+            command!("dynamokv remove --lost-zone {}", zone)
         ),
         false => String::new(),
     }
