@@ -93,6 +93,12 @@ impl Diagnosis {
         let down = in_state("down").into_iter();
         let down = BTreeSet::from_iter(down.filter_map(|member| member.node.parse().ok()));
 
+        let full = full(reports);
+        let full = Vec::from_iter(
+            reports
+                .iter()
+                .filter(|it| full.contains(&it.member.node.as_str())),
+        );
         let starting = answers(reports).filter(|(_, answer)| answer.is_starting());
 
         let findings = Findings {
@@ -104,6 +110,7 @@ impl Diagnosis {
             owners_left: ring
                 .filter(|_| !down.is_empty())
                 .map(|ring| ring::owners_left(ring, &down)),
+            full: full.iter().map(|it| label(reports, it.member)).collect(),
             cut_off: names("cut"),
             silent: names("silent"),
             starting: starting.map(|(it, _)| label(reports, it)).collect(),

@@ -46,6 +46,8 @@ pub(crate) struct Findings<'a> {
     pub(crate) silent_zones: Vec<&'a str>,
     /// The least number of owners that a key has without these.
     pub(crate) owners_left: Option<usize>,
+    /// Nodes that refuse writes for lack of disk space or memory.
+    pub(crate) full: Vec<&'a str>,
     /// Nodes that run, but that most others do not reach.
     pub(crate) cut_off: Vec<&'a str>,
     /// Nodes that are live for the others, and do not answer the console.
@@ -154,6 +156,11 @@ impl Findings<'_> {
                 "bad",
                 format!(", and requests can fail: some keys have only {left} of {all} replicas"),
             ),
+            // A full replica is live, but does not count for a write.
+            Some(_) if !self.full.is_empty() => (
+                "bad",
+                format!(", and {} full, so writes can fail", are(&self.full)),
+            ),
             Some(left) => (
                 "warn",
                 format!("; each key still has {left} of {all} replicas"),
@@ -235,6 +242,19 @@ mod tests {
             assert_eq!((health.level, health.sentence.as_str()), (level, sentence));
             assert_eq!(health.help.is_some(), level != "good");
         }
+    }
+
+    #[test]
+    fn a_full_node_is_no_comfort_for_one_that_is_down() {
+        let findings = Findings {
+            replicas: 3,
+            owners_left: Some(2),
+            down: vec!["a"],
+            full: vec!["b"],
+            ..Findings::default()
+        };
+        let expected = "a is down, and b is full, so writes can fail.";
+        assert_eq!(findings.health().sentence, expected);
     }
 
     #[test]

@@ -92,6 +92,7 @@ impl Chart<'_> {
             .axis_style(GRID)
             .bold_line_style(GRID)
             .max_light_lines(0)
+            .x_labels(if self.x.logarithmic { 7 } else { 10 })
             .label_style(FONT)
             .x_desc(self.x.label)
             .y_desc(self.y.label)

@@ -73,7 +73,7 @@ pub(crate) async fn open<T: Target>(
     schedule: Schedule,
     in_flight_max: usize,
 ) -> u64 {
-    let start = Instant::now();
+    let start = pacer.origin();
     let end = worker.plan.end();
     let deadline = start + end + DRAIN;
     let permits = Arc::new(Semaphore::new(in_flight_max));

@@ -1,14 +1,18 @@
 //! Waits for the start times of a schedule.
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::Schedule;
 
 /// Returns each start time when it has arrived.
 pub(crate) trait Pacer {
+    /// The moment from which the start times count. Latencies must count from the same one.
+    fn origin(&self) -> Instant;
+
     /// Waits for the next start time; `None` at the end.
     fn next(&mut self) -> impl Future<Output = Option<Duration>> + Send;
 }
@@ -16,6 +20,7 @@ pub(crate) trait Pacer {
 /// Sleeps in a thread of its own, which is more precise than the timers of the runtime with their
 /// resolution of 1 ms. Dropping it ends the thread.
 pub(crate) struct ThreadPacer {
+    origin: Instant,
     due: mpsc::Receiver<Duration>,
 }
 
@@ -23,11 +28,11 @@ impl ThreadPacer {
     /// Starts with the times of the schedule that are before `end`, relative to now.
     pub(crate) fn start(schedule: Schedule, end: Duration) -> Self {
         let (sender, due) = mpsc::channel(PENDING_MAX);
-        let start = Instant::now();
+        let origin = Instant::now();
         tokio::task::spawn_blocking(move || {
             for at in schedule.take_while(|at| *at < end) {
                 while let Some(left) = at
-                    .checked_sub(start.elapsed())
+                    .checked_sub(origin.elapsed())
                     .filter(|left| !left.is_zero())
                 {
                     if sender.is_closed() {
@@ -40,11 +45,15 @@ impl ThreadPacer {
                 }
             }
         });
-        Self { due }
+        Self { origin, due }
     }
 }
 
 impl Pacer for ThreadPacer {
+    fn origin(&self) -> Instant {
+        self.origin
+    }
+
     async fn next(&mut self) -> Option<Duration> {
         self.due.recv().await
     }

@@ -95,6 +95,10 @@ struct PausedPacer {
 }
 
 impl Pacer for PausedPacer {
+    fn origin(&self) -> Instant {
+        self.start
+    }
+
     async fn next(&mut self) -> Option<Duration> {
         let at = self.schedule.next().filter(|at| *at < self.end)?;
         sleep_until(self.start + at).await;
@@ -156,6 +160,26 @@ async fn load(run: &Run<Store>) -> u64 {
 }
 
 const CLOSED: Pace = Pace::Closed { in_flight: 1 };
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_that_begins_after_its_pacer_hides_no_latency() {
+    let session = Session::new(Store::new(NEVER), 100);
+    let run = session.run(brief("a", CLOSED)).unwrap();
+    let schedule = Schedule::new(10.0, Arrivals::Even, SeededRng::new(1, 0));
+    let pacer = PausedPacer {
+        start: Instant::now(),
+        schedule: schedule.clone(),
+        end: Duration::from_secs(2),
+    };
+
+    // A busy machine may take this long to start the thread of the pacer.
+    tokio::time::sleep(Duration::from_millis(30)).await;
+    open(&run.worker, pacer, schedule, 1).await;
+
+    for action in run.result("run", 0).actions {
+        assert!(action.latency.p50_us >= 999, "{action:?}");
+    }
+}
 
 fn even(rate: f64, in_flight_max: usize) -> Pace {
     Pace::Open {

@@ -84,7 +84,11 @@ impl<R: Read> Decoder<R> {
     pub(crate) fn invalid_row(&self) -> String {
         let remedy = match (self.has_mark, self.encoding == UTF_8) {
             (true, _) => "correct it, since the file's byte-order mark outranks --encoding",
-            (false, true) => "pass the file's encoding, such as --encoding windows-1252",
+            // For the whole input, that option would garble the rows that are UTF-8.
+            (false, true) => {
+                "import such rows apart from any text in UTF-8, as the file of rejected rows has \
+                 them, and name their encoding, such as --encoding windows-1252"
+            }
             (false, false) => "correct it, or pass another --encoding",
         };
         format!("the row is not valid {}; {remedy}", self.encoding.name())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use dynamokv_security::{Grant, Role};
+use rustls::pki_types::ServerName;
 
 use super::time::time;
 use crate::error::{Error, Result};
@@ -61,7 +62,7 @@ pub(crate) struct NodeCertsArgs {
     /// Host name or IP address at which programs such as curl reach the nodes; can be given more
     /// than once. Nodes, commands and the Rust client need none [default: the hosts of the
     /// certificate that is replaced]
-    #[arg(long = "host", value_name = "HOST")]
+    #[arg(long = "host", value_name = "HOST", value_parser = host)]
     pub(crate) hosts: Vec<String>,
     #[command(flatten)]
     pub(crate) folder: Folder,
@@ -77,7 +78,7 @@ pub(crate) struct ClientCertArgs {
     #[command(flatten)]
     pub(crate) roles: Roles,
     /// For the role `gateway`: a host name or IP address at which programs reach the gateway
-    #[arg(long = "host", value_name = "HOST")]
+    #[arg(long = "host", value_name = "HOST", value_parser = host)]
     pub(crate) hosts: Vec<String>,
     #[command(flatten)]
     pub(crate) folder: Folder,
@@ -158,5 +159,13 @@ impl Roles {
         }
         let grants: Result<_, _> = grants.into_iter().collect();
         grants.map_err(|error| Error::Usage(error.to_string()))
+    }
+}
+
+/// Accepts what a TLS client can compare with the name or address that it connects to.
+fn host(text: &str) -> Result<String, &'static str> {
+    match ServerName::try_from(text.strip_prefix("*.").unwrap_or(text)) {
+        Ok(_) => Ok(text.to_owned()),
+        Err(_) => Err("must be one host name or IP address, without brackets or a port"),
     }
 }

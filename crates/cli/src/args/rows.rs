@@ -151,7 +151,7 @@ pub(crate) struct ImportArgs {
     /// Format of the file [default: detected from its content]
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
-    /// Encoding of a file without a byte-order mark, such as windows-1252 or utf-16le [default: utf-8]
+    /// Encoding of each file without a byte-order mark, such as windows-1252 or utf-16le [default: utf-8]
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
     /// The character between cells, or `tab` [default: detected from the header]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::KeyspaceSettings;
+use dynamokv_api::command;
 use dynamokv_client::{Client, Context, Done, Operation, Pipeline, Reason};
 use dynamokv_loadgen::{
     Failure, FailureKind, Meter, Processes, Progress, Results, Seen, Session, Target, compare,
@@ -83,8 +84,15 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
 
 /// Creates the default keyspace of this command if it is missing. Another name may be misspelt.
 async fn prepare_keyspace(args: &BenchArgs, store: &Store) -> Result<()> {
-    if args.quorum.keyspace.name != BENCH_KEYSPACE || !store.lacks_keyspace().await {
+    if !store.lacks_keyspace().await {
         return Ok(());
+    }
+
+    let name = &args.quorum.keyspace.name;
+    if name != BENCH_KEYSPACE {
+        let create = command!("dynamokv keyspace create {}", name);
+        let missing = Error::Refused(format!("keyspace {name:?} was not created, or was dropped"));
+        return Err(missing.with_hint(format!("correct the name, or run `{create}`")));
     }
 
     note(&format!("creating the keyspace {BENCH_KEYSPACE:?}"));

@@ -74,7 +74,10 @@ pub(super) async fn import(paths: &[&Path], args: &ImportArgs, screen: &Screen) 
         None => {
             let message = format!("rows that are not imported: {rejected}");
             let files = files.join(" and ");
-            let hint = format!("correct them in {files}, and import that with the same options");
+            let hint = format!(
+                "import {files} with the same options, once you have corrected the rows or added \
+                 the option that their warnings name"
+            );
             Err(Error::Usage(message).with_hint(hint))
         }
     }

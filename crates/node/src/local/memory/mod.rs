@@ -4,7 +4,8 @@
 //! network of the caller, as in the simulator, has no [`MemoryLimit`].
 
 pub(crate) mod shares;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 use std::sync::Arc;
