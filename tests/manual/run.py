@@ -19,7 +19,13 @@ from page import Command, Failure, NotRun, RustProgram, parse
 from places import ROOT
 from reader import Reader
 
-PAGES = ("README.md", "docs/start/*.md", "docs/guides/*.md", "docs/reference/api.md")
+PAGES = (
+    "README.md",
+    "docs/start/*.md",
+    "docs/guides/*.md",
+    "docs/reference/api.md",
+    "docs/reference/retries.md",
+)
 # This page compiles for minutes, so it runs only when it is named.
 EMBEDDING = ROOT / "docs/guides/embedding.md"
 # The exit status of a test that this machine cannot run, as in tests/harness/common.sh.
