@@ -83,11 +83,6 @@ async fn a_slip_of_an_operator_is_named() {
     let shell = Dynamokv::through([node.address(), node.address()]);
     shell.text(&["settings", "require-keyspaces=on"]).await;
 
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("a.csv");
-    std::fs::write(&file, "id,name,end\n1,Ada,9999-12-31T00:00:00Z\n").unwrap();
-    let far_expiry = format!("import {} --key id --expires end", file.display());
-
     for (line, code, part) in [
         ("keyspace clear crats --yes", 3, "was not created"),
         (
@@ -100,7 +95,6 @@ async fn a_slip_of_an_operator_is_named() {
         ("certs node n1 --host [::1]", 2, "without brackets"),
         ("certs node n1 --host a.org,b.org", 2, "one host name"),
         ("certs node n1 --host 10.0.0.256", 2, "or IP address"),
-        (&far_expiry, 2, "within 10 years"),
     ] {
         let said = stderr(&shell, line, code).await;
         assert!(said.contains(part), "{line}: {said}");

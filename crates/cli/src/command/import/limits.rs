@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dynamokv::api::KeyspaceSettings;
-use dynamokv::objects::TTL_MS_MAX;
 use dynamokv::objects::crdt::element_of;
 use dynamokv::storage::{self, ObjectKey};
 use dynamokv_api::command;
@@ -71,11 +70,6 @@ impl Limits {
         let left = |end_ms: u64| Duration::from_millis(end_ms.saturating_sub(now_ms));
         let ttl = value.expires_ms.map(left).or(self.ttl);
 
-        if ttl > Some(Duration::from_millis(TTL_MS_MAX)) {
-            return Err(
-                "the value must expire within 10 years; leave its expiry out for never".into(),
-            );
-        }
         match ttl.zip(self.settings.ttl_max_s) {
             Some((ttl, limit_s)) if ttl.is_zero() || ttl > Duration::from_secs(limit_s.get()) => {
                 Err(format!(
