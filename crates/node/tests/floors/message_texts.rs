@@ -12,9 +12,8 @@ const ADAPTERS: [&str; 2] = ["proto/src/older_peers.rs", "redis/src/older_peers.
 const EXCUSED: &[(&str, &str)] = &[
     // Peers tell only by its text that a membership change has overtaken a write.
     ("replication/src/coordinator/attempts.rs", "note_refusal"),
-    // Lua, `object_store`, Linux and PEM files offer nothing else.
+    // Lua, `object_store` and PEM files offer nothing else.
     ("backup/src/place/s3/failure.rs", "from"),
-    ("node/src/services/health/file_descriptors.rs", "shortage"),
     ("redis-core/src/script/lua/args.rs", "lacks_position"),
     ("redis-core/src/script/lua/errors.rs", "caught"),
     ("redis-core/src/script/lua/errors.rs", "is_out_of_memory"),
