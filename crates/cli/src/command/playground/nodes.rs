@@ -106,7 +106,10 @@ impl Nodes {
         let mut slots = self.slots.lock();
         let show = |(shown, node): &mut (Shown, Option<Running>)| {
             // It has left or was removed, by an admin command from a terminal.
-            node.take_if(|node| node.ended().now_or_never().is_some());
+            if let Some(ended) = node.take_if(|node| node.ended().now_or_never().is_some()) {
+                // Only a clean stop makes sure that the others hear of the leave.
+                tokio::spawn(ended.shutdown());
+            }
             Shown {
                 is_running: node.is_some(),
                 is_cut_off: self.cut_off.lock().contains(&shown.address),

@@ -145,6 +145,8 @@ fn content_in(json: &Json) -> String {
     let part = |(name, field): (&String, &Json)| match (name.as_str(), field) {
         ("hex", Json::String(hex)) => content([from_hex(hex)]),
         ("text" | "name" | "number", Json::String(text)) => text.clone(),
+        // A field that was set to digits has their number too.
+        ("number", number) if number.to_string() == content_in(&json["value"]) => String::new(),
         ("number", number) => number.to_string(),
         _ => content_in(field),
     };

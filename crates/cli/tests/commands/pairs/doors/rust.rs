@@ -164,7 +164,12 @@ fn of_number(number: i64) -> String {
 
 fn of_elements(elements: &[Element]) -> String {
     content(elements.iter().flat_map(|element| {
-        let number = of_number(element.number.unwrap_or(0));
-        [content([&element.name]), content(&element.bytes), number]
+        let bytes = content(&element.bytes);
+        let mut number = of_number(element.number.unwrap_or(0));
+        // A field that was set to digits has their number too.
+        if number == bytes {
+            number.clear();
+        }
+        [content([&element.name]), bytes, number]
     }))
 }
