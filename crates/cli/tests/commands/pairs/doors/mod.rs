@@ -146,8 +146,11 @@ fn content_in(json: &Json) -> String {
         ("hex", Json::String(hex)) => content([from_hex(hex)]),
         ("text" | "name" | "number", Json::String(text)) => text.clone(),
         // A field that was set to digits has their number too.
-        ("number", number) if number.to_string() == content_in(&json["value"]) => String::new(),
-        ("number", number) => number.to_string(),
+        ("number", number) => {
+            let digits = Some(number.to_string());
+            let value = content_in(&json["value"]);
+            digits.filter(|digits| *digits != value).unwrap_or_default()
+        }
         _ => content_in(field),
     };
     match json {
