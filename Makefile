@@ -68,7 +68,7 @@ test-simulator:
 test-console:
 	@scripts/setup.sh chromium npm redis-server
 	scripts/cargo.sh lean build --bin dynamokv
-	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test
+	cd crates/server/console && npm ci --no-audit --no-fund && npm run check && npm test
 
 # The three clients and the checkout example against real nodes, and the packages of the clients.
 test-clients: client-drivers

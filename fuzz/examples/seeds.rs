@@ -78,10 +78,10 @@ fn main() -> io::Result<()> {
 
 fn scripts() -> impl Iterator<Item = Vec<u8>> {
     let files = [
-        include_str!("../../crates/redis-core/tests/oracle/scripts.lua"),
-        include_str!("../../crates/redis-core/tests/scripts/deep.lua"),
-        include_str!("../../crates/redis-core/tests/scripts/endless.lua"),
-        include_str!("../../crates/redis-core/tests/scripts/fixes.lua"),
+        include_str!("../../crates/server/redis-core/tests/oracle/scripts.lua"),
+        include_str!("../../crates/server/redis-core/tests/scripts/deep.lua"),
+        include_str!("../../crates/server/redis-core/tests/scripts/endless.lua"),
+        include_str!("../../crates/server/redis-core/tests/scripts/fixes.lua"),
     ];
     files.into_iter().flat_map(str::lines).map(Vec::from)
 }

@@ -52,7 +52,7 @@ fn the_generated_code_is_current() {
         // Programs may rely on these. They are not derived by themselves for a message that has lists of others.
         .message_attribute(".dynamokv.v1.StatusResponse", derived);
     check(
-        "crates/proto/src/generated.rs",
+        "crates/rpc/proto/src/generated.rs",
         &generate(code, clients.clone()),
     );
 

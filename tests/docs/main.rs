@@ -222,9 +222,13 @@ fn sources_name_pages_and_headings_that_exist() {
 
 #[test]
 fn the_page_of_a_crate_has_no_link_that_rustdoc_cannot_follow() {
-    for folder in std::fs::read_dir("crates").unwrap() {
-        let page = folder.unwrap().path().join("README.md");
-        let text = prose(&std::fs::read_to_string(&page).unwrap_or_default());
+    for manifest in files_of_the_project(&["/Cargo.toml"]) {
+        let page = manifest.with_file_name("README.md");
+        if !page.starts_with("crates") {
+            continue;
+        }
+
+        let text = prose(&std::fs::read_to_string(&page).unwrap());
         let to_file = local_links(&text).find(|link| !link.starts_with('#'));
         assert_eq!(to_file, None, "{}", page.display());
     }

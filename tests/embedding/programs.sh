@@ -36,13 +36,13 @@ case "${1:-}" in
         ;;
     *) sed -n '2,/^set/{s/^# \?//p}' "$0" >&2; exit 2 ;;
 esac
-sed -i "s|path = \"../../../crates/[a-z-]*\"|$source|" "$work"/examples/*/Cargo.toml
+sed -i "s|path = \"../../../crates/[a-z/-]*\"|$source|" "$work"/examples/*/Cargo.toml
 
 # The first block of a language on a page.
 block() { awk -v fence="\`\`\`$2" 'inside && /^```$/ { exit } inside; $0 == fence { inside = 1 }' "$root/$1"; }
 
-for crate in ring vclock gossip storage coordinator handoff rpc replication outbox; do
-    page=$work/examples/page-of-$crate
+for crate in ring vclock gossip storage coordinator handoff rpc coordinator/{replication,outbox}; do
+    page=$work/examples/page-of-${crate##*/}
     cargo new --quiet --vcs none "$page"
     block "crates/$crate/README.md" rust >"$page/src/main.rs"
     block "crates/$crate/README.md" text >"$page/output.txt"

@@ -142,7 +142,7 @@ check_context() {
     local source file
     while IFS=: read -r source file; do
         [ -e "$work/context/$(dirname "$source")/$file" ] || fail ".dockerignore keeps back $file, which $source includes"
-    done < <(grep -rEo --include='*.rs' 'include_(str|bytes)!\("[^"]+' src crates/*/src | sed -E 's/include_[a-z]+!\("//')
+    done < <(grep -rEo --include='*.rs' 'include_(str|bytes)!\("[^"]+' src crates/*/src crates/*/*/src | sed -E 's/include_[a-z]+!\("//')
 }
 
 if [ -n "$binary" ]; then

@@ -1,1 +1,1 @@
-../../testkit/src/golden.rs
+../../../tests/testkit/src/golden.rs

@@ -1,1 +1,1 @@
-../../testkit/src/tier.rs
+../../../tests/testkit/src/tier.rs

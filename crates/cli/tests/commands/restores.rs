@@ -1,4 +1,4 @@
-//! Restores beside clients, interruptions and damage. `crates/backup` has the model of their rules.
+//! Restores beside clients, interruptions and damage. `crates/cli/backup` has the model of their rules.
 
 use std::fs;
 use std::path::Path;

@@ -1,1 +1,1 @@
-../../../../outbox/tests/outbox/flaws.rs
+../../../../coordinator/outbox/tests/outbox/flaws.rs

@@ -1,0 +1,1 @@
+../../../../../tests/testkit/src/tier.rs
