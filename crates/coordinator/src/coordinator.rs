@@ -134,7 +134,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
     /// Returns W for requests that do not name one, in the current ring.
     pub fn write_quorum(&self, view: &View) -> usize {
-        let copies = view.current.replicas_wanted();
+        let copies = view.current.replication_factor();
         let options = replication::Options::default();
         let of_config = || self.shared.general.write_quorum(view, &options);
 

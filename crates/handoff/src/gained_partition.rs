@@ -123,7 +123,7 @@ pub fn gained_partitions(
     write_quorum: NonZeroUsize,
     gone: &BTreeSet<NodeId>,
 ) -> Result<Vec<GainedPartition>, dynamokv_ring::Error> {
-    if next.replicas_wanted() < current.replicas_wanted() {
+    if next.replication_factor() < current.replication_factor() {
         // The difference is computed only to fail if the rings cannot be compared.
         diff(current, next)?;
         let owned = next.partition_ids().filter(|id| next.owns(node, *id));

@@ -83,7 +83,7 @@ impl Balance {
 fn shares(placement: &(impl Placement + ?Sized)) -> BTreeMap<NodeId, NodeLoad> {
     let mut by_weight: Vec<_> = placement.members().iter().collect();
     by_weight.sort_by_key(|member| core::cmp::Reverse(member.weight));
-    let mut copies = placement.replicas_wanted().min(by_weight.len()) as f64;
+    let mut copies = placement.replication_factor().min(by_weight.len()) as f64;
     let mut weights: f64 = by_weight.iter().map(|m| f64::from(m.weight.get())).sum();
     let feasible = feasible(placement);
     let mut loads = BTreeMap::new();
@@ -111,7 +111,7 @@ fn shares(placement: &(impl Placement + ?Sized)) -> BTreeMap<NodeId, NodeLoad> {
 
 fn feasible(placement: &(impl Placement + ?Sized)) -> BTreeMap<NodeId, f64> {
     let members = placement.members();
-    let spread = Spread::new(members, placement.replicas_wanted());
+    let spread = Spread::new(members, placement.replication_factor());
     let shares = shares::shares(members, &spread, RESOLUTION_BITS);
     let whole = (1u64 << (RESOLUTION_BITS + shares::SHARE_BITS)) as f64;
     let ids = members.iter().map(|member| member.id);

@@ -46,7 +46,7 @@ impl Forecast {
     /// [`Error::PartitionsDiffer`](crate::Error::PartitionsDiffer) if the rings have different
     /// numbers of partitions.
     pub fn of(current: &PartitionRing, next: &PartitionRing) -> Result<Self> {
-        let wanted = next.replicas_wanted();
+        let wanted = next.replication_factor();
         let short = |partition: &PartitionId| next.owners_of(*partition).len() < wanted;
         Ok(Self {
             moves: diff(current, next)?,

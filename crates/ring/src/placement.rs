@@ -26,7 +26,7 @@ impl fmt::Display for PartitionId {
 pub trait Placement: Send + Sync {
     /// Returns the desired number of replicas of a partition (N). Lists are shorter only if there
     /// are fewer members.
-    fn replicas_wanted(&self) -> usize;
+    fn replication_factor(&self) -> usize;
 
     /// Returns the number of partitions.
     fn partitions(&self) -> u32;

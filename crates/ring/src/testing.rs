@@ -27,7 +27,7 @@ pub fn check_placement(placement: &dyn Placement) {
         next = range.last.0.checked_add(1);
 
         let owners = placement.owners_of(partition);
-        let wanted = placement.replicas_wanted().min(members.len());
+        let wanted = placement.replication_factor().min(members.len());
         assert_eq!(
             owners.len(),
             wanted,

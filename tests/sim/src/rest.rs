@@ -153,7 +153,7 @@ pub fn end_state(record: &Record, nodes: &[(usize, &Parts)]) -> End {
     let keys: Vec<Key> = record.history(|history| history.keys().collect());
     let kept = nodes
         .iter()
-        .map(|(_, parts)| parts.view().current.replicas_wanted());
+        .map(|(_, parts)| parts.view().current.replication_factor());
     let most = record.counts().get(COPIES).copied().unwrap_or_default();
     let mut end = End {
         replicas: kept.max().unwrap_or(record.plan().replicas),

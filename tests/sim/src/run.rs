@@ -447,7 +447,7 @@ pub(crate) fn measure(record: &Record, parts: &Parts) {
     // Reads use the next ring, and its N, before that ring is current.
     let view = parts.view();
     for ring in [&*view.current, view.read_ring()] {
-        record.count_max(COPIES, ring.replicas_wanted() as u64);
+        record.count_max(COPIES, ring.replication_factor() as u64);
     }
 
     record.count_max(OPERATIONS, parts.operations() as u64);

@@ -66,7 +66,7 @@ pub(super) fn failed(
     let Some(ring) = topology.ring() else {
         return error;
     };
-    let majority = ring.replicas_wanted() / 2 + 1;
+    let majority = ring.replication_factor() / 2 + 1;
     let needed = quorum.quorum.map_or(majority, |quorum| quorum as usize);
     match error {
         Error::NotDone(_) if members < needed => {

@@ -410,8 +410,8 @@ mod tests {
     struct Unranked(PartitionRing);
 
     impl Placement for Unranked {
-        fn replicas_wanted(&self) -> usize {
-            self.0.replicas_wanted()
+        fn replication_factor(&self) -> usize {
+            self.0.replication_factor()
         }
         fn partitions(&self) -> u32 {
             self.0.partitions()

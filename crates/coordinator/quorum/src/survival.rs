@@ -340,7 +340,7 @@ impl<'a> Survival<'a> {
     }
 
     fn local_copies(&self, in_zone: usize) -> usize {
-        local_copies(in_zone, self.ring.replicas_wanted())
+        local_copies(in_zone, self.ring.replication_factor())
     }
 
     fn sites_of(&self, partition: PartitionId) -> SmallVec<(&'a Zone, Site), 4> {

@@ -181,8 +181,8 @@ impl View {
     /// The number of copies (N) that each ring keeps to which writes go: one, or two while both get
     /// them. A membership change can alter it.
     pub fn copies_kept(&self) -> impl Iterator<Item = usize> + use<> {
-        let current = self.current.replicas_wanted();
-        let next = self.next.as_ref().map(|next| next.replicas_wanted());
+        let current = self.current.replication_factor();
+        let next = self.next.as_ref().map(|next| next.replication_factor());
         let kept = match (self.writes, next) {
             (WriteRings::Current, _) | (_, None) => [Some(current), None],
             (WriteRings::Both, next) => [Some(current), next],

@@ -39,12 +39,12 @@ impl ZoneQuorum {
     /// with these owners in `ring`.
     pub fn copies(self, ring: &dyn Placement, owners: &[NodeId], home: &Zone) -> usize {
         let zones = replicas_by_zone(ring, owners);
-        self.copies_of(zones, Some(home), ring.replicas_wanted())
+        self.copies_of(zones, Some(home), ring.replication_factor())
     }
 
     /// Returns R on the node of `view`, for a key with these owners in the ring that is read.
     pub fn read_quorum(self, view: &View, owners: &[NodeId]) -> usize {
-        self.copies_in(view, owners, view.read_ring().replicas_wanted())
+        self.copies_in(view, owners, view.read_ring().replication_factor())
     }
 
     /// Returns W on the node of `view` for each ring, in the order of [`View::copies_kept`].

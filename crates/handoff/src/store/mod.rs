@@ -136,7 +136,7 @@ impl<T: Transport> Store<T> {
     pub async fn ready(&self, limit: Duration) -> Result<(), Error> {
         let is_ready = |view: &View| {
             let live = view.live.iter().filter(|id| view.current.contains(**id));
-            let quorum = majority(view.current.replicas_wanted());
+            let quorum = majority(view.current.replication_factor());
             view.current.contains(view.me) && live.count() >= quorum.get()
         };
 

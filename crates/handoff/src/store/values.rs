@@ -93,7 +93,7 @@ impl<T: Transport> Store<T> {
         }
 
         // A read of a smaller ring would be content with fewer answers.
-        let needed = majority(view.current.replicas_wanted()).get();
+        let needed = majority(view.current.replication_factor()).get();
         let reachable = view.current.members().len();
         if reachable < needed {
             let answers = Vec::new();

@@ -230,7 +230,7 @@ impl RingInput {
 }
 
 impl Placement for PartitionRing {
-    fn replicas_wanted(&self) -> usize {
+    fn replication_factor(&self) -> usize {
         self.replicas
     }
 

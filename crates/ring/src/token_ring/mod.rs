@@ -249,7 +249,7 @@ fn clockwise(tokens: &[VirtualNode], start: usize) -> impl Iterator<Item = &Virt
 }
 
 impl Placement for TokenRing {
-    fn replicas_wanted(&self) -> usize {
+    fn replication_factor(&self) -> usize {
         self.replicas
     }
 

@@ -30,7 +30,7 @@ proptest! {
         replicas in 1usize..=16,
     ) {
         for placement in placements(bits, replicas, &members) {
-            prop_assert_eq!(placement.replicas_wanted(), replicas);
+            prop_assert_eq!(placement.replication_factor(), replicas);
             prop_assert_eq!(placement.members(), &members[..]);
             check_placement(placement.as_ref());
         }

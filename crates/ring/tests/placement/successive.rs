@@ -126,7 +126,7 @@ proptest! {
 /// Returns the least number of moves from `current` to any table with the same rounded shares.
 fn least_moves(current: &PartitionRing, next: &PartitionRing) -> usize {
     let partitions = f64::from(next.partitions());
-    let copies = next.replicas_wanted().min(next.members().len());
+    let copies = next.replication_factor().min(next.members().len());
     let mut wanted = 0;
     let mut kept = 0;
     for node in Balance::of(next).nodes {

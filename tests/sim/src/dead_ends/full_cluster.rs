@@ -71,7 +71,7 @@ pub async fn join_full_cluster(mut ballast: Ballast) -> Result<Relief, String> {
     let keeps_majorities = keeps_majorities(&before, &after);
 
     // A greater N may have waited for this node. The manual says that full disks hold that up.
-    let only_adds = after.current.replicas_wanted() == before.current.replicas_wanted();
+    let only_adds = after.current.replication_factor() == before.current.replication_factor();
     if enlarged > 0 && keeps_majorities && only_adds && !has_registers {
         return Err(format!(
             "the join has waited for {enlarged} disks that no majority needs"

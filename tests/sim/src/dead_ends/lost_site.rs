@@ -62,7 +62,7 @@ pub async fn remove_lost_site(mut ballast: Ballast, with_crash: bool) -> Result<
     sleep(NOTICING).await;
 
     let admin = ballast.admin()?;
-    remove_zone(&world, zone.as_str(), next.replicas_wanted()).await?;
+    remove_zone(&world, zone.as_str(), next.replication_factor()).await?;
     world.count("lost sites", 1);
     if with_crash {
         world.crash(admin.place, 0);

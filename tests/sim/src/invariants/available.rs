@@ -42,7 +42,7 @@ pub(crate) fn excuse_at(
     token: Token,
     needs: Needs,
 ) -> Option<Limit> {
-    let majority = |ring: &dyn Placement| ring.replicas_wanted() / 2 + 1;
+    let majority = |ring: &dyn Placement| ring.replication_factor() / 2 + 1;
     excuse_with(period, node, token, needs, majority)
 }
 

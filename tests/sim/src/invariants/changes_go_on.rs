@@ -31,7 +31,7 @@ impl Missing<'_> {
         };
 
         // A change of N waits for all members, and each change for those that leave.
-        current.replicas_wanted() == next.replicas_wanted()
+        current.replication_factor() == next.replication_factor()
             && self.away.is_disjoint(&(&members(current) - &members(next)))
             && self.leave_majority(&members(current))
             && self.leave_majority(&members(next))

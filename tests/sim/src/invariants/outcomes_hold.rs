@@ -39,7 +39,7 @@ impl Wish {
                 .member(id)
                 .zip(after.member(id))
                 .is_some_and(|(old, new)| old != new),
-            Self::Replicas => before.replicas_wanted() != after.replicas_wanted(),
+            Self::Replicas => before.replication_factor() != after.replication_factor(),
             Self::Change(change) => change == number && !is_same(before, after),
         }
     }
@@ -128,7 +128,7 @@ impl Outcomes {
 
 /// Returns whether two rings have the same members and the same N.
 pub(crate) fn is_same(one: &dyn Placement, other: &dyn Placement) -> bool {
-    one.members() == other.members() && one.replicas_wanted() == other.replicas_wanted()
+    one.members() == other.members() && one.replication_factor() == other.replication_factor()
 }
 
 #[cfg(test)]

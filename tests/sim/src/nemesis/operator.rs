@@ -324,7 +324,7 @@ impl Operator {
         };
         let occupied = self.world.occupied();
         let staying = occupied.iter().filter(|other| stays(other)).count();
-        let are_few = staying + usize::from(is_renewed) < ring.replicas_wanted();
+        let are_few = staying + usize::from(is_renewed) < ring.replication_factor();
         occupied.contains(&place) && !self.world.excuses(Limit::FewMembers, are_few)
     }
 

@@ -71,7 +71,7 @@ impl<'a> Progress<'a> {
 
         let changes_replicas = self.latest().is_some_and(|view| {
             let next = view.next.as_ref();
-            next.is_some_and(|next| next.replicas_wanted() != view.current.replicas_wanted())
+            next.is_some_and(|next| next.replication_factor() != view.current.replication_factor())
         });
 
         // On a copy of its disk, or with `require-catch-up`, a node that has restarted needs the other

@@ -125,7 +125,7 @@ impl Events<'_> {
 
         self.recover().await?;
         let mut rings = running(&copies.world).map(|(_, parts)| parts.view().current.clone());
-        match rings.all(|ring| ring.replicas_wanted() == 3) {
+        match rings.all(|ring| ring.replication_factor() == 3) {
             true => Ok(()),
             false => broken("replicas_grow", format!("{count} copies keep fewer than 3")),
         }

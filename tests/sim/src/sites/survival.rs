@@ -81,7 +81,7 @@ fn unstopped_requests_succeed(case: &Case<'_>) {
 
 /// Returns what the loss of a zone is said to mean for requests like this one.
 fn claim(case: &Case<'_>, ring: &dyn Placement, zone: &Zone) -> Loss {
-    let majority = Quorum::Copies(ring.replicas_wanted() / 2 + 1);
+    let majority = Quorum::Copies(ring.replication_factor() / 2 + 1);
     let named = case.request.key.write_quorum();
     let rule = Rule::Quorums {
         read: named.map_or(majority, |_| Quorum::Named(ZoneQuorum::Local)),

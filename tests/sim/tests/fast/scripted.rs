@@ -563,7 +563,7 @@ async fn the_checkers_know_a_greater_n_as_soon_as_reads_use_it() {
 
     let measured = async {
         moment_when(|| views().any(|view| view.reads == ReadRing::Next)).await;
-        assert!(views().all(|view| view.current.replicas_wanted() == 3));
+        assert!(views().all(|view| view.current.replication_factor() == 3));
         cluster.world.measure_nodes();
     };
     tokio::join!(biased; cluster.set("replicas", "4"), measured);

@@ -16,7 +16,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     /// Returns R. If the request does not name it, that of the ring that is read.
     fn read_quorum(&self, view: &View, options: &Options) -> usize {
         options.quorum.unwrap_or_else(|| {
-            let copies = view.read_ring().replicas_wanted();
+            let copies = view.read_ring().replication_factor();
             let of_ring = self.shared.membership.read_quorum(copies);
             or_majority(of_ring.or(self.shared.config.read_quorum), copies)
         })
@@ -24,7 +24,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// Returns R for one attempt. N may have fallen since the request was checked.
     fn attempt_quorum(&self, view: &View, options: &Options) -> usize {
-        let copies = view.read_ring().replicas_wanted();
+        let copies = view.read_ring().replication_factor();
         self.read_quorum(view, options).min(copies)
     }
 
@@ -98,7 +98,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     /// # Errors
     /// [`QuorumError::Quorum`] if the ring keeps fewer copies than R, or none is asked for.
     pub fn check_read_quorum(&self, view: &View, options: &Options) -> Result<(), QuorumError> {
-        let limit = view.read_ring().replicas_wanted();
+        let limit = view.read_ring().replication_factor();
         check("r", self.read_quorum(view, options), limit)
     }
 

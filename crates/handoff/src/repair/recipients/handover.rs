@@ -61,7 +61,7 @@ impl<'a> Handover<'a> {
             .members()
             .iter()
             .filter(|member| !self.away.contains(&member.id));
-        !self.view.has_member(self.repair.me) && present.count() >= ring.replicas_wanted()
+        !self.view.has_member(self.repair.me) && present.count() >= ring.replication_factor()
     }
 
     /// Returns for each entry whether it is handed over, or [too old](Strays) for that.

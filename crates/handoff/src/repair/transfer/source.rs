@@ -164,7 +164,7 @@ fn refuse_lost_keys(
 
     let owners = view
         .current
-        .replicas_wanted()
+        .replication_factor()
         .min(view.current.members().len());
     if owners < 2
         && repair

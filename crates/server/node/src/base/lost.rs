@@ -14,7 +14,7 @@ pub(crate) fn has_only_copies(view: &View) -> bool {
 
 fn owners(view: &View) -> usize {
     let ring = &view.current;
-    ring.replicas_wanted().min(ring.members().len())
+    ring.replication_factor().min(ring.members().len())
 }
 
 /// Returns the error for a lost key. `damage` is the error of the store.

@@ -95,13 +95,13 @@ impl Base {
 
     /// R for requests that do not name one, under this view.
     pub(crate) fn read_quorum(&self, view: &View) -> NonZeroUsize {
-        let copies = view.read_ring().replicas_wanted();
+        let copies = view.read_ring().replication_factor();
         self.config.quorums().read_of(copies)
     }
 
     /// W for requests that do not name one, in the current ring.
     pub(crate) fn write_quorum(&self) -> NonZeroUsize {
-        let copies = self.cluster.view().current.replicas_wanted();
+        let copies = self.cluster.view().current.replication_factor();
         self.config.quorums().write_of(copies)
     }
 
@@ -111,7 +111,7 @@ impl Base {
         let coming = view.next.as_ref().unwrap_or(&view.current);
         self.config
             .quorums()
-            .members_needed(coming.replicas_wanted())
+            .members_needed(coming.replication_factor())
     }
 
     /// Returns the smallest W with which a write in `ring` may have been acknowledged. Any
@@ -123,7 +123,7 @@ impl Base {
         const TWO: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1);
 
         // With fewer than N members, a quorum by name is a majority of those.
-        let owners = ring.members().len().min(ring.replicas_wanted());
+        let owners = ring.members().len().min(ring.replication_factor());
         let of_nodes = self.config.quorums().acknowledged_of(owners);
 
         let table = self.keyspaces.table();

@@ -56,7 +56,8 @@ pub(crate) fn is_receiver(view: &View, id: NodeId) -> bool {
 /// or only adds members. A full disk then gains nothing by holding the change up. O(partitions).
 pub(crate) fn is_relieved(view: &View, id: NodeId) -> bool {
     let current = view.current.as_ref();
-    let is_comparable = |next: &&dyn Placement| next.replicas_wanted() == current.replicas_wanted();
+    let is_comparable =
+        |next: &&dyn Placement| next.replication_factor() == current.replication_factor();
     let Some(next) = view.next.as_deref().filter(is_comparable) else {
         return false;
     };
@@ -133,7 +134,7 @@ pub(super) fn with_sources(
     };
 
     let mut gains = gained_partitions(&current, &next, base.me, write_quorum, given_up)?;
-    if current.replicas_wanted() == next.replicas_wanted() {
+    if current.replication_factor() == next.replication_factor() {
         gains = gains.into_iter().map(avoid_absent).collect();
     }
     Ok(gains.into_iter().map(prefer_near).collect())

@@ -315,7 +315,7 @@ pub(super) fn applied(
 pub(super) fn check_copies(registers: &Registers) -> Result<(), Error> {
     let view = registers.cluster.view();
     let ring = view.read_ring();
-    let needed = ring.replicas_wanted() / 2 + 1;
+    let needed = ring.replication_factor() / 2 + 1;
     let reachable = ring.members().len();
     if reachable < needed {
         return Err(Error::Unavailable {

@@ -157,7 +157,7 @@ impl RefillProgress {
         // The rule is that of a transfer: as if this node gained the partition from its other
         // owners.
         let owners = view.current.owners_of(partition);
-        let copies = view.current.replicas_wanted();
+        let copies = view.current.replication_factor();
         let gain = GainedPartition::of_quorum(partition, owners, write_quorum, gone);
 
         // While N grows from 1, the new owners have the data once reads use the next ring. Wait to

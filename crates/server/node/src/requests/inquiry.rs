@@ -142,7 +142,7 @@ impl Gate {
     }
 
     fn copies_before_reply(&self, settings: &KeyspaceSettings, keeps_siblings: bool) -> u32 {
-        let replicas = self.core.cluster.view().current.replicas_wanted();
+        let replicas = self.core.cluster.view().current.replication_factor();
 
         match settings.write_quorum {
             Some(KeyspaceQuorum::Copies(copies)) => copies.get(),

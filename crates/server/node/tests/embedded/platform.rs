@@ -189,7 +189,7 @@ async fn a_removal_that_would_cost_linearizable_keys_is_left_to_the_host() {
 #[tokio::test(start_paused = true)]
 async fn replicas_grow_with_the_copies_and_a_leave_strands_none() {
     let platform = Platform::new(|builder| builder.expect(1));
-    let replicas = |node: &Node| node.parts().view().current.replicas_wanted();
+    let replicas = |node: &Node| node.parts().view().current.replication_factor();
     let mut nodes = platform.start_all(1).await;
     fill(&nodes[0], "exact").await;
 
@@ -285,5 +285,5 @@ async fn a_node_joins_by_a_name_that_lists_itself_first() {
 
     second.wait_until_next_may_go(PATIENCE).await.unwrap();
     assert!(!second.client().get("key").await.unwrap().is_empty());
-    assert_eq!(second.parts().view().current.replicas_wanted(), 2);
+    assert_eq!(second.parts().view().current.replication_factor(), 2);
 }

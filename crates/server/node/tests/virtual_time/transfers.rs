@@ -77,7 +77,7 @@ impl Sites {
     async fn await_ring(&self) {
         let has_ring = |node: &Node| {
             node.0.sees_members(self.nodes.len())
-                && node.view().current.replicas_wanted() == self.replicas
+                && node.view().current.replication_factor() == self.replicas
         };
         until(async || self.nodes.iter().all(has_ring)).await;
     }

@@ -129,7 +129,7 @@ async fn a_site_that_is_lost_during_the_removal_of_another_brings_its_own_replic
 
     let ring = || cluster.node(0).view().current.clone();
     until("both sites are gone", || ring().members().len() == 2).await;
-    assert_eq!(ring().replicas_wanted(), 2);
+    assert_eq!(ring().replication_factor(), 2);
 }
 
 #[test]

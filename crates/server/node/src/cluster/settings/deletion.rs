@@ -43,7 +43,7 @@ impl Deletion {
             return Self::Linearizable;
         }
 
-        let local = local_copies(0, base.cluster.view().current.replicas_wanted());
+        let local = local_copies(0, base.cluster.view().current.replication_factor());
         let quorum = match stored.settings.write_quorum {
             Some(KeyspaceQuorum::Copies(copies)) => copies.get() as usize,
             Some(KeyspaceQuorum::Zones(_)) => local,

@@ -218,7 +218,7 @@ impl<'a> Listing<'a> {
         let quorum = options
             .quorum
             .unwrap_or_else(|| core.read_quorum(view).get());
-        if quorum <= ring.replicas_wanted() && (1..quorum).contains(&ring.members().len()) {
+        if quorum <= ring.replication_factor() && (1..quorum).contains(&ring.members().len()) {
             options.quorum = Some(ring.members().len());
         }
 

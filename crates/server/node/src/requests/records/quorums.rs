@@ -24,7 +24,7 @@ pub(super) struct ScanQuorums {
 
 impl ScanQuorums {
     pub(super) fn of_registers(view: &View) -> Self {
-        let covering = majority(view.read_ring().replicas_wanted());
+        let covering = majority(view.read_ring().replication_factor());
         Self {
             needed: covering,
             covering,
@@ -41,7 +41,7 @@ impl ScanQuorums {
         });
 
         let mut needed = base.read_quorum(view).get();
-        let replicas = ring.replicas_wanted();
+        let replicas = ring.replication_factor();
         let mut write_quorum = base.config.quorums().acknowledged_of(replicas).get();
         for defined in wanted {
             if defined.has_local_writes {
@@ -102,6 +102,6 @@ pub(super) fn read_across_zones(base: &Base, key: &ObjectKey) -> Option<NonZeroU
 
 /// W counts as at least 2, or one node that is down would stop all backups.
 fn covering(ring: &dyn Placement, write_quorum: usize) -> usize {
-    let owners = ring.replicas_wanted().min(ring.members().len());
+    let owners = ring.replication_factor().min(ring.members().len());
     owners.saturating_sub(write_quorum.max(2)) + 1
 }

@@ -72,7 +72,7 @@ impl Services {
                     .unwrap_or(u64::MAX),
                 opened_clean: core.store.opened_clean(),
                 ready: problems.iter().all(|problem| !problem.is_not_ready()),
-                replicas: count(view.current.replicas_wanted()),
+                replicas: count(view.current.replication_factor()),
                 read_quorum: count(core.read_quorum(&view).get()),
                 write_quorum: count(core.write_quorum().get()),
                 nodes_known: count(listed(gossip).count() + unmet(gossip).count()),
@@ -115,7 +115,7 @@ impl Services {
         }
         Ok(pb::RingResponse {
             partitions: ring.partitions(),
-            replicas: count(ring.replicas_wanted()),
+            replicas: count(ring.replication_factor()),
             change: view.fence.number,
             fingerprint: format!("{:016x}", ring.fingerprint()),
             shares: ring_shares(ring),

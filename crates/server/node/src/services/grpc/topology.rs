@@ -50,7 +50,7 @@ fn describe(view: &View, predecessor: Option<u64>, gossip: &GossipHandle) -> Cac
             cluster_id: view.fence.cluster,
             change,
             partitions: ring.partitions(),
-            replicas: count(ring.replicas_wanted()),
+            replicas: count(ring.replication_factor()),
             fingerprint: ring.fingerprint(),
             nodes,
             front: false,

@@ -229,14 +229,14 @@ fn membership(health: &HealthChecks, view: &View) {
         health.has_counted.store(true, Ordering::Relaxed);
     }
     let is_needed =
-        view.current.replicas_wanted() == 1 && !health.has_counted.load(Ordering::Relaxed);
+        view.current.replication_factor() == 1 && !health.has_counted.load(Ordering::Relaxed);
     let is_awaited = is_needed && !left.is_empty();
     problems.replace(Kind::OnlyCopy, own(is_awaited.then_some("")));
     let refill = (!left.is_empty()).then(|| refill(health, view, &left));
     problems.replace(Kind::Refill, own(refill));
 
     let members = view.current.members().len();
-    let wanted = view.current.replicas_wanted();
+    let wanted = view.current.replication_factor();
     let few = (member && members < wanted).then(|| {
         let members = counted(members, "member", "members");
         format!("{members} cannot keep {wanted} copies of each key")
@@ -317,7 +317,7 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
     let usual = NodeConfig::default();
     let ring = &view.current;
     let partitions = ring.partitions() as usize;
-    let replicas = ring.replicas_wanted();
+    let replicas = ring.replication_factor();
 
     let fixed = [
         (

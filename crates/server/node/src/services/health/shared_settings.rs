@@ -39,7 +39,7 @@ pub(super) fn check(health: &HealthChecks, view: &View, gateways: &Gateways) {
         return;
     }
 
-    let own = words(&health.config, view.current.replicas_wanted());
+    let own = words(&health.config, view.current.replication_factor());
     let gateways = gateways.encode();
     let mut settings = health.cluster.gossip().with(|gossip| {
         // The values are short, so this cannot fail.

@@ -40,7 +40,7 @@ pub(super) fn report(core: &DataPath, ring: &dyn Placement) -> pb::SurvivalRespo
     }
 
     let keyspaces = core.keyspaces.table();
-    let groups = rules::groups(&keyspaces, core.config.quorums(), ring.replicas_wanted());
+    let groups = rules::groups(&keyspaces, core.config.quorums(), ring.replication_factor());
     let (shown, omitted) = groups.split_at(groups.len().min(RULES_MAX));
     let judge = |zone| ZoneLoss {
         zone,
